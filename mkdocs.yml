@@ -16,7 +16,7 @@ nav:
   - Deploy: [deploy/first-hour.md, deploy/one-server.md, deploy/install.md, deploy/kubernetes.md, deploy/discovery.md, deploy/s3.md, deploy/smb-nfs.md]
   - Use: [use/commands.md, use/s3.md, use/python.md, use/copying.md, use/acls.md, use/snapshots.md, use/retention.md, use/quotas.md, use/space.md, use/dedup.md,
           use/encryption.md, use/restic.md, use/from-minio.md]
-  - Operate: [operate/operations.md, operate/troubleshooting.md, monitoring/README.md, operate/placement.md, operate/disks.md, operate/mount-upgrades.md, operate/running-out.md,
+  - Operate: [operate/operations.md, operate/troubleshooting.md, monitoring/README.md, operate/placement.md, operate/disks.md, operate/hard-mounts.md, operate/mount-upgrades.md, operate/running-out.md,
               operate/security.md, operate/oidc.md, operate/rescue.md]
   - Hosting: [hosting/hosting.md, hosting/credits.md, hosting/hosting-network.md]
   - Reference: [reference/commands.md, reference/settings.md, reference/python.md, reference/rest.md, reference/s3.md, reference/api.md,

@@ -21,6 +21,7 @@ cluster:
 
 # Every option may be left out; the values are the defaults.
 options:
+  hard: false            # true: calls of mounts wait for the cluster without limit, and the next two do not apply
   deadline: 30s          # an operation that had no answer by then fails with an error
   no_master: 5s          # after so long with too few servers up, operations fail at once; flushing data goes on
   cache: 64MiB           # file data kept for reading

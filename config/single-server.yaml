@@ -1,6 +1,6 @@
 # One server with six disks: any two of them may fail without loss, file data and metadata alike.
 #   wormfs-node --config /etc/wormfs/single-server.yaml
-#   wormfs mount /mnt/wormfs --cluster 127.0.0.1:7400
+#   wormfs mount /mnt/wormfs --hard --cluster 127.0.0.1:7400
 name: server
 disks:   # each a mounted file system; to try it on plain folders, add `mounted_disks: false`
   - /srv/wormfs/disk-1

@@ -59,7 +59,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if parsed.syncfs and not parsed.take_over:
             flags.add(BLOCK_FLAG)
         changes_atimes = not parsed.read_only and "noatime" not in flags
-        options = dataclasses.replace(options, access_times=changes_atimes)
+        hard = options.hard if parsed.hard is None else parsed.hard
+        options = dataclasses.replace(options, access_times=changes_atimes, hard=hard)
         settings = MountSettings(
             point,
             config.cluster,
@@ -80,7 +81,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         lacks = "; ".join(filter(None, (find_missing(), supervised.settings.warning if supervised else "")))
         if lacks:
             _log.warning("%s: %s", point, lacks)
-        (_update if parsed.take_over else MountRecord.write)(dataclasses.replace(record, lacks=lacks))
+        (_update if parsed.take_over else MountRecord.write)(
+            dataclasses.replace(record, lacks=lacks, is_hard=settings.options.hard)
+        )
         collect_rarely()
         if supervised is None:
             tell_ready(f"{point} is mounted")
@@ -194,6 +197,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--log-level", default="info")
     parser.add_argument("--log-file", default="", help="where this process's output goes, to name it")
     parser.add_argument("--ready-fd", type=int)
+    parser.add_argument("--hard", action=argparse.BooleanOptionalAction)
     parser.add_argument("--syncfs", action="store_true")
     parser.add_argument("--no-supervisor", action="store_true")
     parser.add_argument(

@@ -356,6 +356,8 @@ class MountOperations(pyfuse3.Operations):
     async def write(self, fh: int, off: int, buf: bytes) -> int:
         """Write all of `buf`."""
         flags = flags_of_write()
+        if flags and flags & os.O_DIRECT:
+            interrupts.note_direct_write()
         opened = self._files.get(fh)
         inode = opened.handle.inode
         with self._pages.hold(inode), self._changing(inode), self._copies.handling(inode, flags):

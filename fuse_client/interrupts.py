@@ -22,7 +22,7 @@ import trio
 from pyfuse3 import FUSEError
 
 from fuse_client import native, threads
-from fuse_client.opcodes import CHANGES, RESENT
+from fuse_client.opcodes import CHANGES, RESENT, Opcode
 
 END_AFTER_S = 1.0
 HIDDEN_END_AFTER_S = 60.0
@@ -34,6 +34,7 @@ _ENDING = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 # The request that each pyfuse3 worker handles: `unique`, the caller's thread id, the opcode.
 _running: dict[trio.lowlevel.Task, tuple[int, int, int]] = {}
 _abandoned: set[trio.lowlevel.Task] = set()  # workers whose request was answered with EINTR
+_direct_writes: set[trio.lowlevel.Task] = set()
 task_request = ContextVar("task_request", default=0)  # `unique` of the request that a task handles
 
 
@@ -56,6 +57,12 @@ def end(task: trio.lowlevel.Task) -> None:
     """The worker has handled its request."""
     _running.pop(task, None)
     _abandoned.discard(task)
+    _direct_writes.discard(task)
+
+
+def note_direct_write() -> None:
+    """The current worker writes for a program with O_DIRECT, and not for the kernel's cache."""
+    _direct_writes.add(trio.lowlevel.current_task())
 
 
 def caller_thread() -> int:
@@ -95,6 +102,21 @@ async def interrupt(unique: int) -> None:
     if await ends_call(thread, lambda: _running.get(task) == request, may_be_repeated=repeats):
         _abandoned.add(task)
         native.requests.answer(unique, errno.EINTR, b"")
+
+
+def release_dead_callers(old: set[int]) -> set[int]:
+    """Answer those of the `old` requests whose callers are dying. Returns `old` for the next call.
+
+    The kernel sends no interrupt for direct I/O, nor for the closes of a process that is exiting.
+    """
+    waiting = set()
+    for task, (unique, thread, opcode) in _running.items():
+        if task not in _abandoned and (opcode in (Opcode.FLUSH, Opcode.READ) or task in _direct_writes):
+            waiting.add(unique)
+            if unique in old and threads.is_dying(thread):
+                _abandoned.add(task)
+                native.requests.answer(unique, errno.EINTR, b"")
+    return waiting
 
 
 async def ends_call(thread: int, is_running: Callable[[], bool], *, may_be_repeated: bool) -> bool:

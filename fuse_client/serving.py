@@ -2,6 +2,7 @@
 
 Whatever ends the mount (umount, a signal, an error), the steps are the same: the kernel stops sending
 requests, written bytes are committed and made durable within a deadline, the process ends.
+For a hard mount with dirty data that deadline begins only with a signal.
 """
 
 import contextlib
@@ -18,7 +19,7 @@ from pathlib import Path
 import pyfuse3
 import trio
 
-from fuse_client import device, native, raw_requests
+from fuse_client import device, hard_mounts, native, raw_requests
 from fuse_client.file_sizes import FileSizes
 from fuse_client.first_pages import FirstPages
 from fuse_client.handlers import MountOperations
@@ -122,27 +123,37 @@ async def serve_mount(
             )
             if successor is not None:
                 await successor.resume(filesystem)
+            signalled = trio.Event()
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
                 maintenance = partial(_maintenance, filesystem, settings, supervised)
-                await _serve(settings.point, kernel, on_ready, handlers, maintenance, supervised)
+                serve = partial(_serve, is_hard=settings.options.hard, on_signal=signalled.set)
+                await serve(settings.point, kernel, on_ready, handlers, maintenance, supervised)
                 failure: Exception | None = None
             except Exception as error:  # written bytes are flushed below all the same
                 failure = error
             finally:
-                stopping()
                 signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a shutdown may send it again during the flush
                 tell_stopping()
                 phase = (
                     f"the cluster did not confirm within {settings.stop_s:.0f} s that all is written: "
                     "what was never fsynced may be lost"
                 )
-                scope.deadline = trio.current_time() + settings.stop_s
+                stop = partial(_limit_end, scope, settings.stop_s, stopping)
+                if settings.options.hard and not signalled.is_set() and hard_mounts.has_unwritten(filesystem):
+                    filesystem.start_soon(hard_mounts.call_at_signal, stop)
+                else:
+                    stop()
             await _write_back(filesystem)
             if failure is not None:
                 raise failure
     if scope.cancelled_caught:
         raise DeadlineError(phase)
+
+
+def _limit_end(scope: trio.CancelScope, stop_s: float, start_watchdog: Callable[[], None]) -> None:
+    start_watchdog()
+    scope.deadline = trio.current_time() + stop_s
 
 
 def _raw_handlers(
@@ -195,6 +206,9 @@ async def _serve(
     raw_handlers: Sequence[object] = (),
     meanwhile: Callable[[], Awaitable[object]] = trio.sleep_forever,
     supervised: Supervised | None = None,
+    *,
+    is_hard: bool = False,
+    on_signal: Callable[[], None] = lambda: None,
 ) -> None:
     """Answer the kernel until the mount ends. The mount point is free afterwards, in any case."""
     mount = find_kernel_mount(point)
@@ -203,14 +217,17 @@ async def _serve(
         mount = None
     try:
         async with trio.open_nursery() as nursery:
-            await nursery.start(_stop_on_signal, mount, kernel, nursery.cancel_scope)
+            await nursery.start(_stop_on_signal, mount, kernel, nursery.cancel_scope, on_signal)
             if takes_over:
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
                 nursery.start_soon(_announce, point, kernel, on_ready)
             nursery.start_soon(meanwhile)
             raw_requests.install(raw_handlers, nursery)
-            await pyfuse3.main(min_tasks=_WORKERS_IDLE, max_tasks=_WORKERS_MAX)
+            if is_hard:
+                nursery.start_soon(hard_mounts.watch_callers, find_fuse_descriptor(), nursery.cancel_scope)
+            workers_max = hard_mounts.WORKERS_MAX if is_hard else _WORKERS_MAX
+            await pyfuse3.main(min_tasks=_WORKERS_IDLE, max_tasks=workers_max)
             _log.info("%s is unmounted", point)
             nursery.cancel_scope.cancel()
     except* WormError as group:
@@ -247,6 +264,7 @@ async def _stop_on_signal(
     mount: KernelMount | None,
     kernel: MountKernelCache,
     serving: trio.CancelScope,
+    on_signal: Callable[[], None],
     *,
     task_status: trio.TaskStatus[None],
 ) -> None:
@@ -254,6 +272,7 @@ async def _stop_on_signal(
         task_status.started()
         async for number in signals:
             _log.info("%s: unmounting %s", signal.Signals(number).name, mount.point if mount else "it")
+            on_signal()
             break
         if mount is not None and find_kernel_mount(mount.point) == mount:
             await _detach(mount.point, kernel)

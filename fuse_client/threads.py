@@ -7,6 +7,7 @@ Each user of this module has a safe answer for such a *hidden* caller, and calls
 import logging
 import math
 import os
+import signal
 import time
 from collections import Counter
 from pathlib import Path
@@ -22,6 +23,7 @@ _READING_CALLS, _OPENAT = {
 # read, pread64, readv, preadv
 _READS = {"x86_64": (0, 17, 19, 295), "aarch64": (63, 67, 65, 69)}.get(os.uname().machine, ())
 _CAP_FOWNER = 1 << 3
+_PF_EXITING = 4
 _MAPS_S = 1.0  # a page fault that waits for the mount can block the list of mappings
 _WARN_AGAIN_S = 3600.0
 
@@ -60,6 +62,14 @@ def is_blocked(thread: int) -> bool:
     except OSError:
         return False
     return stat.rpartition(b")")[2].split()[0] == b"D"
+
+
+def is_dying(thread: int) -> bool:
+    """Whether a thread is exiting, or has SIGKILL pending: fields 9 and 31 of its stat, see proc(5)."""
+    if not (stat := read(thread, "stat")):
+        return False
+    fields = stat.rpartition(b")")[2].split()
+    return bool(int(fields[6]) & _PF_EXITING or int(fields[28]) >> (signal.SIGKILL - 1) & 1)
 
 
 def system_call(thread: int) -> list[int] | None:

@@ -52,7 +52,7 @@ services:
     profiles: [mount]
     image: *image
     pull_policy: never
-    command: [mount]
+    command: [mount, --hard]
     hostname: mount
     depends_on: [node-1, node-2, node-3]  # so the mount stops first, and can save what was written
     environment:

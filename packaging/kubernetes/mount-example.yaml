@@ -22,7 +22,7 @@ spec:
         - name: mount
           image: wormfs
           restartPolicy: Always
-          args: [mount]
+          args: [mount, --hard]
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: WORMFS_JOIN_TOKEN_FILE, value: "/tokens/$(POD)"}

@@ -5,6 +5,7 @@ import fcntl
 import os
 import re
 import select
+import signal
 import stat
 import subprocess
 import sys
@@ -82,6 +83,9 @@ def add_parsers(subparsers: Subparsers) -> None:
     mounting.add_argument(
         "--syncfs", action="store_true", help="make sync and syncfs wait for this mount (root, Linux 6.18)"
     )
+    waits = mounting.add_mutually_exclusive_group()
+    waits.add_argument("--hard", action="store_true", help="calls wait for the cluster without limit")
+    waits.add_argument("--soft", action="store_true", help="calls time out, whatever client.yaml says")
     mounting.add_argument("--json", action="store_true", help="print the result as JSON")
     add_cluster_options(mounting)
     mounting.add_argument(
@@ -123,6 +127,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=("wormfs umount /mnt/wormfs",),
     )
     unmounting.add_argument("mountpoint", metavar="MOUNTPOINT", help="where it is mounted")
+    unmounting.add_argument(
+        "--force", action="store_true", help="fail waiting calls, and drop what cannot be written in 30 s"
+    )
 
 
 def run_mount(arguments: argparse.Namespace) -> int:
@@ -171,11 +178,22 @@ def run_umount(arguments: argparse.Namespace) -> int:
         note = "had died, and what was not synced is lost; the dead mount is removed"
         print(f"wormfs: the mount process of {point} {note}", file=sys.stderr)
         return 0
+    elif arguments.force:
+        unmount(point, lazy=True, force=True)
     else:
         _unmount_within(point, _WRITTEN_S)
     if record is not None:
+        if arguments.force:
+            _stop(record)
         _wait_written(point, record, mounted)
     return 0
+
+
+def _stop(record: MountRecord) -> None:
+    """Start the time limit of a mount process. It may miss a signal in the moment when it stops serving."""
+    for _ in range(3):
+        if not record.wait_gone(1.0):
+            (record.supervisor if record.supervisor.running else record.process).send(signal.SIGTERM)
 
 
 def _unmount_within(point: Path, limit_s: float) -> None:
@@ -208,7 +226,7 @@ def _wait_written(point: Path, record: MountRecord, mounted: KernelMount | None)
     if not gone and not record.wait_gone(_WRITTEN_S):
         raise DeadlineError(
             f"{point} is unmounted, but its process {record.pid} is still writing after {_WRITTEN_S:.0f} s; "
-            f"see {record.log_file}"
+            f"see {record.log_file}{', or give up with --force' if record.is_hard else ''}"
         )
     left = read_record(point)
     if left is None or left.supervisor != record.supervisor:
@@ -281,6 +299,8 @@ def _process_command(arguments: argparse.Namespace, point: Path) -> list[str]:
         made.append("--read-only")
     if arguments.no_supervisor:
         made.append("--no-supervisor")
+    if arguments.hard or arguments.soft:
+        made.append("--hard" if arguments.hard else "--no-hard")
     if arguments.syncfs:
         made.append("--syncfs")
     if arguments.share:

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from wormfs.cli.main import main as run_command
 from wormfs.cli.mount import KERNEL_FLAGS
 from wormfs.cli.parsing import Parser
-from wormfs.system.mounts import FILE_SYSTEM_TYPE
+from wormfs.system.mounts import FILE_SYSTEM_TYPE, absolute_point, read_record
 
 WAIT_S = 60
 """How long to wait for the cluster: at boot its nodes may still be starting."""
@@ -50,10 +50,11 @@ _OF_OTHERS = frozenset(
 _EPILOG = f"""\
 options of -o:
   ro, {", ".join(KERNEL_FLAGS)}: as in mount(8)
+  hard, soft: in an outage calls wait without limit, or fail after a time
   wait=SECONDS: how long to wait for a cluster that is not up yet ({WAIT_S})
   config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT, syncfs, no-supervisor: as for `wormfs mount`
 a line of /etc/fstab:
-  10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs _netdev,nofail 0 0"""
+  10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs hard,_netdev,nofail 0 0"""
 
 
 def mount_parser() -> argparse.ArgumentParser:
@@ -87,7 +88,7 @@ def mount(arguments: Sequence[str] | None = None) -> int:
         name, _, value = option.partition("=")
         if name == "ro":
             command.append("--read-only")
-        elif name in ("syncfs", "no-supervisor"):
+        elif name in ("syncfs", "no-supervisor", "hard", "soft"):
             command.append(f"--{name}")
         elif name in KERNEL_FLAGS:
             command += ["--flag", name]
@@ -117,6 +118,9 @@ def unmount_parser() -> argparse.ArgumentParser:
 def unmount(arguments: Sequence[str] | None = None) -> int:
     """Unmount with the arguments of umount(8); returns when all data is written to the cluster."""
     parsed = unmount_parser().parse_args(arguments)
+    record = read_record(absolute_point(parsed.mountpoint)) if parsed.f else None
+    if record is not None and record.is_hard:  # its callers would wait on; its process keeps the dirty data
+        return subprocess.run(["umount", "-i", "-c", "-l", "-f", record.point], check=False).returncode
     if parsed.l or parsed.f:  # lazy or forced: do not wait until all data is written
         return subprocess.run(["umount", "-i", "-l", parsed.mountpoint], check=False).returncode
     if run_command(["umount", parsed.mountpoint]):

@@ -22,6 +22,8 @@ _OF_NEW_MOUNTS = (
     "log_file",
     "no_supervisor",
     "syncfs",
+    "hard",
+    "soft",
     "cluster",
     "config",
     "wait",

@@ -65,7 +65,7 @@ class FileSystem:
     """Every operation of a mount. Made by `open_filesystem`.
 
     Operations raise subclasses of WormError, whose `errno` is the reply to the program. Each operation ends
-    within the deadlines of the options. Inode 1 is the root.
+    within the deadlines of the options, unless they say `hard`. Inode 1 is the root.
     """
 
     def __init__(
@@ -109,9 +109,11 @@ class FileSystem:
         self.inodes = inodes = OpenInodes(session, maps, reader, writer, self.stripe_writer, losses)
         self.forget = inodes.forget
         self.leases = leases = WriteLeases(session, inodes, maps, writer, commits, kernel, nursery, options)
-        self.write_back = WriteBack(writer, nursery, options, leases.ready_to_flush, session.sync)
-        self.locks = locks = FileLocks(session, nursery, deadline_s=options.deadline_s)
-        self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.deadline_s)
+        self.write_back = WriteBack(
+            writer, nursery, options, leases.ready_to_flush, session.sync, session.outage.hides
+        )
+        self.locks = locks = FileLocks(session, nursery, deadline_s=options.patience_s)
+        self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.patience_s)
         recalls = RecallHandler(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Reservations(session, inodes, nursery)
         session.own.packs = packs = PackStore(

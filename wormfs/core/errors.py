@@ -290,6 +290,10 @@ class TooFewChunksError(DataLossError):
     """Fewer than k chunks of a stripe can be read."""
 
 
+class ChunksOfflineError(TooFewChunksError):
+    """Enough chunks may exist, but their servers or disks do not answer now."""
+
+
 class ChunksRefusedError(TooFewChunksError):
     """Nodes refuse to send chunks. They may not know yet what this identity may do since a moment ago."""
 

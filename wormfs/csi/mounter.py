@@ -145,5 +145,8 @@ class Mounter(Service):
 def _flags(capability: pb.VolumeCapability) -> list[str]:
     """Options of `wormfs mount`, which refuses the flags that it does not know."""
     flags = {flag.strip() for each in (*_ALWAYS, *capability.mount.mount_flags) for flag in each.split(",")}
-    options = [f"--flag={flag}" for flag in sorted(flags - {"ro", "rw", "defaults", "relatime"})]
+    options = [
+        f"--flag={flag}" for flag in sorted(flags - {"ro", "rw", "defaults", "relatime", "hard", "soft"})
+    ]
+    options.append("--soft" if "soft" in flags else "--hard")
     return [*options, "--read-only"] if "ro" in flags or only_reads(capability) else options

@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 from wormfs.core.errors import BusyError, ExistsError, NotFoundError, UnavailableError
 from wormfs.csi.requests import check_capabilities, mount_point, require
 from wormfs.csi.server import METHODS, Service
+from wormfs.csi.statvfs import statvfs
 from wormfs.metrics.page import MetricsPage
 from wormfs.rpc import grpc_client
 from wormfs.rpc.v1 import csi_pb2 as pb
@@ -157,11 +158,11 @@ def _bind_mounts(staged: KernelMount) -> list[Path]:
 
 
 def _is_read_only(point: Path) -> bool:
-    return bool(os.statvfs(point).f_flag & os.ST_RDONLY)
+    return bool(statvfs(point).f_flag & os.ST_RDONLY)
 
 
 def _usage(point: Path) -> list[pb.StatsReply.Usage]:
-    space = os.statvfs(point)
+    space = statvfs(point)
     total, free, available = (
         each * space.f_frsize for each in (space.f_blocks, space.f_bfree, space.f_bavail)
     )

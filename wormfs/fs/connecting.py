@@ -177,7 +177,7 @@ async def _open_direct(
         open_filesystem(
             config.cluster,
             label=f"{os.uname().nodename}:{os.getpid()}:python",
-            options=replace(config.options, access_times=False),
+            options=replace(config.options, access_times=False, hard=False),
             kernel=cache,
             root=ShareRoot(share),
         )

@@ -1,5 +1,6 @@
 """Places new stripes for the master. When too few disks are online, it waits a short time for more."""
 
+from collections.abc import Iterable
 from math import inf
 from random import Random
 
@@ -24,6 +25,15 @@ _PAUSE_S = 0.1
 def disks_expected_s(nodes: Nodes) -> float:
     """How much longer writers and readers wait for disks that are offline."""
     return max(0.0, max(nodes.offline().values(), default=-inf) + PATIENCE_S - trio.current_time())
+
+
+def lacks_disks(nodes: Nodes, policies: Iterable[Policy]) -> bool:
+    """Whether so many disks are offline that stripes of some policy may be impossible to read or write."""
+    offline = len(nodes.offline())
+    if not offline:
+        return False
+    online = sum(disk.online for disk in nodes.views())
+    return any(offline > policy.m or online <= policy.m for policy in policies)
 
 
 async def place(

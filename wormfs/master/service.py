@@ -42,7 +42,7 @@ from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
 from wormfs.master.object_gate import serving_objects
-from wormfs.master.placing import disks_expected_s, place
+from wormfs.master.placing import disks_expected_s, lacks_disks, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.removed_inodes import RemovedInodes
@@ -148,6 +148,7 @@ class MasterService:
             queues,
             numbers,
             lambda: disks_expected_s(nodes),
+            lambda: lacks_disks(nodes, machine.cluster.policies.values()),
         )
         self._own = DelegatedCommandService(
             machine,

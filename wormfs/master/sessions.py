@@ -37,6 +37,8 @@ CACHE_S = 2.2
 """Where another node can take over: about the time of an election, so the next master waits for no cache."""
 SESSIONS_MAX = 1000
 """Of one client's identity: it must not use up the master's memory."""
+HARD_KEEP_S = 86400.0
+"""A hard mount may be silent for so long, and still have its open files and unanswered commands."""
 LABEL_MAX = 200
 LEFT_STRIPES_MAX = 1000
 ACTIVITY_MAX_BYTES = 8 << 10
@@ -72,6 +74,7 @@ class SessionService:
         queues: DelegatedQueues,
         numbers: NumberGrants,
         disks_expected_s: Callable[[], float],
+        lacks_disks: Callable[[], bool] = bool,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -85,6 +88,7 @@ class SessionService:
         self._queues = queues
         self._numbers = numbers
         self._disks_expected_s = disks_expected_s
+        self._lacks_disks = lacks_disks
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
         self._watched_until_s = float("-inf")
@@ -321,6 +325,7 @@ class SessionService:
     def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> Notes:
         notes = self._admission.notes.setdefault(number, Notes())
         notes.identity, notes.grants = principal.short, principal.grants
+        self._leases.sessions[number].keep_s = HARD_KEEP_S if request.is_hard else 0.0
         notes.attempt, notes.label = request.attempt, request.label
         notes.features, notes.gives_way = client_features(request), request.gives_way
         if request.takes_over:  # its next allocation gives them back: no change may come before kept entries
@@ -345,7 +350,12 @@ class SessionService:
         notes = self._admission.notes.get(request.session_id)
         if notes is not None and len(request.activity) <= ACTIVITY_MAX_BYTES:
             notes.activity = request.activity
+        # Fencing a hard mount that has nowhere to flush to would cost its dirty data.
+        extends = known and request.needs_disks and self._lacks_disks()
+        if extends:
+            self._leases.extend_recalls(request.session_id, trio.current_time())
         return metadata_pb2.RenewSessionReply(
+            recalls_extended=extends,
             known=known,
             watched=trio.current_time() < self._watched_until_s,
             settled_sequence=self._machine.log.settled_sequence,

@@ -8,6 +8,7 @@ WORMFS_CLUSTER variable, the file of `--config`, ~/.config/wormfs/client.yaml,
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from math import inf
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
@@ -78,6 +79,13 @@ class ClientOptions:
     """Fewer scattered bytes than this are stored in the metadata, if they fit there."""
     pack_cache_bytes: int = setting(size(0, 1 << 40), default=128 << 20)
     """Whole packs, while programs read many of their files."""
+    hard: bool = setting(BOOLEAN, default=False)
+    """A mount's calls wait for the cluster without limit, instead of `deadline_s` and `no_master_s`."""
+
+    @property
+    def patience_s(self) -> float:
+        """How long a call waits for the cluster, over all its attempts."""
+        return inf if self.hard else self.deadline_s
 
 
 @dataclass(frozen=True, slots=True)

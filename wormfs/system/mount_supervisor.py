@@ -164,7 +164,7 @@ class Supervisor:
                 os.waitpid(self._current.pid, os.WNOHANG)
                 return code if code >= 0 else 128 - code
             self._replace(code)
-        if time.monotonic() > self._paused_s + TAKEOVER_S:
+        if time.monotonic() > self._paused_s + TAKEOVER_S and not self._waits_on():
             raise DeadlineError(f"no process could take over within {TAKEOVER_S:.0f} s")
         if self._next is not None:
             self._watch_next(self._next)
@@ -174,6 +174,11 @@ class Supervisor:
         if self._is_idle and select.select([self._control], [], [], 0)[0]:
             self._begin_upgrade()
         return None
+
+    def _waits_on(self) -> bool:
+        """A hard mount waits for its cluster until it is stopped or unmounted."""
+        record = mounts.read_record(self._point)
+        return bool(record and record.is_hard) and not self._must_stop and is_connected(self._device)
 
     def _read(self, child: _Child) -> None:
         while child.is_connected and select.select([child.channel], [], [], 0)[0]:

@@ -131,6 +131,7 @@ class MountRecord:
     lacks: str = ""
     supervisor_pid: int = 0
     supervisor_ticks: int = 0
+    is_hard: bool = False
 
     @property
     def supervisor(self) -> Process:
@@ -150,7 +151,10 @@ class MountRecord:
         """Keep it for `umount`, whole or not at all."""
         path = _record_path(Path(self.point))
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_file(path, json.dumps(dataclasses.asdict(self)).encode())
+        fields = dataclasses.asdict(self)
+        if not self.is_hard:  # release 0.5.0 ignores a record that has this field
+            del fields["is_hard"]
+        write_file(path, json.dumps(fields).encode())
 
 
 def own_record(point: Path, cluster: str, log_file: str, *, supervised: bool = False) -> MountRecord:

@@ -81,7 +81,7 @@ class FileWriter:
         """
         if state.storing:
             failed = next((s.error for s in state.storing.values() if s.error and not s.behind), None)
-            if failed is not None:
+            if failed is not None and not self._session.outage.hides(failed):
                 raise type(failed)(failed.message) from failed
         size = state.stripe_size_bytes
         view = memoryview(data)
@@ -189,7 +189,9 @@ class FileWriter:
         earlier = state.storing.get(index)
         if earlier is not None:  # must be committed first, and lies under the new bytes
             await earlier.ended.wait()
-            if earlier.error is not None and not earlier.behind:
+            if earlier.error is not None and not (
+                earlier.behind or self._session.outage.hides(earlier.error)
+            ):
                 raise type(earlier.error)(earlier.error.message) from earlier.error
             self._take_back_failed(state, index)
         await self._slots.acquire()

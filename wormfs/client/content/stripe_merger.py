@@ -107,17 +107,18 @@ class StripeMerger:
 
     async def _fill_base(self, state: InodeState, index: int, buffer: bytearray) -> list[tuple[int, int]]:
         """Read a stripe's committed bytes into `buffer`. Returns the ranges (start, end) that hold data."""
+        failures: list[float] = []
         while True:
             attempts = self._session.attempts
             before, held = _sources(state, index), state.committed_ranges(index)
             try:
                 await self._reader.fill_base(state, index, buffer)
-            except TooFewChunksError:
+            except TooFewChunksError as error:
                 await self._maps.fetch(state, index)  # waits for the master
                 await self.have_map(state, index)
                 # Try again if a node was restarted, or if an unanswered own commit replaced the stripe.
                 if self._session.attempts == attempts and _sources(state, index) == before:
-                    if not await self._session.pause_for_disks():
+                    if not await self._session.pause_for_disks(error, failures):
                         raise
                     await self.have_map(state, index)
             else:

@@ -18,7 +18,15 @@ from wormfs.client.content.true_stripes import read_true
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import get_codec
-from wormfs.core.errors import ChunksRefusedError, NotFoundError, RefusedError, TooFewChunksError, WormError
+from wormfs.core.errors import (
+    ChunksOfflineError,
+    ChunksRefusedError,
+    NotFoundError,
+    RefusedError,
+    TooFewChunksError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.model.sealing import coded_length_bytes
 from wormfs.core.types import ChunkKey
@@ -124,9 +132,7 @@ class StripeReader:
             # Raised outside the nursery, which would wrap the error in an exception group.
             missing = [j for j in wanted if j not in gather.have]
             if missing and len(gather.have) < gather.needed:
-                refused = any(isinstance(error, RefusedError) for error in gather.problems.values())
-                kind = ChunksRefusedError if refused else TooFewChunksError
-                raise kind(self._explain(stripe, gather))
+                raise self._kind_of_failure(stripe, gather)(self._explain(stripe, gather))
             if missing:
                 self._rebuild(stripe, gather, missing, wanted)
                 for j in fetch.slow.difference(gather.have):
@@ -183,6 +189,15 @@ class StripeReader:
                 while fetch.fresh_in_flight + len(gather.have) < gather.needed and start_next():
                     pass
                 hedge_at_s = trio.current_time() + self._options.hedge_s
+
+    def _kind_of_failure(self, stripe: types_pb2.Stripe, gather: _Gather) -> type[TooFewChunksError]:
+        if any(isinstance(error, RefusedError) for error in gather.problems.values()):
+            return ChunksRefusedError
+        offline = sum(
+            isinstance(error, UnavailableError) or stripe.disks[chunk] in self._peers.offline_disks
+            for chunk, error in gather.problems.items()
+        )
+        return ChunksOfflineError if len(gather.have) + offline >= gather.needed else TooFewChunksError
 
     def _explain(self, stripe: types_pb2.Stripe, gather: _Gather) -> str:
         causes = "; ".join(f"chunk {j}: {gather.problems[j].message}" for j in sorted(gather.problems))

@@ -136,8 +136,10 @@ class StripeWriter:
         """
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
         may_compress = index < OVERLAY_FIRST_INDEX or is_pack
-        return await self._store(
-            inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, may_compress
+        return await self._session.outage.store(
+            lambda: self._store(
+                inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, may_compress
+            )
         )
 
     async def store_pack(

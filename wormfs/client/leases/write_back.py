@@ -57,8 +57,13 @@ class WriteBack:
         options: ClientOptions,
         ready: Callable[[InodeState], Awaitable[None]],
         sync: Callable[[], Awaitable[None]],
+        hides: Callable[[WormError], bool] = lambda _: False,
     ) -> None:
-        """`ready` acquires an inode's write lease while its lock is held. `sync` syncs the master's log."""
+        """`ready` acquires an inode's write lease while its lock is held. `sync` syncs the master's log.
+
+        `hides`: whether writers go on waiting after this error.
+        """
+        self._hides = hides
         self._writer = writer
         self._nursery = nursery
         self._options = options
@@ -104,7 +109,7 @@ class WriteBack:
             if memory.dirty_bytes <= limit_bytes or memory.of(writing) <= limit_bytes // memory.files:
                 return
             error = writing.turn.error
-            if error is not None:
+            if error is not None and not self._hides(error):
                 raise type(error)(error.message) from error
             with trio.move_on_after(LOOK_AGAIN_S):
                 await self._turn_ended.wait()

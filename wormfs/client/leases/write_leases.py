@@ -136,7 +136,7 @@ class WriteLeases:
 
     async def flush(self, state: InodeState) -> None:
         """Commit all dirty bytes. The caller holds the lock."""
-        deadline_s = trio.current_time() + self._options.deadline_s
+        deadline_s, tries = trio.current_time() + self._options.deadline_s, 0
         while state.has_dirty:
             try:
                 await self.ensure(state)
@@ -144,9 +144,14 @@ class WriteLeases:
                     await self._maps.ensure(state, index)
                 await self._writer.flush(state)
             except (StaleError, SessionExpiredError):  # get the lost lease again: the file may be unchanged
-                if trio.current_time() > deadline_s:
+                tries += 1  # one try of a hard mount may last for a whole outage
+                if trio.current_time() > deadline_s and (tries > LEASE_TRIES or not self._options.hard):
                     raise
                 state.write_lease_ended()
+                await trio.sleep(FLUSH_AGAIN_S)
+            except UnavailableError:
+                if not self._options.hard:
+                    raise
                 await trio.sleep(FLUSH_AGAIN_S)
             else:
                 return
@@ -178,11 +183,15 @@ class WriteLeases:
         losses = self.losses
         if self._settled_losses == losses:
             return
-        with trio.move_on_after(SETTLE_LEASES * self._session.lease.length_s):
-            async with trio.open_nursery() as nursery:
-                for state in self._inodes.states.values():
-                    if state.leases.in_doubt and state.has_dirty:
-                        nursery.start_soon(self._settle_doubt, state)
+        while True:
+            was_out = self._session.outage.is_waited_out
+            with trio.move_on_after(SETTLE_LEASES * self._session.lease.length_s) as scope:
+                async with trio.open_nursery() as nursery:
+                    for state in self._inodes.states.values():
+                        if state.leases.in_doubt and state.has_dirty:
+                            nursery.start_soon(self._settle_doubt, state)
+            if not (scope.cancelled_caught and (was_out or self._session.outage.is_waited_out)):
+                break
         self._settled_losses = max(self._settled_losses, losses)
 
     async def _settle_doubt(self, state: InodeState) -> None:

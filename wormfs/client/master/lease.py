@@ -106,6 +106,11 @@ class SessionLease:
             limit_s = min(limit_s, owed.limit_s)
         self._owed[recall] = _Owed(limit_s, connection)
 
+    def recalls_extended(self, sent_s: float) -> None:
+        """The master has restarted the time limits of all recalls, for a renewal that was sent then."""
+        for owed in self._owed.values():
+            owed.limit_s = max(owed.limit_s, sent_s + RECALL_LIMIT_S - LEASE_MARGIN_S)
+
     def notified(self, recall: int) -> None:
         """The answer has left as a notice, which may be lost. The recall counts until a later renewal."""
         if owed := self._owed.get(recall):

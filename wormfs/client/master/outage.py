@@ -3,30 +3,56 @@
 An election or a restart of the master takes seconds: calls wait for that. But if too few servers are up to
 elect a master, somebody must start a server, so programs soon get an error. In a long outage, a call waits
 for one search only.
+
+The calls of a hard mount wait without limit, for the master and for disks.
 """
 
+import logging
+from collections.abc import Awaitable, Callable
 from math import inf
-from typing import Any
+from typing import Any, TypeVar
 
 import trio
 
-from wormfs.core.errors import DeadlineError, NoQuorumError, UnavailableError
+from wormfs.core.errors import (
+    ChunksOfflineError,
+    DeadlineError,
+    NoQuorumError,
+    StaleError,
+    TooFewDisksError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.rpc.methods import Method
+from wormfs.system.retry import retry
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 DISKS_PAUSE_S = 0.2
+HARD_PAUSE_S = 1.0
+LONG_PAUSE_S = 10.0
+"""Between a hard mount's attempts while there is no master: thousands of calls may wait."""
+MAP_LAG_S = 8.0
+"""A disk may fail so long before the cluster map shows it offline."""
+LATELY_S = 15.0
 
 
 class Outage:
     """Notes how each search for the master ended."""
 
-    def __init__(self, no_quorum_s: float, no_answer_s: float) -> None:
+    def __init__(self, no_quorum_s: float, no_answer_s: float, *, is_hard: bool = False) -> None:
         """How long calls wait if too few servers are up, and in any other outage.
 
         So no call fails when all servers restart together, or when the network is cut for a moment.
         """
-        self._no_quorum_s = no_quorum_s
-        self._no_answer_s = no_answer_s
+        self._is_hard = is_hard
+        self._no_quorum_s = inf if is_hard else no_quorum_s
+        self._no_answer_s = inf if is_hard else no_answer_s
+        self._waiting = trio.lowlevel.ParkingLot()
+        self._storing = 0
+        self._paused_s = -inf  # when a call last waited for disks
         self._since_s: float | None = None
         self._no_quorum_since_s: float | None = None
         self._last: UnavailableError | None = None
@@ -38,9 +64,68 @@ class Outage:
         """The master was reached. For `disks_expected_s` other servers may still be starting."""
         self._since_s = self._no_quorum_since_s = self._last = None
         self._disks_expected_until_s = trio.current_time() + disks_expected_s
+        self._waiting.unpark_all()
 
-    async def pause_for_disks(self) -> bool:
-        """After too few chunks could be read: wait a moment, if disks are expected. False: none are."""
+    async def pause(self, pause_s: float) -> None:
+        """Wait before the next attempt to ask the master. The session's renewals search for it meanwhile."""
+        if self._is_hard and self._since_s is not None:
+            with trio.move_on_after(LONG_PAUSE_S):
+                await self._waiting.park()
+        else:
+            await trio.sleep(pause_s)
+
+    def hides(self, error: WormError) -> bool:
+        """Whether writers are not told of this failure to store dirty data, which is stored again later."""
+        return self._is_hard and isinstance(error, UnavailableError | StaleError)
+
+    @property
+    def needs_disks(self) -> bool:
+        """Whether a hard mount may be unable to answer recalls while too many disks are offline."""
+        return bool(self._storing) or trio.current_time() < self._paused_s + LATELY_S
+
+    @property
+    def is_waited_out(self) -> bool:
+        """Whether calls of a hard mount are waiting for the master or for disks."""
+        return self._is_hard and (
+            self._since_s is not None or trio.current_time() < self._paused_s + LATELY_S
+        )
+
+    def disks_are_missing(self, why: str) -> None:
+        """A hard mount waits for disks."""
+        if trio.current_time() >= self._paused_s + 4 * LATELY_S:
+            log.warning("calls wait for the cluster: %s", why)
+        self._paused_s = trio.current_time()
+
+    async def store(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Store a stripe. A hard mount tries until enough disks are back."""
+        if not self._is_hard:
+            return await attempt()
+        self._storing += 1
+        try:
+            return await retry(
+                attempt,
+                on=(UnavailableError, TooFewDisksError),
+                pause_s=HARD_PAUSE_S,
+                failed=lambda error: self.disks_are_missing(error.message),
+            )
+        finally:
+            self._storing -= 1
+
+    async def pause_for_disks(
+        self, error: BaseException | None = None, failures: list[float] | None = None
+    ) -> bool:
+        """After too few chunks could be read: wait a moment, if disks are expected. False: none are.
+
+        `failures`: a list for one read, in which this notes when the chunks seemed to be lost.
+        """
+        if self._is_hard and failures is not None:
+            if isinstance(error, ChunksOfflineError):
+                self.disks_are_missing(error.message)
+                failures.clear()
+            failures.append(trio.current_time())
+            if failures[-1] < failures[0] + MAP_LAG_S:
+                await trio.sleep(HARD_PAUSE_S)
+                return True
         if trio.current_time() >= self._disks_expected_until_s:
             return False
         await trio.sleep(DISKS_PAUSE_S)

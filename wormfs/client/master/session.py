@@ -96,7 +96,7 @@ def _serves_packs(method: Method[Any, Any], request: Any) -> bool:
 class Session:
     """A client's session with the master.
 
-    Every method raises a subclass of UnavailableError after its deadline.
+    Every method raises a subclass of UnavailableError after its deadline. A hard mount has none.
     """
 
     def __init__(
@@ -117,8 +117,8 @@ class Session:
         self._linked = trio.Event()
         self._link: _SessionLink | None = None
         self._linking = trio.Lock()
-        self._outage = Outage(options.no_master_s, options.deadline_s)
-        self.pause_for_disks = self._outage.pause_for_disks
+        self.outage = Outage(options.no_master_s, options.deadline_s, is_hard=options.hard)
+        self.pause_for_disks = self.outage.pause_for_disks
         self._watch = LinkWatch(peers)
         self.connect_ahead = self._watch.connect_ahead
         self.clock = MasterClock()
@@ -193,6 +193,11 @@ class Session:
         """Whether there is a connection to the master, as far as is known."""
         return self.connection is not None
 
+    @property
+    def keeps_changes(self) -> bool:
+        """Whether the next master may need answered changes that this session has kept."""
+        return bool(len(self._kept) or self.own.unconfirmed_count)
+
     def check_master(self, what: str) -> None:
         """Raise NotSupportedError if the master is too old for the feature `what`."""
         if self.master_is_older:
@@ -216,7 +221,7 @@ class Session:
         caller = getattr(request, "caller", None)
         self.owner.query_begins(request)
         try:
-            return await self._call(method, request, caller, self._options.deadline_s)
+            return await self._call(method, request, caller, self._options.patience_s)
         finally:
             self.owner.query_ended(request)
 
@@ -236,7 +241,7 @@ class Session:
             caller.operation = operation
             if self._commands is not None:
                 slot = self._commands.begin(method, request)
-            reply = await self._call(method, request, caller, self._options.deadline_s)
+            reply = await self._call(method, request, caller, self._options.patience_s)
         except (UnavailableError, CallerGoneError, trio.Cancelled):
             if method is METADATA_COMMIT_WRITE:
                 self._operations.keep(operation)
@@ -284,7 +289,7 @@ class Session:
         await self._wait_for_delegated(self.own.wait_sent)
 
     async def _wait_for_delegated(self, wait: Callable[[], Awaitable[None]]) -> None:
-        with trio.move_on_after(self._options.deadline_s):
+        with trio.move_on_after(self._options.patience_s):
             await wait()
             return
         raise DeadlineError(f"the master did not confirm changes within {self._options.deadline_s:g} s")
@@ -384,14 +389,14 @@ class Session:
                     if not first or BY_METHOD[method].of_one_session:
                         raise
                     incarnation = 0  # the master refused it, so it was not done: the next session sends it
-                self._outage.check(method)
+                self.outage.check(method)
                 left_s = deadline_s - trio.current_time()
                 if left_s <= 0:
                     asked = method.name.rpartition("/")[2]
                     raise DeadlineError(
                         f"the master did not answer {asked} within {timeout_s:g} s: {error.message}"
                     ) from error
-                await trio.sleep(min(pause_s * (0.5 + self._random.random()), left_s))
+                await self.outage.pause(min(pause_s * (0.5 + self._random.random()), left_s))
                 pause_s = min(pause_s * 2, RETRY_PAUSE_MAX_S)
 
     async def _prepare(self, method: Method[Any, Rep], request: Any) -> CallReply[Rep] | None:
@@ -471,16 +476,16 @@ class Session:
             link.connection.close()
 
     async def _relink(self, deadline_s: float) -> _SessionLink:
-        failed_before = self._outage.search_count
+        failed_before = self.outage.search_count
         with trio.move_on_at(deadline_s):
             async with self._linking:
                 link = self._link
                 if link is not None and not link.connection.closed.is_set():
                     return link
-                if self._outage.search_count != failed_before:  # another task searched meanwhile
-                    self._outage.raise_again()
+                if self.outage.search_count != failed_before:  # another task searched meanwhile
+                    self.outage.raise_again()
                 return await self._dial()
-        raise DeadlineError(self._outage.why)
+        raise DeadlineError(self.outage.why)
 
     async def _dial(self) -> _SessionLink:
         self._link = None
@@ -489,7 +494,7 @@ class Session:
         try:
             connection = self._watch.take_found() or await self._peers.reach_master()
         except UnavailableError as error:
-            self._outage.goes_on(error)
+            self.outage.goes_on(error)
             raise
         pushes_before = self.recalls.connected()
         connection.on_push = partial(self._on_push, connection, pushes_before)
@@ -507,6 +512,7 @@ class Session:
             attempt=self._first_attempt + self._attempt,
             is_supervised=self._record is not None,
             takes_over=self._takes_over,
+            is_hard=self._options.hard,
             label=self._label,
             open_inodes=self.owner.open_inodes(),
             write_leases=self.owner.write_leases(),
@@ -583,14 +589,14 @@ class Session:
         self.lease.extend(sent_s)
         if self._record is not None:
             self._record.extend(self.lease.valid_s(), reply)
-        self._outage.ended(reply.disks_expected_ms / 1000)
+        self.outage.ended(reply.disks_expected_ms / 1000)
         self._link = _SessionLink(connection, self._incarnation, pushes_before)
         self._linked.set()
         return self._link
 
     async def have_leases(self) -> None:
         """Wait until the session's leases are valid. UnavailableError if that takes too long."""
-        with trio.move_on_after(self._options.deadline_s):
+        with trio.move_on_after(self._options.patience_s):
             await self.lease.wait_extended()
             return
         raise DeadlineError("the session's lease was not renewed within the deadline")
@@ -657,7 +663,7 @@ class Session:
         self._linked = trio.Event()
         sent_s = trio.current_time()
         request = metadata_pb2.RenewSessionRequest(
-            session_id=self._session_id, activity=self.report_activity()
+            session_id=self._session_id, activity=self.report_activity(), needs_disks=self.outage.needs_disks
         )
         try:
             reply = await self._ask(link, METADATA_RENEW_SESSION, request, sent_s + patience_s)
@@ -669,6 +675,9 @@ class Session:
         self._is_watched = reply.message.watched and bool(request.activity)
         if reply.message.known:
             self.clock.synchronize(reply.message.time_ns)
+            if reply.message.recalls_extended:
+                self.outage.disks_are_missing("too many disks are offline")
+                self.lease.recalls_extended(sent_s)
             self.lease.renewed(sent_s, link.connection)
             if self._record is not None:
                 self._record.extend(self.lease.valid_s())

@@ -57,6 +57,7 @@ class FlushRequests:
         if not self._session.own.is_sent:
             await self._session.send_own()
         await self._locks.wait_reported()
+        self._session.owner.check_heard()  # a loss is reported once, so not to a caller that is gone
         self._report_loss(state)
         if handle.number in self._locks.damaged.writers.get(state.inode, ()):
             raise damage_error(state.inode)
@@ -83,6 +84,7 @@ class FlushRequests:
                 else:
                     await self._leases.flush(state)
             except WormError as error:
+                self._session.owner.check_heard()
                 if error is state.lost:  # the bytes are dropped, and this error reports it
                     state.lost = state.failure = None
                     self._inodes.loss_reported(state.inode)
@@ -99,6 +101,7 @@ class FlushRequests:
         handle.state.gate.append_rest.end(handle)
         if not await self._commit_dirty(handle.state, sync=True):
             await self._session.sync()
+        self._session.owner.check_heard()
         if handle.inode in self._locks.damaged.writers:
             self._losses.take(handle.inode)
             self._locks.damaged.told(handle.inode, handle.number)
@@ -117,6 +120,7 @@ class FlushRequests:
         take_losses = partial(self._losses.take_for_directory, inode)
         await self._flush_all(take_losses)
         await self._session.sync()
+        self._session.owner.check_heard()
         if take_losses():
             raise DataLossError(f"inode {inode}: {LOST}")
 
@@ -128,6 +132,7 @@ class FlushRequests:
         take_losses = self._losses.has_any if keeps_losses else self._losses.take_any
         await self._flush_all(take_losses)
         await self._session.sync()
+        self._session.owner.check_heard()
         if take_losses():
             raise DataLossError(LOST)
 
@@ -145,6 +150,7 @@ class FlushRequests:
                 if failed is None:
                     failed, is_loss = error, error is state.lost
         if failed is not None:
+            self._session.owner.check_heard()
             if is_loss:
                 take_losses()
             raise failed

@@ -72,13 +72,15 @@ class ReadRequests:
         length_bytes = min(length_bytes, max(0, state.size_bytes - offset_bytes))
         if length_bytes == 0:
             return b""
+        failures: list[float] = []
         while True:
             try:
                 return await self._read_range(handle, offset_bytes, length_bytes)
             except DataLossError as error:
                 lacks_chunks = isinstance(error.__cause__, TooFewChunksError)
-                if not (lacks_chunks and await self._session.pause_for_disks()):
+                if not (lacks_chunks and await self._session.pause_for_disks(error.__cause__, failures)):
                     raise
+                self._session.owner.check_heard()
 
     async def _read_range(self, handle: Handle, offset_bytes: int, length_bytes: int) -> Buffer:
         """Read a range that the file had a moment ago."""

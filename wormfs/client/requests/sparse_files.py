@@ -1,5 +1,6 @@
 """Holes in files: allocating ranges and punching holes. The rules for holes are in core/layout/holes.py."""
 
+from math import inf
 from typing import Any
 
 import trio
@@ -73,12 +74,13 @@ class SparseFiles:
         """Punch a hole or change the size, after all earlier writes are committed."""
         self._session.check_master("allocating and punching")
         request.caller.SetInParent()
-        deadline_s = trio.current_time() + self._deadline_s
+        deadline_s = inf  # from the first refusal on: a hard mount may have waited long for that
         while True:
             async with locked_for_writing(state):
                 try:
                     return await self._punch(state, request)
                 except StaleError:  # the write lease was lost on the way
+                    deadline_s = min(deadline_s, trio.current_time() + self._deadline_s)
                     if trio.current_time() > deadline_s:
                         raise
                     state.write_lease_ended()

@@ -86,6 +86,7 @@ class SessionLeases:
     opens: dict[int, int] = field(default_factory=dict)
     recalls: dict[int, Recall] = field(default_factory=dict)
     expired_s: float = math.inf  # when its leases were lost; inf while it has them
+    keep_s: float = 0.0  # it may come back for so long, if that is longer than other sessions may
 
 
 class LeaseTable:
@@ -267,7 +268,7 @@ class LeaseTable:
         return [
             number
             for number in self.expired_sessions
-            if self.sessions[number].expired_s + self.keep_s <= now_s
+            if self.sessions[number].expired_s + max(self.keep_s, self.sessions[number].keep_s) <= now_s
         ]
 
     def prolong(self, pause_s: float) -> None:
@@ -278,6 +279,12 @@ class LeaseTable:
             for key, recall in session.recalls.items():
                 later = replace(recall, limit_s=recall.limit_s + pause_s)
                 session.recalls[key] = self.recalls[key] = later
+
+    def extend_recalls(self, number: int, now_s: float) -> None:
+        """Restart the time limits of a session's recalls."""
+        recalls = self.sessions[number].recalls
+        for key, recall in recalls.items():
+            recalls[key] = self.recalls[key] = replace(recall, limit_s=now_s + self.recall_limit_s)
 
     def age(self, now_s: float) -> None:
         """Drop read leases that have expired. Call this several times in a lease's length."""

@@ -25,7 +25,7 @@ LOCK_STATE_CIRCLE: LockState
 LOCK_STATE_WAITS: LockState
 
 class OpenSessionRequest(_message.Message):
-    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "features", "reads_holes", "reads_sealed", "reads_patches", "knows_acls", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "is_relayed", "number_grants", "is_supervised", "takes_over")
+    __slots__ = ("session_id", "label", "open_inodes", "write_leases", "cached_ms", "keeps_entries", "kept_entries", "keeps_others", "gives_way", "attempt", "has_kernel", "locks", "features", "reads_holes", "reads_sealed", "reads_patches", "knows_acls", "reads_shared", "share", "identity", "unsaved", "answers_itself", "exclusive_leases", "answers_in_share", "is_relayed", "number_grants", "is_supervised", "takes_over", "is_hard")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     OPEN_INODES_FIELD_NUMBER: _ClassVar[int]
@@ -54,6 +54,7 @@ class OpenSessionRequest(_message.Message):
     NUMBER_GRANTS_FIELD_NUMBER: _ClassVar[int]
     IS_SUPERVISED_FIELD_NUMBER: _ClassVar[int]
     TAKES_OVER_FIELD_NUMBER: _ClassVar[int]
+    IS_HARD_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     label: str
     open_inodes: _containers.RepeatedScalarFieldContainer[int]
@@ -82,7 +83,8 @@ class OpenSessionRequest(_message.Message):
     number_grants: _containers.RepeatedCompositeFieldContainer[NumberGrant]
     is_supervised: bool
     takes_over: bool
-    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., is_relayed: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ..., is_supervised: _Optional[bool] = ..., takes_over: _Optional[bool] = ...) -> None: ...
+    is_hard: bool
+    def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., is_relayed: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ..., is_supervised: _Optional[bool] = ..., takes_over: _Optional[bool] = ..., is_hard: _Optional[bool] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
     __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive", "cache_ms", "disks_expected_ms", "outlives_process", "expired_writes", "trusts_claims")
@@ -142,26 +144,30 @@ class MountedShare(_message.Message):
     def __init__(self, name: _Optional[str] = ..., root: _Optional[int] = ..., read_only: _Optional[bool] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ...) -> None: ...
 
 class RenewSessionRequest(_message.Message):
-    __slots__ = ("session_id", "forgotten", "activity")
+    __slots__ = ("session_id", "forgotten", "activity", "needs_disks")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     ACTIVITY_FIELD_NUMBER: _ClassVar[int]
+    NEEDS_DISKS_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     forgotten: _containers.RepeatedScalarFieldContainer[int]
     activity: bytes
-    def __init__(self, session_id: _Optional[int] = ..., forgotten: _Optional[_Iterable[int]] = ..., activity: _Optional[bytes] = ...) -> None: ...
+    needs_disks: bool
+    def __init__(self, session_id: _Optional[int] = ..., forgotten: _Optional[_Iterable[int]] = ..., activity: _Optional[bytes] = ..., needs_disks: _Optional[bool] = ...) -> None: ...
 
 class RenewSessionReply(_message.Message):
-    __slots__ = ("known", "settled_sequence", "time_ns", "watched")
+    __slots__ = ("known", "settled_sequence", "time_ns", "watched", "recalls_extended")
     KNOWN_FIELD_NUMBER: _ClassVar[int]
     SETTLED_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
     WATCHED_FIELD_NUMBER: _ClassVar[int]
+    RECALLS_EXTENDED_FIELD_NUMBER: _ClassVar[int]
     known: bool
     settled_sequence: int
     time_ns: int
     watched: bool
-    def __init__(self, known: _Optional[bool] = ..., settled_sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., watched: _Optional[bool] = ...) -> None: ...
+    recalls_extended: bool
+    def __init__(self, known: _Optional[bool] = ..., settled_sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., watched: _Optional[bool] = ..., recalls_extended: _Optional[bool] = ...) -> None: ...
 
 class CloseSessionRequest(_message.Message):
     __slots__ = ("session_id",)
