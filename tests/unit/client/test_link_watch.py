@@ -21,8 +21,10 @@ class Connection:
         self.is_relayed = False
         self.closed = trio.Event()
         self._delay_s = delay_s
+        self.calls = 0
 
     async def call(self, *_: object, timeout_s: float) -> Any:
+        self.calls += 1
         with trio.move_on_after(timeout_s):
             await trio.sleep(self._delay_s)
             return type("Reply", (), {"message": cluster_pb2.ClusterMap()})
@@ -61,4 +63,16 @@ async def test_a_slow_connection_is_kept_and_a_dead_one_is_not(
     await trio.sleep(4.0)
     assert connection.closed.is_set() == given_up
     assert (watch.take_found() is not None) == given_up
+    nursery.cancel_scope.cancel()
+
+
+async def test_a_master_that_keeps_a_call_waiting_is_asked_once_a_second(
+    autojump_clock: MockClock, nursery: trio.Nursery
+) -> None:
+    watch = LinkWatch(cast("PeerTable", Peers("master:1", search_s=0.3)))
+    connection = Connection("master:1", 0.01)
+    nursery.start_soon(watch.run)
+    watch.begin(cast("StreamConnection", connection))
+    await trio.sleep(5.0)
+    assert connection.calls == 5
     nursery.cancel_scope.cancel()

@@ -124,10 +124,10 @@ class LinkWatch:
                     await trio.sleep(SLOW_FACTOR * (trio.current_time() - began_s))
             probing.cancel_scope.cancel()
         if found is None:
-            return good
+            return not good
         if good or connection.closed.is_set() or not self._hangs(connection):
             found.close()
-            return good
+            return not good
         self._switch(connection, found)
         return True
 
