@@ -202,7 +202,17 @@ class FileSystem:
             self._kernel,
             options,
         )
-        flushing = FlushRequests(session, inodes, leases, locks, self.losses, self.own, self.pages, options)
+        flushing = FlushRequests(
+            session,
+            inodes,
+            leases,
+            locks,
+            self.losses,
+            self.own,
+            self.pages,
+            options,
+            is_heard=self._kernel.is_heard,
+        )
         sparse = SparseFiles(session, inodes, self.caches, leases, writer, writing, locks, options)
         search = DataSearch(session, maps)
         sharing = StripeSharer(session, inodes, leases, sparse, locks)

@@ -11,7 +11,7 @@ import trio.testing
 
 from tests.unit.client.masters import masters
 from tests.waiting import until
-from wormfs.core.errors import CallerGoneError
+from wormfs.core.errors import CallerGoneError, DataLossError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.rpc.methods import METADATA_SET_ATTR
 
@@ -93,3 +93,15 @@ async def test_a_write_of_a_program_that_was_killed_is_not_taken_any_more(tmp_pa
         await one.fs.fsync(handle)
         assert made.machine.content.inline_bytes(handle.inode) == 6
         assert bytes(await one.fs.read(handle, 0, 100)) == b"before"
+
+
+async def test_an_interrupted_fsync_leaves_a_loss_for_the_next_one(tmp_path: Path) -> None:
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
+        one.fs.leases.note_lost(handle.state, DataLossError("dropped"))
+        one.kernel.heard = False
+        await one.fs.fsync(handle)
+        await one.fs.flush(handle)
+        one.kernel.heard = True
+        with pytest.raises(DataLossError, match="dropped"):
+            await one.fs.fsync(handle)

@@ -33,7 +33,10 @@ class FlushRequests:
         own: DelegatedOperations,
         pages: PageLeases,
         options: ClientOptions,
+        is_heard: Callable[[], bool] = lambda: True,
     ) -> None:
+        """`is_heard`: as in KernelCache. A loss is reported once, so never to a caller that is gone."""
+        self._is_heard = is_heard
         self._session = session
         self._inodes = inodes
         self._leases = leases
@@ -57,7 +60,8 @@ class FlushRequests:
         if not self._session.own.is_sent:
             await self._session.send_own()
         await self._locks.wait_reported()
-        self._session.owner.check_heard()  # a loss is reported once, so not to a caller that is gone
+        if not self._is_heard():
+            return
         self._report_loss(state)
         if handle.number in self._locks.damaged.writers.get(state.inode, ()):
             raise damage_error(state.inode)
@@ -84,7 +88,8 @@ class FlushRequests:
                 else:
                     await self._leases.flush(state)
             except WormError as error:
-                self._session.owner.check_heard()
+                if not self._is_heard():
+                    raise
                 if error is state.lost:  # the bytes are dropped, and this error reports it
                     state.lost = state.failure = None
                     self._inodes.loss_reported(state.inode)
@@ -101,7 +106,8 @@ class FlushRequests:
         handle.state.gate.append_rest.end(handle)
         if not await self._commit_dirty(handle.state, sync=True):
             await self._session.sync()
-        self._session.owner.check_heard()
+        if not self._is_heard():
+            return
         if handle.inode in self._locks.damaged.writers:
             self._losses.take(handle.inode)
             self._locks.damaged.told(handle.inode, handle.number)
@@ -120,8 +126,7 @@ class FlushRequests:
         take_losses = partial(self._losses.take_for_directory, inode)
         await self._flush_all(take_losses)
         await self._session.sync()
-        self._session.owner.check_heard()
-        if take_losses():
+        if self._is_heard() and take_losses():
             raise DataLossError(f"inode {inode}: {LOST}")
 
     async def sync(self, *, keeps_losses: bool = False) -> None:
@@ -132,8 +137,7 @@ class FlushRequests:
         take_losses = self._losses.has_any if keeps_losses else self._losses.take_any
         await self._flush_all(take_losses)
         await self._session.sync()
-        self._session.owner.check_heard()
-        if take_losses():
+        if self._is_heard() and take_losses():
             raise DataLossError(LOST)
 
     async def _flush_all(self, take_losses: Callable[[], bool]) -> None:
@@ -150,7 +154,6 @@ class FlushRequests:
                 if failed is None:
                     failed, is_loss = error, error is state.lost
         if failed is not None:
-            self._session.owner.check_heard()
-            if is_loss:
+            if is_loss and self._is_heard():
                 take_losses()
             raise failed
