@@ -16,7 +16,8 @@ version_of() { "$1" --version 2>/dev/null | sed -n 's/^etcd Version: //p' || tru
 # and its version begins with $2: after a newer series has run, there is no way back to the last release.
 unpack() (
   folder=$(mktemp -d -p "$work")
-  "$(dirname "$0")/unpack_debian.sh" "$folder" "$1" etcd-server && "$folder/usr/bin/etcd" --version && mv "$folder/usr/bin/etcd" "$work"
+  "$(dirname "$0")/unpack_debian.sh" "$folder" "$1" etcd-server && "$folder/usr/bin/etcd" --version &&
+    [[ $(version_of "$folder/usr/bin/etcd") == "${2:-}"* ]] && mv "$folder/usr/bin/etcd" "$work"
 ) >"$work/log" 2>&1 </dev/null
 
 why() { grep -m 1 '^E:' "$work/log" || tail -n 1 "$work/log"; }
