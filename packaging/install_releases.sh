@@ -2,7 +2,7 @@
 # Install two versions side by side, for tests/release. `make test-release` runs this.
 #   build/releases/new   the wheel of this working copy
 #   build/releases/old   the release that packaging/last-release names, with the dependencies of its lock file
-#                        and with etcd 3.4 of Debian 12, as it was shipped
+#                        and with the etcd that it shipped
 . "$(dirname "$0")/common.sh"
 
 # WORMFS_TEST_RELEASE chooses an earlier line of the file.
@@ -27,7 +27,8 @@ install_old() {
   git archive "$commit" | tar -x -C "$source"
   "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$source/dist" "$source"
   install_into "$releases/old" "$source/requirements.lock" "$source"/dist/*.whl
-  scripts/get_etcd.sh "$releases/old/bin/etcd" bookworm || fail "the test of the upgrade needs etcd 3.4"
+  case $old_version in 0.[34].*) debian=bookworm ;; *) debian=trixie ;; esac
+  scripts/get_etcd.sh "$releases/old/bin/etcd" $debian || fail "the test of the upgrade needs the etcd of Debian $debian"
   rm -rf "$source"
   echo "$commit" >"$releases/old/commit"
 }

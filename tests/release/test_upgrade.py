@@ -223,7 +223,7 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
         with (old / "note").open("ab") as file:
             file.write(b", after")
         cluster.unmount(old)
-        replace(1, OLD, codes=(1,))
+        replace(1, OLD, codes=(3,))
         assert any("upgrade WormFS" in line for line in cluster.log_tails(40))
         NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
         assert "waiting" not in NEW.ask(cluster, "upgrade", "status")
