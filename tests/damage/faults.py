@@ -51,3 +51,14 @@ def harm(path, random):
         else:
             at = file.truncate(random.choice((0, at, at, at - at % 4096)))
         return f"{how} at {at}"
+
+
+def flip_in_state(folder, text):
+    """Flip a bit wherever a node's state files have this text. False if they do not have it yet."""
+    is_found = False
+    for path in folder.glob("*/metadata/state/state.db*"):
+        with path.open("rb+") as file:
+            data, at = file.read(), -1
+            while (at := data.find(text, at + 1)) >= 0:
+                is_found = os.pwrite(file.fileno(), bytes([text[0] ^ 1]), at)
+    return is_found

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 import wormfs
-from tests.damage.faults import SEED, harm_any
+from tests.damage.faults import SEED, flip_in_state, harm_any
 from tests.harness import wait_until
 from tests.sampling import rounds
 from wormfs.client.calls import Target, call_any_node
@@ -91,22 +91,11 @@ def watched(request, module_cluster):
     made.cluster.tear_down()
 
 
-def flip_in_state(cluster, node, text):
-    """Flip a bit wherever the state's files have this text. False if they do not have it yet."""
-    is_found = False
-    for path in cluster.folder.glob(f"node-{node}/disk-*/metadata/state/state.db*"):
-        with path.open("rb+") as file:
-            data, at = file.read(), -1
-            while (at := data.find(text, at + 1)) >= 0:
-                is_found = os.pwrite(file.fileno(), bytes([text[0] ^ 1]), at)
-    return is_found
-
-
 @pytest.mark.timeout(300)
 def test_a_scrub_finds_a_flipped_bit_in_the_state_of_the_master(watched):
     cluster, master = watched.cluster, watched.cluster.master()
     watched.write("precious", bytes(range(200)))
-    wait_until(lambda: flip_in_state(cluster, master, b"precious"), "the state is committed")
+    wait_until(lambda: flip_in_state(cluster.disk(master).parent, b"precious"), "the state is committed")
     cluster.wormfs("scrub", "--deep")
 
     def is_reported():
