@@ -72,7 +72,7 @@ async def log_problem(log: EmbeddedLog) -> str:
         for first, following in pairwise([*firsts, last + 1]):
             if first in listed:
                 await trio.to_thread.run_sync(increments.verify, listed[first], disks, abandon_on_cancel=True)
-            elif following - 1 > (checkpoint.sequence if checkpoint else 0):
+            else:
                 for disk in disks:
                     await increments.read_segment(log.guard, disk, log.log_id, first, following - 1)
         for path in [checkpoint_path(disk, checkpoint.sequence) for disk in disks] if checkpoint else ():

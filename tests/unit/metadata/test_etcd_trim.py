@@ -129,7 +129,7 @@ async def test_entries_leave_when_three_replicas_hold_them_durably(
         assert await batches(one.client, one.keys) == list(range(last - 11, last + 1))
         assert await read_floor(one.client, one.keys) == trimmer.floor == last - 12
         left_bytes = sum(len(record.payload) for record in one.replica.log.read(last - 12))
-        assert left_bytes <= trimmer.log_bytes <= left_bytes + 12 * 8  # and a few bytes for each key
+        assert left_bytes <= trimmer.log_bytes <= left_bytes + 12 * (8 + 11)  # framing and checksum
         table.acknowledge("node-4", applied=last, durable=last)
         assert await trimmer.trim() == 11
         assert await batches(one.client, one.keys) == [last]  # the last batch always stays
