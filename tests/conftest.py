@@ -13,7 +13,7 @@ import hypothesis
 import pytest
 
 from tests import own_namespaces, process_guard, sampling
-from tests.harness import FORKED, Cluster
+from tests.harness import FORKED, SLOWDOWN, Cluster
 from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
 from wormfs.core.events import ClusterFormed
 from wormfs.core.state import Decision
@@ -25,8 +25,6 @@ _FIRST = ("tests/web/", "tests/storm/", "tests/sim/test_seeds")
 """The longest files: at the end they would run alone."""
 _LAST = ("tests/unit/codec/", "tests/unit/core/", "tests/unit/settings/", "tests/unit/store/")
 """Short tests that never wait: they keep all workers busy to the end."""
-_SLOWDOWN = int(os.environ.get("WORMFS_TEST_SLOWDOWN", "1"))
-"""Multiplies the time limit of each test, in an emulated machine."""
 _NOT_TRACED = re.compile(
     r"tests/((library|rest|web|cluster|csi|storm|fuse|property|unit/(client|etcd|fuse_client|rpc|store))/|sim/test_year)"
 )
@@ -73,10 +71,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if _NOT_TRACED.match(item.nodeid):
             item.add_marker(pytest.mark.no_cover)
-        if _SLOWDOWN > 1:
+        if SLOWDOWN > 1:
             limit = item.get_closest_marker("timeout")
             limit_s = limit.args[0] if limit else float(item.config.getini("timeout"))
-            item.add_marker(pytest.mark.timeout(limit_s * _SLOWDOWN), append=False)
+            item.add_marker(pytest.mark.timeout(limit_s * SLOWDOWN), append=False)
         if item.get_closest_marker("unsampled") and not sampling.runs_unsampled():
             item.add_marker(pytest.mark.skip(reason="a long one: WORMFS_ROUNDS=1, or make test-all"))
 

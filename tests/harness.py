@@ -18,7 +18,9 @@ from wormfs.system.mounts import read_record
 from wormfs.system.processes import find_process
 
 WORMFS = str(Path(sys.executable).parent / "wormfs")
-COMMAND_TIMEOUT_S = 90
+SLOWDOWN = int(os.environ.get("WORMFS_TEST_SLOWDOWN", "1"))
+"""Multiplies the time limits of tests in an emulated machine (tests/kernels)."""
+COMMAND_TIMEOUT_S = 90 * SLOWDOWN
 STATUS_CODES = (0, 4, 5)
 """`wormfs status` of a cluster that is healthy, degraded or failed; it has a master."""
 FORKED = ForkedCommands()
@@ -85,7 +87,7 @@ def is_on_ext4(path: Path) -> bool:
 
 def wait_until(condition: Callable[[], bool], what: str, timeout_s: float = 30) -> None:
     """For what only another process's state shows; prefer an event where there is one."""
-    deadline = time.monotonic() + timeout_s
+    deadline = time.monotonic() + timeout_s * SLOWDOWN
     while True:
         began_s = time.monotonic()
         if condition():

@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from tests.harness import mount_pid
+from tests.harness import SLOWDOWN, mount_pid
 from wormfs.client.leases.page_leases import TAKEOVERS
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(900)]
@@ -92,7 +92,7 @@ def programs(code, paths, count):
             started.append(stack.enter_context(program))
             stack.callback(program.kill)
         yield started
-        assert [each.wait(timeout=90 + count) for each in started] == [0] * len(started)
+        assert [each.wait(timeout=(90 + count) * SLOWDOWN) for each in started] == [0] * len(started)
 
 
 def start_together(started):
