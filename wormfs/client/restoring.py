@@ -94,11 +94,14 @@ def _restore_leases(journal: Journal, handles: list[Handle]) -> dict[InodeState,
         appends = left.rest_offset_bytes > 0 if left else state.inode in with_append
         if left is None:  # release 0.5.0 keeps none: claim what may be needed, and let the master decide
             is_needed = appends or state.has_dirty or state.kernel_pages is not None
-            left = LeftLease(state.attributes.change, is_needed, 0)
+            left = LeftLease(state.attributes.change, is_needed)
         state.attributes.change = left.base_change
         state.leases.write_granted()
         if not left.is_held:
             state.write_lease_ended()  # dirty data and the kernel's pages are in doubt
+        if left.has_stale_pages and state.kernel_pages is not None:
+            state.kernel_pages.lease_ended(left.base_change)
+            state.kernel_pages.stale = True
         state.leases.read_ended()
         state.kept_lease = KeptLease(journal, state.inode)
         state.kept_lease.rest_offset_bytes = left.rest_offset_bytes

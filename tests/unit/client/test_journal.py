@@ -188,11 +188,30 @@ async def test_a_late_process_recognises_the_commit_whose_reply_was_lost(tmp_pat
         assert not {each.kind for each in memory.records.values()} & {Kind.COMMIT, Kind.LEASE}
 
 
-async def _killed_within_an_append(memory, made, flags):
+async def test_stale_pages_stay_refused_and_cost_no_newer_write(tmp_path, monkeypatch):
+    monkeypatch.setattr(Kernel, "write_pages", lambda *_: trio.Event().wait())  # a page is locked
+    monkeypatch.setattr("wormfs.client.leases.page_leases.DROP_S", 0)
+    memory = Memory()
+    async with masters(tmp_path) as made:
+        async with memory.process(made) as (fs, _):
+            handle = await memory.create(fs, b"file")
+            fs.pages.opened(handle)
+            await _append_elsewhere(made, handle.inode)
+            await fs.write(handle, 5, b"newer")
+        async with memory.process(made) as (fs, (handle,)):
+            with pytest.raises(DataLossError):
+                await fs.write(handle, 0, b"stale", 0)
+            await fs.fsync(handle)
+            assert await contents(fs, ROOT_INODE) == {b"file": b"OTHERnewer"}
+
+
+async def _killed_within_an_append(memory, made, flags, *, in_doubt=False):
     async with memory.process(made) as (fs, _):
         handle = await memory.create(fs, b"log", os.O_WRONLY | os.O_APPEND | flags)
         await fs.write(handle, 0, bytes(4093))
         await fs.write(handle, 4093, b"one")
+        if in_doubt:
+            fs.session.owner.on_expiry()  # the mount's clock ends leases before the master's does
     return fs, handle.inode
 
 
@@ -201,12 +220,12 @@ async def _append_elsewhere(made, inode):
         await other.fs.write(await other.fs.open(inode, os.O_WRONLY | os.O_APPEND), 0, b"OTHER")
 
 
-@pytest.mark.parametrize("flags", [0, os.O_SYNC], ids=["dirty", "committed"])
+@pytest.mark.parametrize("piece", ["dirty", "committed", "in doubt"])
 @pytest.mark.parametrize("release", ["this", "last"])
-async def test_a_recall_waits_for_the_rest_of_the_last_process_s_append(tmp_path, flags, release):
-    memory = Memory()
+async def test_a_recall_waits_for_the_rest_of_the_last_process_s_append(tmp_path, piece, release):
+    memory, flags = Memory(), os.O_SYNC if piece == "committed" else 0
     async with masters(tmp_path) as made, trio.open_nursery() as nursery:
-        _, inode = await _killed_within_an_append(memory, made, flags)
+        _, inode = await _killed_within_an_append(memory, made, flags, in_doubt=piece == "in doubt")
         if release == "last":
             memory.as_of_last_release()
         nursery.start_soon(_append_elsewhere, made, inode)

@@ -212,15 +212,14 @@ class InodeState:
         leases, pages = self.leases, self.kernel_pages
         change, is_held = self.attributes.change, leases.can_write
         late = None if pages is None else pages.late
-        if (pages is not None and pages.stale) or (late is not None and late.stale):
-            change, is_held = 0, False
-        elif leases.in_doubt:
+        is_stale = (pages is not None and pages.stale) or (late is not None and late.stale)
+        if leases.in_doubt:
             change = leases.base_change
         elif late is not None and not is_held:
             change = max(late.base_change, leases.own_change)
         elif pages is not None and pages.leftovers and not is_held:
             change = max(pages.base_change, leases.own_change)
-        self.kept_lease.replace(change, is_held=is_held)
+        self.kept_lease.replace(change, is_held=is_held, has_stale_pages=is_stale)
 
     def keep_rest(self, offset_bytes: int) -> None:
         """Note in the journal where the rest of an append belongs; 0: none is expected."""

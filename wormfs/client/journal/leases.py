@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from wormfs.client.journal.records import Journal, Kind, Record
 
-_DATA = struct.Struct("=?Q")
+_DATA = struct.Struct("=?Q?")
 
 
 class LeftLease(NamedTuple):
@@ -17,7 +17,8 @@ class LeftLease(NamedTuple):
 
     base_change: int
     is_held: bool
-    rest_offset_bytes: int
+    rest_offset_bytes: int = 0
+    has_stale_pages: bool = False
 
     @classmethod
     def of(cls, record: Record) -> "LeftLease":
@@ -35,9 +36,9 @@ class KeptLease:
         self.rest_offset_bytes = 0
         """Where the rest of an append belongs (content/append_rest.py); 0 if none is expected."""
 
-    def replace(self, base_change: int, *, is_held: bool) -> None:
+    def replace(self, base_change: int, *, is_held: bool, has_stale_pages: bool) -> None:
         """`base_change`: the file's `change` over which this mount may commit; 0: it must not commit."""
-        data = _DATA.pack(is_held, self.rest_offset_bytes)
+        data = _DATA.pack(is_held, self.rest_offset_bytes, has_stale_pages)
         old, self._slot = self._slot, self._journal.keep(Kind.LEASE, self._inode, base_change, 0, data)
         self._journal.drop(old)
 

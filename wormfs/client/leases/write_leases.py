@@ -249,7 +249,7 @@ class WriteLeases:
         """Flush all bytes and end the write lease. No task may get it again until the master knows."""
         gate = state.gate
         async with gate.lock:
-            if not (state.leases.can_write and gate.append_rest.expected):
+            if not gate.append_rest.expected:  # also under a lease in doubt, which the rest checks
                 await self._end(state)
                 return
             gate.lease_returns()  # only the rest of that append gets the lock from here on
