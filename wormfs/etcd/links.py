@@ -98,10 +98,11 @@ class LinkProbe:
         return PROBE_S if self._packet_bytes else _REFRESH_S
 
     async def probe(self) -> None:
-        """Set `outcome` and `loses_large`. Raises OSError if there is no route."""
+        """Set `outcome` and `loses_large`."""
         is_stale = trio.current_time() >= self._refresh_s
         if is_stale:
-            self._packet_bytes = await packet_bytes(self.endpoint)
+            with suppress(OSError):  # no route or no name server: the last outcome must not stay for good
+                self._packet_bytes = await packet_bytes(self.endpoint)
         if not self._packet_bytes:
             return
         self.outcome = await race(self._read_large, self._read_small)

@@ -4,10 +4,12 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import cycle
 from math import inf
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
+from wormfs.etcd import links
 from wormfs.etcd.endpoints import EtcdEndpoints
 from wormfs.etcd.leader import relief
 from wormfs.etcd.links import Outcome, race
@@ -91,3 +93,15 @@ async def test_a_sick_member_is_asked_last_even_on_its_own_server():
     endpoints.all[1].failed()
     assert endpoints.best().address == "127.0.0.1:2"
     endpoints.close()
+
+
+async def test_a_link_recovers_while_its_name_cannot_be_resolved(autojump_clock, monkeypatch):
+    monkeypatch.setattr(links, "packet_bytes", AsyncMock(side_effect=[1500, OSError("no name server")]))
+    monkeypatch.setattr(links, "race", AsyncMock(side_effect=[Outcome.LOST, Outcome.PASSED]))
+    monkeypatch.setattr(links.LinkProbe, "_prepare", AsyncMock())
+    link = links.LinkProbe("server:2379", Mock(), b"probes/")
+    await link.probe()
+    assert link.loses_large
+    await trio.sleep(links.RECOVERY_S)
+    await link.probe()
+    assert (link.outcome, link.loses_large) == (Outcome.PASSED, False)

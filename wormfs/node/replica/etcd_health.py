@@ -115,8 +115,7 @@ class EtcdHealth:
     # --- links --------------------------------------------------------------------------------
 
     async def _probe(self, link: LinkProbe) -> None:
-        with suppress(OSError):  # no route: `status` names a member that does not answer
-            await link.probe()
+        await link.probe()
         self._publish()
         if sum(each.outcome is Outcome.LOST for each in self._links) > self._spare_count:
             async with trio.open_nursery() as nursery:
