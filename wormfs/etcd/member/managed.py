@@ -97,7 +97,9 @@ class ManagedMember:
         self._replacement = Replacement(metadata, cluster_name, self._data)
         self._suspended_s = 0.0
         self._has_crashed = False  # its last death pointed at its data
-        self._checker = NodeWorker("etcd-check", "compares the etcd member's keys with the others'", log)
+        self._checker = NodeWorker(
+            "etcd-check", "compares the etcd member's keys with the others'", log, level=logging.ERROR
+        )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the member running until `stop` or cancellation, which leaves it running.
@@ -202,6 +204,8 @@ class ManagedMember:
     def _make_folder(self) -> None:
         try:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            if not self._alone:  # else the old data may be the last
+                self._replacement.free_space(_FREE_BYTES)
             self._data.mkdir(mode=0o700, exist_ok=True)
             probe = self._folder / ".probe"
             probe.write_bytes(bytes(4096))
@@ -334,7 +338,13 @@ class ManagedMember:
         async with EtcdClient(options_of(self._metadata)) as client:
             is_wrong = self._metadata.member in await diverged(client)
         if is_wrong and process is self._process:
-            await self._replacement.begin("its keys differ from those of the other members")
+            reason = "its keys differ from those of the other members"
+            try:
+                await self._replacement.begin(reason)
+            except WormError as error:
+                raise UnavailableError(
+                    f"the etcd member is not replaced, although {reason}: {error.message}"
+                ) from None
             if self._process is not None:
                 self._process.send(signal.SIGKILL)
 

@@ -6,6 +6,7 @@ them is started. Each step can be repeated, so a node that crashes in between go
 """
 
 import logging
+import os
 import shutil
 from contextlib import suppress
 from pathlib import Path
@@ -39,7 +40,7 @@ class Replacement:
     @property
     def is_pending(self) -> bool:
         """Whether `make_room` must succeed before a member starts."""
-        return self._mark.exists()
+        return os.path.exists(self._mark)  # Path.exists raises on a failed disk
 
     async def begin(self, reason: str) -> None:
         """Give the member up, if the others are a healthy quorum without it."""
@@ -83,6 +84,14 @@ class Replacement:
         """Let the member start with the data that it has now. Raises OSError."""
         self._mark.unlink(missing_ok=True)
         fsync_folder(self._mark.parent)
+
+    def free_space(self, start_bytes: int) -> None:
+        """Empty the old data's folder, unless `start_bytes` and a new database fit beside it. Blocks."""
+        old = self._old_data / "member"
+        with suppress(OSError):  # the start reports a disk that fails
+            database_bytes = sum(each.stat().st_size for each in old.glob("snap/db"))
+            if shutil.disk_usage(self._old_data).free < start_bytes + database_bytes:
+                shutil.rmtree(old)
 
     async def clean_up(self) -> None:
         """Delete what a replacement has left. Call it when the member has a vote."""
