@@ -254,3 +254,22 @@ def test_lost_chunks_are_an_error_and_a_soft_mount_does_not_wait():
             await soft.statfs()
 
     simulate(story)
+
+
+def test_a_loss_that_only_a_killed_writer_met_is_reported_by_sync(monkeypatch):
+    async def story(site, fs):
+        await write(fs, b"file", b"first")
+        handle = await dirty(fs, b"file", b"stale")
+        await fs.session.confirm_own()
+        async with site.cut_off(fs):
+            with site.on(other := await site.mount()):
+                await write(other, b"file", b"newer")
+        with monkeypatch.context() as killed:
+            killed.setattr(SimKernel, "is_heard", lambda _: False)
+            with pytest.raises(DataLossError):
+                await fs.write(handle, 5, b"more")
+        await fs.release(handle)
+        with pytest.raises(DataLossError):
+            await fs.sync()
+
+    simulate(story)

@@ -97,8 +97,8 @@ class WriteRequests:
         except WormError as error:
             if flags == 0:  # the kernel does not write these pages again, and no program waits for the reply
                 self._losses.add_dropped(handle.inode)
-            elif error is handle.state.lost and not handle.flags & os.O_APPEND:  # see `_refuse_rest`
-                self._losses.forget_dropped(handle.inode)
+            elif error is handle.state.lost and self._kernel.is_heard() and not handle.flags & os.O_APPEND:
+                self._losses.forget_dropped(handle.inode)  # for appends, see `_refuse_rest`
             raise
 
     async def _write(self, handle: Handle, offset_bytes: int, data: Buffer, flags: int | None) -> int:
