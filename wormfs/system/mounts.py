@@ -180,11 +180,21 @@ def record_of_process(point: Path) -> MountRecord | None:
         if entry.name.isdigit():
             line = command_line(int(entry.name))
             ours = ["-m", "fuse_client", str(point)] in (line[1:4], line[2:5])  # without and with -P
-            process = find_process(int(entry.name)) if ours else None
+            process = find_process(int(entry.name)) if ours and not _has_other_mount(entry, point) else None
             if process is not None:
                 log_file = line[line.index("--log-file") + 1] if "--log-file" in line[:-1] else ""
                 return MountRecord(str(point), process.pid, process.start_ticks, "", log_file)
     return None
+
+
+def _has_other_mount(process: Path, point: Path) -> bool:
+    """Whether the path is another mount for this process in /proc, as it is in another container."""
+    own = {each.device for each in kernel_mounts() if each.point == point}
+    try:
+        its = {each.device for each in kernel_mounts(process / "mountinfo") if each.point == point}
+    except OSError:
+        return False  # it has ended
+    return bool(its) and its.isdisjoint(own)
 
 
 def lacking_mounts() -> list[str]:

@@ -131,3 +131,15 @@ def test_a_new_mount_with_the_same_device_number_is_no_holder(monkeypatch):
         other.stdout.readline()
         assert mounts.holder_elsewhere("0:99", "b:7400") != 0
         assert mounts.holder_elsewhere("0:99", "a:7400") == 0
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_the_same_path_in_another_container_may_be_another_mount(
+    point, mounted, process, monkeypatch, is_ours
+):
+    """With the host's PID namespace a container sees the mount processes of all others."""
+    theirs = KernelMount(point, mounted[0].device if is_ours else "0:12345", "b:7400")
+    monkeypatch.setattr(mounts, "kernel_mounts", lambda table=None: [theirs] if table else mounted)
+    monkeypatch.setattr(os, "statvfs", _failing(errno.ENOTCONN))
+    assert (record_of_process(point) is not None) == is_ours
+    assert clear_dead_mount(point) != is_ours
