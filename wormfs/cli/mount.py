@@ -169,6 +169,7 @@ def run_mount(arguments: argparse.Namespace) -> int:
 def run_umount(arguments: argparse.Namespace) -> int:
     """Unmount and wait for the mount process. Raises WormError when something is not written."""
     point = absolute_point(arguments.mountpoint)
+    is_forced = getattr(arguments, "force", False)  # callers of release 0.5.0 do not pass it
     record = read_record(point) or record_of_process(point)
     mounted = find_kernel_mount(point)
     if mounted is None:
@@ -178,12 +179,12 @@ def run_umount(arguments: argparse.Namespace) -> int:
         note = "had died, and what was not synced is lost; the dead mount is removed"
         print(f"wormfs: the mount process of {point} {note}", file=sys.stderr)
         return 0
-    elif arguments.force:
+    elif is_forced:
         unmount(point, lazy=True, force=True)
     else:
         _unmount_within(point, _WRITTEN_S)
     if record is not None:
-        if arguments.force:
+        if is_forced:
             _stop(record)
         _wait_written(point, record, mounted)
     return 0
