@@ -12,6 +12,7 @@ from trio.abc import Clock
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master import peers, search, side_by_side
+from wormfs.client.master.outage import Outage
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import UnavailableError
 from wormfs.node.registration import HEARTBEAT_S, NodeRegistration
@@ -111,6 +112,7 @@ class Master:
     """Places each stripe on all three disks, except those that the writer suspects."""
 
     session_id, allocation_epoch, cluster_id = 1, 1, ""
+    outage = Outage(no_quorum_s=5, no_answer_s=30)
 
     async def command(self, _: object, request: metadata_pb2.AllocateStripesRequest) -> CallReply[Any]:
         disks = [disk for disk in (1, 2, 3) if disk not in request.suspect_disks]

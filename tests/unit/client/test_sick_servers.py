@@ -13,6 +13,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master import peers
+from wormfs.client.master.outage import Outage
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError
 from wormfs.core.placement.new_stripes import DiskView, place_stripes
@@ -35,6 +36,7 @@ class Cluster:
         self.delays_s: dict[int, float] = {}  # by disk
         self.lost_over_bytes = inf  # on the way to server 3
         self.is_sending = False
+        self.outage = Outage(inf, inf)
         self.chunks: dict[bytes, tuple[bytes, bytes]] = {}
         self.abandoned: set[int] = set()
         self._stripe_count = 0
