@@ -255,15 +255,16 @@ class Disk:
     def failure(self, error: OSError, doing: str) -> WormError:
         """Return the error to raise for an OSError. After an I/O error the disk is taken offline."""
         code = error.errno or errno.EIO
-        text = f"{self.path}: {doing}: {error.strerror or error}"
+        problem = f"{doing}: {error.strerror or error}"
+        text = f"{self.path}: {problem}"
         if code in _FULL:
             return NoSpaceError(text)
         if code in _OUR_LIMITS:
             return UnavailableError(text)
         if code in _BROKEN and (self.online or self.may_return):  # a call that hung may fail in the end
             self.io_errors += 1
-            self.may_return = False
-        self.fail(f"{doing}: {error.strerror or error}", may_return=code in _GONE)
+            self.may_return, self.problem = False, problem
+        self.fail(problem, may_return=code in _GONE)
         return DiskError(text)
 
     def is_there(self) -> bool:
@@ -286,6 +287,8 @@ class Disk:
             if not self.online:
                 self._relock()
                 self._prepare()
+                if not self.may_return:  # a call that hung has failed meanwhile
+                    return
                 self.online, self.problem = True, ""
                 logger.warning("disk %d (%s) is back", self.number, self.path)
             self._measure_space()

@@ -78,3 +78,15 @@ async def test_a_chunk_does_not_count_as_deleted_while_its_cancelled_put_goes_on
     await put(store, other, 4096)
     assert await store.delete(1, [KEY, other]) == []
     assert chunk_files(folder) == []
+
+
+def test_a_write_that_fails_while_the_disk_is_taken_back_keeps_it_offline(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = open_disk(folder)
+    disk.fail("no answer", may_return=True)
+    error = OSError(errno.EIO, "Input/output error")
+    monkeypatch.setattr("wormfs.store.disk.sync_file_system", lambda _: disk.failure(error, "syncing"))
+    disk.check(probe=False)
+    disk.close()
+    assert (disk.online, disk.problem) == (False, "syncing: Input/output error")
