@@ -287,7 +287,8 @@ class Repair:
         trusted_count, owner_counts = disk_counts(usable)
         leaving = self._marked_out.disks() | self._nodes.drained
         servers = {disk.node for disk in disks if not disk.owner and disk.number not in leaving}
-        with_space = Counter(disk.node for disk in writable(usable, self._machine.cluster.policy))
+        sound = [disk for disk in usable if not disk.suspect and not disk.owner]
+        with_space = Counter(disk.node for disk in writable(sound, self._machine.cluster.policy))
         return Situation(
             self._machine.cluster.policies,
             offline,
@@ -295,6 +296,7 @@ class Repair:
             trusted_count,
             owner_counts=owner_counts,
             server_counts=[with_space[node] for node in servers],
+            suspect_count=trusted_count - len(sound),
             widen=trio.current_time() >= self._changed_s + self._settle_s(),
             registered=frozenset(info.number for info in self._machine.cluster.disks()),
         )

@@ -164,3 +164,19 @@ async def test_narrowing_leaves_the_last_space_to_users(tmp_path: Path) -> None:
         for disk in (1, 2, 3):
             servers.report(disk, ROOMY)
         await until(lambda: servers.shapes() == {(2, 2)}, "all are narrower", timeout_s=30)
+
+
+@pytest.mark.parametrize("layout", [(2, 2, 2), (6,)])
+async def test_widening_waits_for_a_slow_disk_that_it_needs(tmp_path: Path, layout: tuple[int, ...]) -> None:
+    async with servers_of(tmp_path, *layout) as servers:
+        await servers.write(range(1, 6))
+        nodes = servers.world.nodes
+        beat = pb.HeartbeatRequest(cluster_id=servers.world.machine.cluster.id, node=nodes.node_of(6))
+        for disk in (5, 6):
+            beat.disks.add(number=disk, state=pb.DISK_STATE_ONLINE, free_bytes=ROOMY, slow=disk == 6)
+        nodes.heartbeat(beat)
+        await servers.start()
+        status = servers.repair.status()
+        assert (status.waiting_stripes, status.stuck_stripes) == (0, 0)
+        servers.report(6, ROOMY)
+        await servers.becomes(layout)

@@ -47,6 +47,7 @@ class Situation:
         int
     ] = ()  # hosted disks that take new chunks, of each owner; not in `usable_count`
     server_counts: Sequence[int] = ()  # disks with space on each trusted server that stays; may be 0
+    suspect_count: int = 0  # those of `usable_count` that placement avoids, such as slow ones
 
     def must_survive_server(self, stripe: Stripe) -> bool:
         """Whether the stripe can survive a server, at least when all servers are back and have space."""
@@ -57,7 +58,7 @@ class Situation:
         k, owners = target_policy(stripe, self.policies).k, self.owner_counts if stripe.seal else ()
         if self.must_survive_server(stripe):
             return FailureDomains(list(filter(None, self.server_counts)), owners).surviving_k(k, stripe.m)
-        return widest_k(k, stripe.m, self.usable_count, owners)
+        return widest_k(k, stripe.m, self.usable_count - self.suspect_count, owners)
 
 
 def target_policy(stripe: Stripe, policies: Mapping[int, Policy]) -> Policy:
