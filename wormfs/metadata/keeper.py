@@ -299,7 +299,7 @@ class StateKeeper:
             if self.disk != left and left in copies:
                 state_files.discard([left])
         except DataLossError as error:
-            if self._asks_peer(error):
+            if descriptors.is_shortage(error) or self._asks_peer(error):
                 raise UnavailableError(error.message) from error
             raise
         finally:
@@ -493,6 +493,9 @@ class StateKeeper:
             self._log.drop([folder.parent.parent], problem)
         for disk in joining:
             self._log.copies.finish_join(disk)
+        if self.disk in joining:  # the new copy of the log has no mark yet
+            with suppress(OSError):
+                self._guard.call(self.disk, checksums_mark(self.disk).touch)
         self._log.checkpoint_stored(taken.info)
         self._needs_checkpoint = False
 

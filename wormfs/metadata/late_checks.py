@@ -21,6 +21,7 @@ from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.disks import checkpoint_path, segments
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.state.files import state_path
+from wormfs.system.descriptors import is_shortage
 from wormfs.system.machine import kernel_id
 
 AGAIN_S = 7 * 86400.0
@@ -77,9 +78,9 @@ async def log_problem(log: EmbeddedLog) -> str:
                     await increments.read_segment(log.guard, disk, log.log_id, first, following - 1)
         for path in [checkpoint_path(disk, checkpoint.sequence) for disk in disks] if checkpoint else ():
             await trio.to_thread.run_sync(checkpoints.verify, path, abandon_on_cancel=True)
-    except DiskHangError as error:  # that is no damage
-        raise UnavailableError(str(error)) from error
     except (OSError, DataLossError) as error:
+        if isinstance(error, DiskHangError) or is_shortage(error):  # that is no damage
+            raise UnavailableError(str(error)) from error
         if log.checkpoint is checkpoint and log.copy_disks() == disks:  # else the file is no longer needed
             return str(error)
     return ""

@@ -1,14 +1,16 @@
 """Damage to the files of the metadata gives no wrong answer, and is repaired."""
 
+import errno
 import shutil
 import sqlite3
 from contextlib import closing, suppress
+from pathlib import Path
 
 import pytest
 import trio
 
 from tests.unit.metadata.test_machine import Owner
-from wormfs.core.errors import DataLossError, DiskError
+from wormfs.core.errors import DataLossError, DiskError, UnavailableError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.metadata.state.files import state_path
@@ -180,3 +182,67 @@ def test_the_state_of_an_earlier_release_gets_checksums_without_an_alert(owner, 
         owner.machine = owner.opened()
         assert (owner.names(), damage.latest()) == (owner.before, "")
     test_a_flipped_name_is_not_served_after_a_start(owner)
+
+
+def test_the_old_state_of_a_disk_that_came_back_replaces_no_newer_entries(tmp_path):
+    one, two = disks = [tmp_path / "one", tmp_path / "two"]
+    for disk in disks:
+        disk.mkdir()
+    made = Owner(disks, copies=2)
+    made.machine.keeper.commit()
+    assert made.machine.keeper.disk == one
+    synced = shutil.copytree(two, tmp_path / "synced")
+    made.fill(0, 40)
+    made.machine.close()
+    shutil.rmtree(two)  # a power cut takes these entries, and the first disk is missing at the next start
+    synced.rename(two)
+    away = one.rename(tmp_path / "away")
+    made.machine = made.opened()
+    made.make(b"durable")
+    away.rename(one)
+    made.machine.keeper.replicate_now()
+    made.machine.close()
+    shutil.rmtree(two)
+    with closing(made.opened()) as made.machine:
+        assert made.names() == [b"durable"]
+
+
+def test_the_live_state_stays_usable_when_its_disk_gets_a_new_copy_of_the_log(tmp_path):
+    one, two = disks = [tmp_path / "one", tmp_path / "two"]
+    for disk in disks:
+        disk.mkdir()
+    made = Owner(disks, copies=2)
+    made.make(NAME)
+    made.machine.keeper.log.drop([one], "test")
+    made.machine.keeper.replicate_now()
+    made.machine.close()
+    shutil.rmtree(two)
+    flip_name(next(one.glob("metadata/snapshots/*")))
+    with closing(made.opened()) as made.machine:
+        assert made.names() == [NAME]
+
+
+def out_of_descriptors(_path):
+    raise OSError(errno.EMFILE, "Too many open files")
+
+
+async def test_a_rebuild_without_descriptors_waits_for_no_other_replica(owner, monkeypatch):
+    keeper = owner.machine.keeper
+    keeper.has_peers = True
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", out_of_descriptors)
+        with pytest.raises(UnavailableError):
+            keeper.rebuild_state("test")
+    assert not keeper.needs_peer
+    while keeper.is_lost:
+        await trio.sleep(0.05)
+        await keeper.care()
+    assert owner.names() == owner.before
+
+
+async def test_a_scrub_without_descriptors_reports_no_damage(owner, monkeypatch):
+    with damage.remembered(), monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", out_of_descriptors)
+        with pytest.raises(UnavailableError, match="Too many open files"):
+            await owner.machine.keeper.scrub()
+        assert damage.latest() == ""

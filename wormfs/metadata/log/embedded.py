@@ -256,7 +256,8 @@ class EmbeddedLog:
                     error = caught
                     continue
                 return
-        raise DataLossError(f"the metadata log behind {after} cannot be read: {error}")
+        cause = error if isinstance(error, Exception) else None
+        raise DataLossError(f"the metadata log behind {after} cannot be read: {error}") from cause
 
     def _read_copy(self, disk: Path, after: int) -> Iterator[LogRecord]:
         firsts = self.guard.call(disk, files.segments, disk)

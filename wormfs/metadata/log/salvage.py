@@ -12,7 +12,7 @@ from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata import page_checksums
 from wormfs.metadata.database import connect
 from wormfs.metadata.log.checkpoints import take, verify
-from wormfs.metadata.log.disks import checkpoint_path, state_path
+from wormfs.metadata.log.disks import checkpoint_path, checksums_mark, state_path
 
 logger = logging.getLogger(__name__)
 
@@ -22,8 +22,10 @@ def checkpoint_from_state(disks: Sequence[Path], log_id: str, log_end: int) -> b
 
     The copy reads each page against its checksum, so a damaged state is never stored.
     """
-    states = [path for path in map(state_path, disks) if page_checksums.sums_path(path).exists()]
-    if len(states) != 1 or page_checksums.VFS is None:  # one of two states may be of an abandoned history
+    # A disk that joined again has lost the mark, and its old state may be of an abandoned history.
+    marked = [disk for disk in disks if checksums_mark(disk).exists()]
+    states = [path for path in map(state_path, marked) if page_checksums.sums_path(path).exists()]
+    if len(states) != 1 or page_checksums.VFS is None:
         return False
     try:
         page_checksums.prepare(states[0])
