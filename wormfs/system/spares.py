@@ -2,13 +2,14 @@
 
 The files keep their formats, and admins and earlier releases may replace them. So a difference from the spare
 counts as damage only if the file is still the same inode, and either nobody has written it since, or the
-difference looks like no edit: one flipped bit, zeros, or a missing end.
+difference looks like no edit: one flipped bit, zeros, or a missing end other than whole PEM blocks.
 
 File `NAME.spare`, little endian: u64 inode, u64 inode generation, i64 mtime in ns, the content, u32 CRC32.
 """
 
 import fcntl
 import os
+import re
 import struct
 import threading
 from contextlib import suppress
@@ -22,6 +23,7 @@ from wormfs.system.durable import spare_name, write_file
 _HEADER = struct.Struct("<QQq")
 _CRC = struct.Struct("<I")
 _FS_IOC_GETVERSION = 0x80087601
+_PEM_END = re.compile(rb"-----END [A-Z0-9 ]+-----\s*\Z")
 _keeping: dict[Path, threading.Lock] = {}  # one for each file, so that a frozen disk holds up no other
 
 
@@ -95,6 +97,8 @@ def _is_damaged(found: _Version, spare: _Version) -> bool:
         return False
     if found.mtime_ns == spare.mtime_ns:
         return True
+    if spare.content.startswith(found.content) and _PEM_END.search(found.content):
+        return False  # a CA that an admin has removed must not be trusted again
     pairs = zip(found.content, spare.content, strict=False)
     flipped_bits = sum((new ^ old).bit_count() for new, old in pairs if new)
     return flipped_bits <= 1 and not any(found.content[len(spare.content) :])

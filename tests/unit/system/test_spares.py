@@ -63,3 +63,13 @@ def test_a_damaged_cluster_key_is_never_used(tmp_path):
     file.write_bytes(file.read_bytes().replace(b'"2"', b'"3"'))
     assert keys.printed() == printed
     assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {0o600}
+
+
+@pytest.mark.parametrize(("more_bytes", "is_edit"), [(0, True), (-1, True), (-3, False), (28, False)])
+def test_a_ca_that_an_admin_has_cut_off_stays_away(tmp_path, more_bytes, is_edit):
+    file, one = tmp_path / "trusted.pem", b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+    write_file(file, one * 2)
+    os.utime(file, (1, 1))
+    spares.keep(file)
+    os.truncate(file, len(one) + more_bytes)
+    assert spares.read(file) == (one[: len(one) + more_bytes] if is_edit else one * 2)
