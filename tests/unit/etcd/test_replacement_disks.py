@@ -4,6 +4,7 @@ import errno
 import logging
 import os
 import shutil
+import signal
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, MagicMock
 
@@ -11,8 +12,8 @@ import pytest
 import trio
 
 from tests.unit.etcd.test_etcd_member import free_endpoints, settings
-from wormfs.core.errors import DiskError
-from wormfs.etcd.member import managed
+from wormfs.core.errors import DiskError, UnavailableError
+from wormfs.etcd.member import changes, managed, replacement
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.member.replacement import Replacement
 
@@ -64,3 +65,44 @@ async def test_a_wrong_member_that_cannot_be_replaced_raises_the_alert(
         await member._checker.run(member._compare, 100)
     assert "keys differ" in member._checker.alert
     assert [each.levelno for each in caplog.records if "No space left" in each.message] == [logging.ERROR]
+
+
+@pytest.fixture
+def outvoted(metadata, monkeypatch):
+    """A running member whose keys differ from those of two healthy others."""
+    database = metadata.folder / "data/member/snap/db"
+    database.parent.mkdir(parents=True)
+    database.write_bytes(b"sound")
+    member = ManagedMember(metadata, cluster_name="test")
+    member._process = MagicMock()
+    for module in (managed, replacement):
+        monkeypatch.setattr(module, "EtcdClient", MagicMock())
+    monkeypatch.setattr(managed, "diverged", AsyncMock(return_value={metadata.member}))
+    own = MagicMock(votes=True, member=SimpleNamespace(id=1, name="one"))
+    monkeypatch.setattr(changes, "member_states", AsyncMock(return_value=[own]))
+    monkeypatch.setattr(changes, "healthy_voters", lambda _: (2, 2))
+    for step in ("remove_member", "add_member"):
+        monkeypatch.setattr(changes, step, AsyncMock())
+    return member
+
+
+async def test_the_database_of_an_outvoted_member_is_never_deleted(metadata, outvoted):
+    await outvoted._compare()
+    after_restart = Replacement(metadata, "test", metadata.folder / "data")
+    await after_restart.make_room()
+    after_restart.free_space(1 << 60)
+    await after_restart.clean_up()
+    assert [each.read_bytes() for each in metadata.folder.iterdir()] == [b"sound"]
+
+
+async def test_a_wrong_member_on_a_full_disk_stops_and_is_replaced_later(outvoted, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(replacement, "write_file", MagicMock(side_effect=OSError(errno.ENOSPC, "No space")))
+        with pytest.raises(UnavailableError, match="No space"):
+            await outvoted._compare()
+        outvoted._process.send.assert_called_once_with(signal.SIGKILL)
+        with pytest.raises(DiskError):
+            await outvoted._replacement.make_room()
+    assert (outvoted._replacement.is_pending, changes.remove_member.await_count) == (True, 0)
+    await outvoted._replacement.make_room()
+    assert (outvoted._replacement.is_pending, changes.add_member.await_count) == (False, 1)

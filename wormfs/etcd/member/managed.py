@@ -34,7 +34,7 @@ from wormfs.etcd.member import output as etcd_output
 from wormfs.etcd.member import process as etcd_process
 from wormfs.etcd.member.changes import correct_address, options_of, promote
 from wormfs.etcd.member.process import EtcdProcess
-from wormfs.etcd.member.replacement import Replacement
+from wormfs.etcd.member.replacement import OUTVOTED, Replacement
 from wormfs.etcd.tls import TlsFiles
 from wormfs.settings.node import MetadataConfig
 from wormfs.system.retry import retry
@@ -338,15 +338,15 @@ class ManagedMember:
         async with EtcdClient(options_of(self._metadata)) as client:
             is_wrong = self._metadata.member in await diverged(client)
         if is_wrong and process is self._process:
-            reason = "its keys differ from those of the other members"
             try:
-                await self._replacement.begin(reason)
+                await self._replacement.begin(OUTVOTED)
             except WormError as error:
                 raise UnavailableError(
-                    f"the etcd member is not replaced, although {reason}: {error.message}"
+                    f"the etcd member is not replaced, although {OUTVOTED}: {error.message}"
                 ) from None
-            if self._process is not None:
-                self._process.send(signal.SIGKILL)
+            finally:
+                if self._process is not None and self._replacement.is_pending:
+                    self._process.send(signal.SIGKILL)
 
     async def _wait_healthy(self) -> None:
         while True:  # etcd does not report this by itself

@@ -20,10 +20,19 @@ from wormfs.etcd.member import changes
 from wormfs.settings.node import MetadataConfig, peer_address
 from wormfs.system.durable import fsync_folder, write_file
 
+OUTVOTED = "its keys differ from those of the other members"
 _NOTICE = "its data was damaged, and its node replaces it"
 _NOTICE_S = 120
 """The notice in etcd outlives a server that is lost during the replacement by this time."""
 log = logging.getLogger(__name__)
+
+
+async def may_be_replacing(client: EtcdClient, cluster_name: str) -> bool:
+    """Whether any node replaces its member, or etcd cannot tell now. A node says so before it stops it."""
+    try:
+        return _NOTICE in (await notices.read(client, cluster_name)).values()
+    except WormError as error:
+        return isinstance(error, UnavailableError)
 
 
 class Replacement:
@@ -36,14 +45,16 @@ class Replacement:
         self._data = data
         self._old_data = data.with_name("data.damaged")
         self._mark = data.with_name("replacing")
+        self._unwritten_reason = ""  # while the disk refuses the mark
 
     @property
     def is_pending(self) -> bool:
         """Whether `make_room` must succeed before a member starts."""
-        return os.path.exists(self._mark)  # Path.exists raises on a failed disk
+        # Path.exists raises on a failed disk.
+        return bool(self._unwritten_reason) or os.path.exists(self._mark)
 
     async def begin(self, reason: str) -> None:
-        """Give the member up, if the others are a healthy quorum without it."""
+        """Give the member up, if the others are a healthy quorum without it. DiskError does not undo that."""
         if not self._others:
             raise UnavailableError("it is the only member: see `wormfs members recover`")
         states = await changes.member_states(self._metadata)
@@ -59,14 +70,17 @@ class Replacement:
             )
         await self._post_notice()
         try:
-            await trio.to_thread.run_sync(write_file, self._mark, f"{reason}\n".encode())
-        except OSError as error:
-            raise DiskError(f"{self._mark} cannot be written: {error.strerror}") from None
+            await self._write_mark(reason)
+        except DiskError:
+            self._unwritten_reason = reason
+            raise
         log.error("the etcd member's data is damaged, so a new member replaces it: %s", reason)
 
     async def make_room(self) -> None:
         """Remove the old member, which must not run, set its data aside, and add a learner."""
         await self._post_notice()
+        if self._unwritten_reason:
+            await self._write_mark(self._unwritten_reason)
         others = changes.replace_endpoints(self._metadata, self._others)
         own = self._own(await changes.member_states(others))
         try:
@@ -112,7 +126,26 @@ class Replacement:
         async with self._client() as client:
             await notices.post(client, self._cluster_name, self._metadata.member, _NOTICE, _NOTICE_S)
 
+    async def _write_mark(self, reason: str) -> None:
+        try:
+            await trio.to_thread.run_sync(write_file, self._mark, f"{reason}\n".encode())
+        except OSError as error:
+            raise DiskError(f"{self._mark} cannot be written: {error.strerror}") from None
+        self._unwritten_reason = ""
+
+    def _keep_database(self) -> None:
+        """The majority may be wrong: a leader's snapshot copies its damage to another member."""
+        database = self._data / "member/snap/db"
+        with suppress(FileNotFoundError, FileExistsError):
+            kept = self._data.with_name(f"outvoted-{database.stat().st_ino}.db")
+            kept.hardlink_to(database)
+            log.warning(
+                "the old etcd member's database is kept as %s: delete it if the cluster is well", kept
+            )
+
     def _set_data_aside(self) -> None:
+        if self._mark.read_bytes().startswith(OUTVOTED.encode()):
+            self._keep_database()
         shutil.rmtree(self._old_data, ignore_errors=True)
         self._data.rename(self._old_data)
         fsync_folder(self._data.parent)
