@@ -26,6 +26,7 @@ RECOVERY_S = 5.0
 """A link is sound again when it has lost no probe for this long."""
 _FORGET_S = 20.0  # then a silent member is only silent
 _SMALL_PAUSE_S = 0.1
+_CONFIRM_PAUSE_S = 0.01
 _SMALL_COUNT = 6
 _LATE_FACTOR = 8
 """The large read may take this many times as long as the slowest small one: it may need a new connection."""
@@ -92,9 +93,17 @@ class LinkProbe:
         self._lacks_key = False
         self.outcome = Outcome.PASSED
         self.loses_large = False
+        self._lost_count = 0  # since the last probe that passed
+
+    @property
+    def keeps_losing(self) -> bool:
+        """Whether the last probe has confirmed a loss. A busy machine can cause a single one."""
+        return self.outcome is Outcome.LOST and self._lost_count > 1
 
     def pause_s(self) -> float:
         """Until the next `probe`."""
+        if self._packet_bytes and self.outcome is Outcome.LOST and not self.keeps_losing:
+            return _CONFIRM_PAUSE_S
         return PROBE_S if self._packet_bytes else _REFRESH_S
 
     async def probe(self) -> None:
@@ -109,6 +118,9 @@ class LinkProbe:
         now_s = trio.current_time()
         if self.outcome is Outcome.LOST:
             self._lost_s = now_s
+            self._lost_count += 1
+        elif self.outcome is Outcome.PASSED:
+            self._lost_count = 0
         self.loses_large |= self.outcome is Outcome.LOST
         self.loses_large &= now_s < self._lost_s + (
             RECOVERY_S if self.outcome is Outcome.PASSED else _FORGET_S

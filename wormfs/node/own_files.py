@@ -1,8 +1,9 @@
 """Looks after the files that a node keeps besides chunks: spares of the small ones, and the scrub of all."""
 
 import logging
+import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -54,6 +55,7 @@ class OwnFiles:
         self._disks = disks
         self._keeper: Callable[[], StateKeeper] | None = None
         self._scrubbing = trio.Lock()
+        self._keeping: dict[Path | None, threading.Lock] = {}  # by disk
 
     def add_replica(self, keeper: Callable[[], StateKeeper]) -> None:
         """Have scrubs read this node's copy of the metadata, too."""
@@ -74,12 +76,26 @@ class OwnFiles:
         await worker.run(self._keep_spares, KEEP_S, at_once=True)
 
     async def _keep_spares(self) -> None:
-        on_disks = [disk.path / name for disk in self._disks if disk.online for name in _ON_DISKS]
+        """Each disk has its own thread, and one that hangs is left behind."""
+        with trio.move_on_after(KEEP_S):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._keep_on, None, _outside_disks(self._config))
+                for disk in self._disks:
+                    if disk.online:
+                        nursery.start_soon(self._keep_on, disk.path, [disk.path / name for name in _ON_DISKS])
+
+    async def _keep_on(self, disk: Path | None, paths: Iterable[Path]) -> None:
+        lock = self._keeping.setdefault(disk, threading.Lock())
 
         def keep() -> None:
-            for path in (*_outside_disks(self._config), *on_disks):
-                with suppress(OSError):  # full and failed disks are reported elsewhere
-                    spares.keep(path)
+            if not lock.acquire(timeout=KEEP_S):  # threads must not pile up behind one that hangs
+                return
+            try:
+                for path in paths:
+                    with suppress(OSError):  # full and failed disks are reported elsewhere
+                        spares.keep(path)
+            finally:
+                lock.release()
 
         await trio.to_thread.run_sync(keep, abandon_on_cancel=True)
 

@@ -28,6 +28,7 @@ from wormfs.etcd.consistency import diverged
 from wormfs.etcd.leader import keep_leader_away
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
+from wormfs.etcd.member.replacement import may_be_replacing
 from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
 from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history
@@ -155,7 +156,10 @@ class ReplicaRole:
             except* EtcdFullError:
                 await self._alarm.outlast()
             except* (DataLossError, ConfigError, DecodeError, ValueError) as group:
-                if member is None or not await diverged(self._client):
+                if member is None or not (
+                    await diverged(self._client)
+                    or await may_be_replacing(self._client, self._keys.cluster_name)
+                ):
                     raise
                 log.warning("a damaged etcd member may have caused this: %s", group.exceptions[0])
                 member.check_soon()

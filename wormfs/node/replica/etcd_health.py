@@ -117,7 +117,7 @@ class EtcdHealth:
     async def _probe(self, link: LinkProbe) -> None:
         await link.probe()
         self._publish()
-        if sum(each.outcome is Outcome.LOST for each in self._links) > self._spare_count:
+        if sum(each.keeps_losing for each in self._links) > self._spare_count:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resign)
                 await self._stop_leader()

@@ -1,0 +1,70 @@
+"""A node goes on with its work while a member is replaced, a disk is frozen, or a probe is late."""
+
+import threading
+from contextlib import nullcontext
+from unittest.mock import AsyncMock, MagicMock
+
+import pytest
+import trio
+
+from tests.unit.etcd.test_etcd_member import free_endpoints, settings
+from tests.waiting import until
+from wormfs.core.errors import DataLossError
+from wormfs.etcd import links, notices
+from wormfs.etcd.member import replacement
+from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.node import own_files, replica_role
+from wormfs.node.replica.etcd_health import EtcdHealth
+from wormfs.system import spares
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+async def test_an_error_is_forgiven_while_a_member_is_replaced(monkeypatch, autojump_clock, is_replaced):
+    role = replica_role.ReplicaRole(MagicMock())
+    role._client = role._replica = MagicMock()
+    notice = replacement._NOTICE if is_replaced else links.LOSES_LARGE
+    monkeypatch.setattr(notices, "read", AsyncMock(return_value={"other": notice}))
+    monkeypatch.setattr(replica_role, "diverged", AsyncMock(return_value=set()))
+    monkeypatch.setattr(replica_role, "refuse_other_history", AsyncMock(side_effect=DataLossError("wrong")))
+    with (
+        trio.move_on_after(1),
+        nullcontext() if is_replaced else pytest.RaisesGroup(DataLossError, allow_unwrapped=True),
+    ):
+        await role._take_turns(MagicMock())
+
+
+async def test_a_frozen_disk_holds_up_neither_the_scrub_nor_other_spares(tmp_path, monkeypatch):
+    thawed, entered, keeper = threading.Event(), [], AsyncMock()
+
+    def keep(path):
+        entered.append(path.parent.name)
+        if path.parent.name == "frozen":
+            thawed.wait()
+
+    monkeypatch.setattr(spares, "keep", keep)
+    monkeypatch.setattr(own_files, "KEEP_S", 0.1)
+    monkeypatch.setattr(own_files, "_outside_disks", lambda _: ())
+    files = own_files.OwnFiles(MagicMock(), [MagicMock(path=tmp_path / name) for name in ("frozen", "sound")])
+    files.add_replica(lambda: keeper)
+    try:
+        with trio.fail_after(10):
+            for _ in range(3):
+                await files._scrub(None, None, None)
+        await until(lambda: {"frozen", "sound"} <= set(entered), "both disks are visited")
+        assert (keeper.scrub.await_count, entered.count("frozen")) == (3, 1)
+    finally:
+        thawed.set()
+
+
+async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, monkeypatch):
+    health = EtcdHealth(settings(tmp_path, free_endpoints(3), 0), MagicMock(), EtcdKeys("test"), None)
+    health.mastership = MagicMock(ended="")
+    monkeypatch.setattr(links, "packet_bytes", AsyncMock(return_value=1500))
+    monkeypatch.setattr(links.LinkProbe, "_prepare", AsyncMock())
+    monkeypatch.setattr(links.LinkProbe, "small", AsyncMock())
+    for outcome in ("LOST", "PASSED", "LOST", "LOST"):
+        health.mastership.end.assert_not_called()
+        monkeypatch.setattr(links, "race", AsyncMock(return_value=links.Outcome[outcome]))
+        for link in health._links:
+            await health._probe(link)
+    health.mastership.end.assert_called_once()
