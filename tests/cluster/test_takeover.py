@@ -1,11 +1,19 @@
 """Takeovers and upgrades of a mount on three servers with etcd and TLS, while servers fail."""
 
 import os
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from fuse_client.notify import kernel_version
 from tests.net_cluster import lent, net_cluster
-from tests.takeovers import check_appends, kill, upgrade
+from tests.takeovers import check_appends, kill, mapped_page, sync_folder, upgrade, wait_replaced
+from wormfs.cli import mount_upkeep
+from wormfs.core.errors import UnavailableError
+from wormfs.system.mount_channel import TAKEOVER_S
+from wormfs.system.mounts import read_record
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
 
@@ -43,3 +51,42 @@ def test_a_takeover_works_without_the_server_that_the_mount_was_given(net, monke
             file.write(b"dirty")
             replace(point)
     assert (net.mounts[1] / "given-one").read_bytes() == b"dirty" * 2
+
+
+@pytest.mark.unsampled
+def test_a_hard_mount_outlives_its_process_while_the_whole_cluster_is_down(net):
+    point = net.mount(1, "hard", hard=True)
+    old = read_record(point)
+    (net.mounts[1] / "elsewhere").mkdir()
+    # Started first: a later child would inherit files of the mount, and wait in closing them.
+    command = ["sh", "-c", "read line; test -e missing"]
+    with (
+        subprocess.Popen(command, stdin=subprocess.PIPE, cwd=point / "elsewhere") as victim,
+        ThreadPoolExecutor() as pool,
+        (point / "hard-dirty").open("ab", buffering=0) as file,
+        mapped_page(point / "hard-mapped") as mapped,
+    ):
+        (point / "hard-closed").write_bytes(b"closed")
+        file.write(b"dirty")
+        mapped[0] = b"A"
+        net.kill(*net.nodes, members=True)
+        try:
+            victim.stdin.close()
+            calls = [pool.submit(os.fsync, file), pool.submit((point / "hard-made").mkdir)]
+            with pytest.raises(UnavailableError):
+                mount_upkeep.upgrade(point)
+            assert old.process.running
+            old.process.send(signal.SIGKILL)
+            assert not old.supervisor.wait_gone(TAKEOVER_S + 5)
+            victim.kill()
+            if kernel_version() >= (6, 9):
+                assert victim.wait(30) == -signal.SIGKILL
+        finally:
+            net.start(*net.nodes)
+        wait_replaced(point, old)
+        assert [each.exception() for each in calls] == [None, None]
+        sync_folder(point)
+        upgrade(point)
+        found = [(net.mounts[1] / f"hard-{name}").read_bytes()[:6] for name in ("dirty", "mapped", "closed")]
+        assert found == [b"dirty", b"A.....", b"closed"]
+        assert (net.mounts[1] / "hard-made").is_dir()

@@ -237,6 +237,8 @@ class Supervisor:
             if now_s > old.started_s + STABLE_S:
                 self._crashes = 0
             if isinstance(error, UnavailableError):
+                if self._waits_on():  # a program can be killed only while its request is queued
+                    resend_requests(self._device)
                 time.sleep(_RETRY_S)
             elif code != -signal.SIGKILL:  # that is no fault of the process
                 self._crashes += 1
