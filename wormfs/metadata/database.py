@@ -29,14 +29,18 @@ def is_damage(error: object) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
 
-def connect(path: Path, *, writable: bool = False) -> sqlite3.Connection:
-    """Open a database in autocommit mode; never make one. Raises sqlite3.Error."""
-    return sqlite3.connect(_uri(path, "rw" if writable else "ro"), uri=True, isolation_level=None)
+def connect(path: Path, *, writable: bool = False, immutable: bool = False) -> sqlite3.Connection:
+    """Open a database in autocommit mode; never make one. Raises sqlite3.Error.
+
+    `immutable`: take no locks, and ignore the write-ahead log.
+    """
+    uri = _uri(path, "rw" if writable else "ro") + ("&immutable=1" if immutable else "")
+    return sqlite3.connect(uri, uri=True, isolation_level=None)
 
 
-def connect_first(path: Path) -> sqlite3.Connection:
+def connect_first(path: Path, *, needs_sums: bool = True) -> sqlite3.Connection:
     """Open or make a database that nobody has open, with page checksums. Raises sqlite3.Error, OSError."""
-    page_checksums.prepare(path)
+    page_checksums.prepare(path, needs_sums=needs_sums)
     return sqlite3.connect(
         _uri(path, "rwc"), uri=True, isolation_level=None, check_same_thread=False, cached_statements=256
     )

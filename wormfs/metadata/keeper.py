@@ -91,6 +91,8 @@ class StateKeeper:
         """`has_peers`: a state that cannot be rebuilt here is no error; see `needs_peer`."""
         self.has_peers = has_peers
         self.needs_peer = False  # state and log are both damaged: only another replica's checkpoint helps
+        self.has_asked_peer = False  # a checkpoint may still come when it is no longer needed
+        self._read_failed = False  # that is why it needs a peer; the next read may succeed
         self._log = log
         self._guard = log.guard
         self._must_leave = False  # the disk of the state hung, or is slow
@@ -124,6 +126,8 @@ class StateKeeper:
 
     def _asks_peer(self, error: DataLossError) -> bool:
         self.needs_peer = self.has_peers and not isinstance(error, NewerProgramError)
+        self.has_asked_peer |= self.needs_peer
+        self._read_failed = isinstance(error.__cause__, OSError)
         return self.needs_peer
 
     @property
@@ -156,7 +160,7 @@ class StateKeeper:
         if self._problem:
             logger.warning("there is a metadata state again, on %s", disk)
         guarded.prepare(state)
-        self._must_leave = False
+        self._must_leave = self.needs_peer = False
         self._state = self._last = state
         self._problem = ""
         left, self.disk = self.disk, disk
@@ -308,7 +312,7 @@ class StateKeeper:
 
     def _make_again(self) -> None:
         """Rebuild the lost state, if a disk has space now."""
-        if time.monotonic() < self._no_rebuild_before_s or self.needs_peer:
+        if time.monotonic() < self._no_rebuild_before_s or (self.needs_peer and not self._read_failed):
             return
         if self.on_loss is not None and found_damage(state_files.state_path(self.disk)):
             return  # a rebuild would hold up the resignation

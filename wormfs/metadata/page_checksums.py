@@ -11,6 +11,8 @@ File `DATABASE-sums`, little endian:
 """
 
 import _sqlite3
+import errno
+import logging
 import os
 import sqlite3
 import struct
@@ -21,7 +23,7 @@ from pathlib import Path
 
 from xxhash import xxh64_intdigest
 
-from wormfs.system.durable import write_file
+from wormfs.system.durable import new_name, write_file
 
 try:
     from wormfs.metadata import native_pages
@@ -37,6 +39,7 @@ _HEADER = struct.Struct("<8sIIII8x")
 _ROW = struct.Struct("<QQ")
 _SUM = struct.Struct("<Q")
 _FRAME = struct.Struct(f">4xI8sII{PAGE_BYTES}s")  # https://www.sqlite.org/fileformat2.html#walformat
+logger = logging.getLogger(__name__)
 
 
 def sums_path(database: Path) -> Path:
@@ -49,9 +52,10 @@ def wal_path(database: Path) -> Path:
     return database.with_name(database.name + "-wal")
 
 
-def prepare(database: Path) -> None:
+def prepare(database: Path, *, needs_sums: bool = True) -> None:
     """Call this before the first connection. A database without checksums gets them for the pages it has now.
 
+    Unless it `needs_sums`, it stays without them on a full disk.
     Raises OSError, and sqlite3.DatabaseError if the database is known to be damaged.
     """
     path = sums_path(database)
@@ -59,7 +63,15 @@ def prepare(database: Path) -> None:
         path.unlink(missing_ok=True)  # they would go stale
         return
     if not path.exists() or not database.exists():
-        write_file(path, bytes(_HEADER.size) + b"".join(_rows(database)))
+        try:
+            write_file(path, bytes(_HEADER.size) + b"".join(_rows(database)))
+        except OSError as error:
+            is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+            if needs_sums or not is_full or path.exists() or found_damage(database):
+                raise
+            path.with_name(new_name(path.name)).unlink(missing_ok=True)
+            logger.warning("%s has no page checksums yet: free some space, and restart the node", database)
+            return
     if problem := found_damage(database) or _recover_wal(database):
         error = sqlite3.DatabaseError(problem)
         error.sqlite_errorcode = sqlite3.SQLITE_CORRUPT

@@ -235,7 +235,7 @@ class Replica:
         replica is closed.
         """
         info = read_header(file)
-        if info.sequence < self.sequence + (not self.keeper.needs_peer):
+        if info.sequence < self.sequence + (not self.keeper.has_asked_peer):
             raise DataLossError(
                 f"{file}: the checkpoint is of entry {info.sequence}, this replica has {self.sequence}"
             )

@@ -1,8 +1,12 @@
 """Damage to the files of the metadata gives no wrong answer, and is repaired."""
 
 import errno
+import fcntl
+import os
+import resource
 import shutil
 import sqlite3
+import struct
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -11,6 +15,9 @@ import trio
 
 from tests.unit.metadata.test_machine import Owner
 from wormfs.core.errors import DataLossError, DiskError, UnavailableError
+from wormfs.metadata import page_checksums
+from wormfs.metadata.database import connect
+from wormfs.metadata.log import checkpoints, salvage
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.metadata.state.files import state_path
@@ -246,3 +253,65 @@ async def test_a_scrub_without_descriptors_reports_no_damage(owner, monkeypatch)
         with pytest.raises(UnavailableError, match="Too many open files"):
             await owner.machine.keeper.scrub()
         assert damage.latest() == ""
+
+
+def failing(code):
+    def fail(*_arguments):
+        raise OSError(code, os.strerror(code))
+
+    return fail
+
+
+@pytest.mark.parametrize("no_space_for", ["checkpoint", "index"])
+def test_a_state_that_is_newer_than_the_only_log_survives_a_full_disk(owner, monkeypatch, no_space_for):
+    def connect_without_index(path, **options):
+        if not options:
+            raise sqlite3.OperationalError("disk I/O error")
+        return connect(path, **options)
+
+    owner.machine.close()
+    os.truncate(first_segment(owner), 2000)
+    with monkeypatch.context() as patch:
+        patch.setattr(checkpoints, "copy_compact", failing(errno.ENOSPC))
+        if no_space_for == "index":
+            patch.setattr(salvage, "connect", connect_without_index)
+        with pytest.raises(UnavailableError, match="free some space"), closing(owner.opened()):
+            pass
+    owner.machine = owner.opened()
+    assert owner.names() == owner.before
+
+
+def test_the_state_of_an_earlier_release_is_kept_without_space_for_checksums(owner, monkeypatch):
+    owner.machine.close()
+    files.checksums_mark(owner.disks[0]).unlink()
+    sums_path(owner.database).unlink()
+    with monkeypatch.context() as patch:
+        patch.setattr(page_checksums, "write_file", failing(errno.ENOSPC))
+        with closing(owner.opened()) as owner.machine:
+            assert owner.names() == owner.before
+    owner.machine = owner.opened()
+    test_a_flipped_name_is_not_served_after_a_start(owner)
+
+
+def test_a_partial_copy_of_a_damaged_log_is_made_again(owner):
+    segment, limits = first_segment(owner), resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (1000, limits[1]))
+    try:
+        with pytest.raises(OSError, match="too large"):
+            salvage.set_aside(owner.disks)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    salvage.set_aside(owner.disks)
+    (kept,) = owner.disks[0].glob("metadata/damaged/*.log")
+    assert kept.read_bytes() == segment.read_bytes()
+
+
+async def test_a_scrub_drops_the_state_from_the_page_cache_and_keeps_its_lock(owner, monkeypatch):
+    advised = set()
+    monkeypatch.setattr(os, "posix_fadvise", lambda fd, *rest: advised.add((os.fstat(fd).st_ino, *rest)))
+    await owner.machine.keeper.scrub()
+    for path in (owner.database, wal_path(owner.database), sums_path(owner.database)):
+        assert (path.stat().st_ino, 0, 0, os.POSIX_FADV_DONTNEED) in advised
+    with owner.database.open("rb") as file:
+        found = fcntl.fcntl(file, fcntl.F_OFD_GETLK, struct.pack("hhqqi4x", fcntl.F_WRLCK, 0, 0, 0, 0))
+    assert struct.unpack_from("h", found) == (fcntl.F_RDLCK,)

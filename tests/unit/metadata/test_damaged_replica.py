@@ -1,11 +1,14 @@
 """With etcd, a replica applies nothing that is damaged, and gets from others what it cannot repair."""
 
+import errno
 import shutil
 from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.metadata.test_damaged_files import NAME, flip_name
+from tests.unit.metadata.test_damaged_files import NAME, failing, flip_name
 from tests.unit.metadata.test_etcd_log import client, keys, make, members, nodes  # noqa: F401
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.etcd.types import prefix_end, put
@@ -14,6 +17,7 @@ from wormfs.metadata.log.disks import checkpoint_path, state_path
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.page_checksums import wal_path
 from wormfs.metadata.replica import Replica, TrimmedError
+from wormfs.node.offline.recovery import begin_anew
 from wormfs.rpc.v1.replication_pb2 import LogBatch
 
 pytestmark = pytest.mark.process
@@ -103,3 +107,36 @@ async def test_a_replica_without_a_sound_state_or_checkpoint_gets_them_from_othe
     await two.catch_up()
     assert (two.names(), two.digest()) == ([NAME], one.digest())
     assert not (two.disks[0] / "metadata" / "damaged").exists()
+
+
+async def test_a_recovery_reports_all_entries_behind_a_damaged_batch_as_lost(pair):
+    one, two = pair
+    await two.catch_up()
+    async with one.leading() as machine:
+        for name in ("damaged", "second", "third"):
+            make(machine, name)
+            await machine.log.confirm()
+    for kv in (await two.client.range(two.keys.log, prefix_end(two.keys.log))).kvs:
+        await two.client.txn([], [put(kv.key, kv.value.replace(b"damaged", b"Damaged"))])
+    two.replica.close()
+    config = SimpleNamespace(name=two.name, cluster=SimpleNamespace(name=two.keys.cluster_name))
+    recovered = await begin_anew(config, two.disks, two.client)
+    assert recovered.lacking == one.replica.sequence >= recovered.sequence + 3
+
+
+async def test_a_replica_recovers_alone_from_a_transient_read_error(pair, monkeypatch):
+    one, two = pair
+    await two.catch_up()
+    keeper = two.replica.keeper
+    keeper.has_peers = True
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", failing(errno.EIO))
+        with pytest.raises(UnavailableError):
+            keeper.rebuild_state("test")
+    assert keeper.needs_peer  # the error may last
+    keeper._no_rebuild_before_s = 0.0
+    await keeper.care()
+    await two.catch_up()
+    assert two.names() == [NAME]
+    await two.replica.install(shutil.copy(checkpoint_of(one), two.replica.incoming()))  # it was on its way
+    assert two.names() == [NAME]

@@ -50,7 +50,7 @@ def recover(disks: list[Path], *, has_peers: bool = False) -> RecoveredLog | Non
     """Find and mend the log on these disk folders; None when there is none.
 
     `has_peers`: cut a log at damage that cannot be mended here: etcd and other replicas have the rest.
-    Raises DataLossError (nothing is deleted then), WrongClusterError.
+    Raises DataLossError (nothing is deleted then), UnavailableError, WrongClusterError.
     """
     here, copy_list = files.current_copies(disks)
     if copy_list is None:
@@ -69,7 +69,7 @@ def recover(disks: list[Path], *, has_peers: bool = False) -> RecoveredLog | Non
     segments, last = survey.segments, survey.last
     if last < survey.promised:
         damage.note(next(iter(here.values())), f"no copy of the metadata log has entry {last + 1} whole")
-    if salvage.checkpoint_from_state(list(here.values()), copy_list.log_id, last):
+    if salvage.checkpoint_from_state(list(here.values()), copy_list.log_id, last, has_peers=has_peers):
         return recover(disks, has_peers=has_peers)
     _check_end(list(here.values()), survey, has_peers=has_peers)
     if last < survey.promised:

@@ -103,7 +103,7 @@ def _reopen(log: EmbeddedLog, disk: Path) -> SqliteState | None:
     problem: Exception | str
     state: SqliteState | None = None
     try:
-        state = SqliteState.at(path)
+        state = SqliteState.at(path, needs_sums=False)  # a rebuild would need even more space
         problem = corruption(state.connection) if is_checked_at_start(path.stat().st_size) else ""
         problem = problem or _problem(log, state)
         if not problem:

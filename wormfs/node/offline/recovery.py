@@ -27,6 +27,7 @@ from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica, TrimmedError
 from wormfs.node.offline.migration import disks_of
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
+from wormfs.rpc.v1.replication_pb2 import LogHead
 from wormfs.settings.node import NodeConfig
 
 KEPT_NAME = "data-before-recovery"
@@ -142,7 +143,8 @@ async def begin_anew(config: NodeConfig, disks: Sequence[Path], client: EtcdClie
         try:
             await replica.catch_up(client, keys)
         except TrimmedError as error:  # the log no longer has the entries that this replica needs
-            lacking = error.floor
+            heads = (await client.range(keys.head)).kvs  # the entries behind the gap are lost, too
+            lacking = max([error.floor, *(LogHead.FromString(kv.value).sequence for kv in heads)])
         with suppress(UnavailableError):  # no other node answers, or none has newer metadata
             peers = await peers_of(client, keys, config.name)
             await fetch_checkpoint(replica, peers, replica.sequence + 1, None)
