@@ -19,7 +19,7 @@ from wormfs.core.features import Feature, Needs, node_features
 from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.doubts import Doubts, with_their_owners
 from wormfs.core.placement.free_space import available_bytes, space_of
-from wormfs.core.placement.new_stripes import DiskView, writable
+from wormfs.core.placement.new_stripes import DiskView, avoiding_slow, writable
 from wormfs.core.placement.slow_disks import BUSY_LOAD, is_slow
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
@@ -479,7 +479,7 @@ class Nodes:
                 self.node_of(number),
                 life.free_bytes,
                 online=self.is_online(number),
-                suspect=number in doubtful or life.is_slow,
+                suspect=number in doubtful,
                 file_system=life.file_system,
             )
             for number, life in self._disks.items()
@@ -492,6 +492,8 @@ class Nodes:
         ]
         if self.hosted:
             made = [self._with_owner(disk) for disk in made if hosted or disk.number not in self.hosted]
+        if slow := {number for number, life in self._disks.items() if life.is_slow}:
+            made = avoiding_slow(made, slow, self._machine.cluster.policy)
         late = {number for number, life in self._nodes.items() if life.suspected}
         others = [disk for disk in made if disk.node not in late and not disk.suspect]
         if late and _hold_safely(others, self._machine.cluster.policy):

@@ -141,6 +141,7 @@ class Repair:
             nodes,
             self.mover,
             doubted=self.doubted,
+            marked_out=self._marked_out.disks,
             wait_turn=self._wait_turn,
             round_ended=round_ended,
         )

@@ -6,6 +6,7 @@ survive no server come first. Only the rebuilding of lost chunks is more urgent.
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 
 import trio
@@ -32,8 +33,20 @@ LOOK_S = 5.0
 """A writer that cannot reach a server crowds its stripes, although no disk has come or gone."""
 IDLE_FACTOR = 15
 """After a round that mended nothing, the next one waits this many times as long, or until disks change."""
+STUCK_AFTER_S = 60.0
+"""Readiness probes wait so long for a stripe that fails. Failures right after a restart pass sooner."""
 AT_ONCE = 3
 TOGETHER = BatchLimit(items=8, length_bytes=2 << 20)
+
+
+@dataclass(slots=True)
+class _Left:
+    """The crowded stripes that a pass did not mend."""
+
+    unsettled: frozenset[int] = frozenset()  # the disks that were offline or draining when it began
+    waiting: int = 0  # for those disks
+    failing_since_s: dict[int, float] = field(default_factory=dict)  # by stripe
+    stuck: int = 0  # have been failing for STUCK_AFTER_S
 
 
 class Spreader:
@@ -46,6 +59,7 @@ class Spreader:
         mover: Mover,
         *,
         doubted: Collection[int],
+        marked_out: Callable[[], Collection[int]],
         wait_turn: Callable[[int], Awaitable[None]],
         round_ended: Callable[[], None],
     ) -> None:
@@ -54,9 +68,11 @@ class Spreader:
         self._nodes = nodes
         self._mover = mover
         self._doubted = doubted
+        self._marked_out = marked_out
         self._wait_turn = wait_turn
         self._round_ended = round_ended
         self._counts: StripeCounts | None = None  # of the last round
+        self._left: dict[bool, _Left] = {}  # by `is_exposed` of the pass
         self._mended = 0
         self._failure = ""
         self._pause_s = LOOK_S
@@ -68,10 +84,15 @@ class Spreader:
         """For GetStatus. It includes the stripes that were committed since the last round."""
         counts = self._machine.content.stripe_counts() or self._counts
         found = self._crowding().count(counts) if counts else Crowded()
+        unsettled = self._unsettled()
+        # When a disk returns, its stripes count again at once, not only after the next pass.
+        waiting = {key: left.waiting for key, left in self._left.items() if left.unsettled == unsettled}
+        left_exposed = waiting.get(True, 0) + self._left.get(True, _Left()).stuck
         return cluster_pb2.SpreadStatus(
             counting=counts is None,
             crowded_stripes=found.stripes,
-            exposed_stripes=found.exposed,
+            exposed_stripes=max(0, found.exposed - left_exposed),
+            waiting_stripes=min(found.stripes, sum(waiting.values())),
             stripes_without_space=found.without_space,
             mended_stripes=self._mended,
             failure=self._failure if found.stripes else "",
@@ -82,6 +103,9 @@ class Spreader:
         await self._wait_turn(0)
         await self._worker.run(self._round, lambda: self._pause_s, at_once=True)
 
+    def _unsettled(self) -> frozenset[int]:
+        return self._nodes.drained.union(self._nodes.offline())
+
     def _crowding(self) -> Crowding:
         return Crowding(self._nodes.views(hosted=True), self._machine.cluster.policies)
 
@@ -91,6 +115,7 @@ class Spreader:
         found = self._crowding().count(self._counts)
         if not found.stripes:
             self._failure = ""
+            self._left.clear()
             return
         mended, began_s = self._mended, trio.current_time()
         self.is_busy = True
@@ -98,6 +123,8 @@ class Spreader:
             for is_exposed, count in ((True, found.exposed), (False, found.stripes - found.exposed)):
                 if count:
                     await self._pass(found.disks, self._counts.used_bytes(), is_exposed=is_exposed)
+                else:
+                    self._left.pop(is_exposed, None)
         finally:
             self.is_busy = False
         if self._mended == mended:
@@ -107,6 +134,17 @@ class Spreader:
 
     async def _pass(self, disks: Collection[int], used_bytes: Mapping[int, int], *, is_exposed: bool) -> None:
         """Mend the crowded stripes on these disks that survive no server, or else the others."""
+        left = _Left(self._unsettled())
+        failed = self._left.get(is_exposed, _Left()).failing_since_s
+
+        def note_failure(stripe_id: int) -> None:
+            now_s = trio.current_time()
+            since_s = left.failing_since_s[stripe_id] = failed.get(stripe_id, now_s)
+            left.stuck += now_s - since_s >= STUCK_AFTER_S
+
+        async def mend(each: FileStripe, moves: Sequence[Move], servers: int) -> None:
+            if not await self._mend(each, moves, servers):
+                note_failure(each.stripe.stripe_id)
 
         def needed(page: Page) -> Iterator[tuple[int, Task]]:
             nonlocal used_bytes
@@ -115,16 +153,26 @@ class Spreader:
             levels = Levels(self._nodes.views(hosted=True), used_bytes, chunk_size_bytes=chunk_bytes)
             used_bytes = levels.used_bytes
             settled = levels.online - self._nodes.drained  # the other disks return, or their chunks move
+            absent = set(self._nodes.offline()).difference(self._marked_out())
             for each in page:
                 stripe = each.stripe
                 survived, wanted = crowding.survived(stripe), crowding.wanted(stripe)
-                if survived >= wanted or is_exposed == bool(survived) or not is_due(stripe.stripe_id):
+                if survived >= wanted or is_exposed == bool(survived):
                     continue
-                if settled.issuperset(stripe.disks) and crowding.has_space(stripe, used_bytes):
+                if not crowding.has_space(stripe, used_bytes):
+                    continue
+                if not settled.issuperset(stripe.disks):
+                    left.waiting += 1
+                elif not is_due(stripe.stripe_id):
+                    note_failure(stripe.stripe_id)
+                else:
                     moves = plan_moves(stripe, levels, spread=True)
                     if crowding.survived(stripe, moves) < wanted or self._nodes.blocking(Feature.JOBS):
                         moves = []
-                    yield stripe.length_bytes, partial(self._mend, each, moves, wanted)
+                    if absent and not moves and crowding.is_wider_with(stripe, absent):
+                        left.waiting += 1
+                    else:
+                        yield stripe.length_bytes, partial(mend, each, moves, wanted)
 
         def tasks_of(page: Page) -> Iterator[Task]:
             for batch in batches(needed(page), lambda each: each[0], TOGETHER):
@@ -133,11 +181,12 @@ class Spreader:
         # A change of disks may have made more urgent work.
         walk = StripeWalk(self._machine, lists=disks, goes_on=lambda: is_exposed or not self._worker.is_woken)
         await work_through(walk, tasks_of, at_once=AT_ONCE)
+        self._left[is_exposed] = left
 
-    async def _mend(self, each: FileStripe, moves: Sequence[Move], servers: int) -> None:
-        """Move chunks, or without `moves` write the stripe anew, so that it survives so many servers."""
+    async def _mend(self, each: FileStripe, moves: Sequence[Move], servers: int) -> bool:
+        """Move chunks, or without `moves` write the stripe anew, to survive `servers`. True if it worked."""
         await self._wait_turn(each.stripe.length_bytes)
-        began_s = trio.current_time()
+        began_s, is_mended = trio.current_time(), False
         with item(each.stripe.stripe_id, passes=()):
             try:
                 if each.stripe.stripe_id in self._doubted:
@@ -147,8 +196,10 @@ class Spreader:
                 else:
                     await self._mover.rewrite(each, servers=servers)
                 self._mended += 1
+                is_mended = True
             except WormError as error:
                 if isinstance(error, NotMasterError) or self._machine.content.is_owned(each):
                     self._failure = error.message
                     raise
         await trio.sleep(rest_s(trio.current_time() - began_s, self._mover.users_bytes_s, REPAIR_SHARE))
+        return is_mended

@@ -15,7 +15,7 @@ from tests.waiting import until
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.events import PolicySet
 from wormfs.core.model.jobs import JobKind
-from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, place_stripes
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.node.admin.problems import Grade, find_problems
@@ -71,10 +71,10 @@ class Servers:
 
 
 @asynccontextmanager
-async def servers_of(folder: Path, *disk_counts: int) -> AsyncIterator[Servers]:
+async def servers_of(folder: Path, *disk_counts: int, after_s: float = 0) -> AsyncIterator[Servers]:
     async with one_node(folder, [ROOMY] * sum(disk_counts), disk_counts) as world:
         world.machine.change(lambda _: Decision((PolicySet(Policy(4, 2, CHUNK_BYTES)),)))
-        repair = world.repair(after_s=0)
+        repair = world.repair(after_s=after_s)
         yield Servers(world, repair, Jobs(world.machine, world.nodes, world.links, repair))
 
 
@@ -180,3 +180,52 @@ async def test_widening_waits_for_a_slow_disk_that_it_needs(tmp_path: Path, layo
         assert (status.waiting_stripes, status.stuck_stripes) == (0, 0)
         servers.report(6, ROOMY)
         await servers.becomes(layout)
+
+
+@pytest.mark.parametrize("absent", [(1,), (7, 8, 9)])
+async def test_spreading_waits_for_absent_disks_and_probes_do_not(
+    tmp_path: Path, absent: tuple[int, ...]
+) -> None:
+    async with servers_of(tmp_path, 3, 3, 3, after_s=600) as servers:
+        await servers.write(range(1, 7))
+        before, status = servers.world.stripes(servers.inode), servers.repair.spreader.status
+        for disk in absent:
+            servers.report(disk, 0, pb.DISK_STATE_OFFLINE)
+        await servers.start()
+        await until(lambda: not status().exposed_stripes, "probes pass", timeout_s=30)
+        assert servers.world.stripes(servers.inode) == before
+        assert any("3 must wait for disks" in each for each in servers.warnings())
+        for disk in absent:
+            servers.report(disk, ROOMY)
+        assert status().exposed_stripes == 3
+        await servers.becomes((2, 2, 2))
+
+
+async def test_probes_wait_only_a_while_for_a_stripe_that_cannot_be_spread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with servers_of(tmp_path, 3, 3, 3) as servers:
+        await servers.write(range(1, 7))
+        servers.repair.doubted.add(servers.world.stripes(servers.inode)[0].stripe_id)
+        status = servers.repair.spreader.status
+        await servers.start()
+        await until(lambda: status().mended_stripes == 2, "the others are spread", timeout_s=30)
+        assert status().exposed_stripes == 1
+        monkeypatch.setattr(spreader, "STUCK_AFTER_S", 0.0)
+        await until(lambda: not status().exposed_stripes, "probes pass", timeout_s=30)
+        assert status().crowded_stripes == 1
+        assert "do not agree" in status().failure
+
+
+@pytest.mark.parametrize(("layout", "is_used"), [((6, 1), True), ((3, 3, 1), False), ((7,), False)])
+async def test_a_slow_disk_is_used_only_to_survive_a_server(
+    tmp_path: Path, layout: tuple[int, ...], is_used: bool
+) -> None:
+    async with servers_of(tmp_path, *layout) as servers:
+        nodes, cluster = servers.world.nodes, servers.world.machine.cluster
+        beat = pb.HeartbeatRequest(cluster_id=cluster.id, node=nodes.node_of(7), load=100)
+        beat.disks.add(number=7, state=pb.DISK_STATE_ONLINE, free_bytes=ROOMY, slow=True)
+        nodes.heartbeat(beat)
+        for failed, expected in (([], is_used), ([7], False)):
+            (placed,) = place_stripes(nodes.views(failed), cluster.policy, 1, Random(1))
+            assert (7 in placed.disks) == expected

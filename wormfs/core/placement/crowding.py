@@ -4,7 +4,7 @@ Such a stripe is *crowded*. Moving single chunks mends it, unless it is wider th
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from wormfs.core.model.records import Stripe
@@ -69,6 +69,14 @@ class Crowding:
             < NARROWING_FULL * (used + disk.free_bytes - FREE_RESERVE_BYTES)
         ]
         return FailureDomains.of(roomy).surviving_k(stripe.k, stripe.m) > 0
+
+    def is_wider_with(self, stripe: Stripe, absent: Collection[int]) -> bool:
+        """Whether the stripe, if written anew, would get more data chunks once these offline disks return."""
+        policy = self._policies[stripe.policy]
+        k = policy.k if stripe.m == policy.m else stripe.k
+        returning = [disk for disk in self._disks if disk.number in absent]
+        later = FailureDomains.of(writable(self._disks, policy) + returning)
+        return later.surviving_k(k, stripe.m) > self._domains[stripe.policy].surviving_k(k, stripe.m)
 
     def count(self, counts: StripeCounts) -> Crowded:
         """The crowded stripes among all."""

@@ -7,8 +7,8 @@ without replacement by exponential keys, Efraimidis and Spirakis 2006). domains.
 All hosted disks of one owner count as one node, and get no more chunks than core/placement/hosts.py allows.
 """
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 from random import Random
 
 from wormfs.core.errors import NoSpaceError, TooFewDisksError
@@ -68,6 +68,17 @@ def usable_count(disks: Sequence[DiskView], policy: Policy) -> int:
 def new_k(disks: Iterable[DiskView], policy: Policy) -> int:
     """The data chunks of a new stripe on these disks; below 1 if none can be written."""
     return FailureDomains.of(writable(disks, policy)).best_k(policy.k, policy.m)
+
+
+def avoiding_slow(disks: Sequence[DiskView], slow: Collection[int], policy: Policy) -> list[DiskView]:
+    """The disks with the slow ones as suspects, unless stripes survive a server only with them."""
+
+    def survives(views: Sequence[DiskView]) -> bool:
+        sound = [disk for disk in writable(views, policy) if not disk.suspect and not disk.owner]
+        return FailureDomains.of(sound).surviving_k(policy.k, policy.m) > 0
+
+    marked = [replace(disk, suspect=True) if disk.number in slow else disk for disk in disks]
+    return list(disks) if not survives(marked) and survives(disks) else marked
 
 
 def disk_counts(disks: Sequence[DiskView]) -> tuple[int, list[int]]:

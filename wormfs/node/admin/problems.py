@@ -238,6 +238,9 @@ def _crowded(spread: pb.SpreadStatus) -> Iterator[Problem]:
         text = f"{counted(spread.crowded_stripes, 'stripe')} could survive the loss of more servers"
         if spread.failure:
             yield Problem(Grade.DEGRADED, f"{text}, but {spread.failure}", "", "RepairStuck", "spread")
+        elif spread.waiting_stripes:
+            why = f"{spread.waiting_stripes:,} must wait for disks that are offline or being drained"
+            yield Problem(Grade.DEGRADED, f"{text}: {why}")
         else:
             yield Problem(Grade.DEGRADED, f"{text}: the chunks are being spread")
     if spread.stripes_without_space:

@@ -482,20 +482,22 @@ class RepairStatus(_message.Message):
     def __init__(self, waiting_stripes: _Optional[int] = ..., waiting_bytes: _Optional[int] = ..., rebuilt_stripes: _Optional[int] = ..., rebuilt_bytes: _Optional[int] = ..., widened_stripes: _Optional[int] = ..., stuck_stripes: _Optional[int] = ..., stuck_reason: _Optional[str] = ..., pending_disks: _Optional[int] = ..., empty_disks: _Optional[_Iterable[int]] = ..., pending: _Optional[_Iterable[_Union[PendingRepair, _Mapping]]] = ..., spread: _Optional[_Union[SpreadStatus, _Mapping]] = ...) -> None: ...
 
 class SpreadStatus(_message.Message):
-    __slots__ = ("counting", "crowded_stripes", "exposed_stripes", "stripes_without_space", "mended_stripes", "failure")
+    __slots__ = ("counting", "crowded_stripes", "exposed_stripes", "stripes_without_space", "mended_stripes", "failure", "waiting_stripes")
     COUNTING_FIELD_NUMBER: _ClassVar[int]
     CROWDED_STRIPES_FIELD_NUMBER: _ClassVar[int]
     EXPOSED_STRIPES_FIELD_NUMBER: _ClassVar[int]
     STRIPES_WITHOUT_SPACE_FIELD_NUMBER: _ClassVar[int]
     MENDED_STRIPES_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    WAITING_STRIPES_FIELD_NUMBER: _ClassVar[int]
     counting: bool
     crowded_stripes: int
     exposed_stripes: int
     stripes_without_space: int
     mended_stripes: int
     failure: str
-    def __init__(self, counting: _Optional[bool] = ..., crowded_stripes: _Optional[int] = ..., exposed_stripes: _Optional[int] = ..., stripes_without_space: _Optional[int] = ..., mended_stripes: _Optional[int] = ..., failure: _Optional[str] = ...) -> None: ...
+    waiting_stripes: int
+    def __init__(self, counting: _Optional[bool] = ..., crowded_stripes: _Optional[int] = ..., exposed_stripes: _Optional[int] = ..., stripes_without_space: _Optional[int] = ..., mended_stripes: _Optional[int] = ..., failure: _Optional[str] = ..., waiting_stripes: _Optional[int] = ...) -> None: ...
 
 class PendingRepair(_message.Message):
     __slots__ = ("disk", "starts_in_s")
