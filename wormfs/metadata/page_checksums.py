@@ -73,9 +73,9 @@ def prepare(database: Path, *, needs_sums: bool = True) -> None:
             logger.warning("%s has no page checksums yet: free some space, and restart the node", database)
             return
     if problem := found_damage(database) or _recover_wal(database):
-        error = sqlite3.DatabaseError(problem)
-        error.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
-        raise error
+        damage = sqlite3.DatabaseError(problem)
+        damage.sqlite_errorcode = sqlite3.SQLITE_CORRUPT
+        raise damage
 
 
 def mark_damaged(database: Path, problem: str) -> None:
