@@ -339,6 +339,9 @@ async def test_stripes_are_allocated_on_live_disks_only(tmp_path: Path) -> None:
         join(served.nodes, "n1", ["u1", "u2"])
         join(served.nodes, "n2", ["u3", "u4"])
         reply = await one.command(m.METADATA_ALLOCATE_STRIPES, request)
+        assert {(each.k, each.m) for each in reply.stripes} == {(1, 1)}  # 2+1 would die with one server
+        join(served.nodes, "n3", ["u5", "u6"])
+        reply = await one.command(m.METADATA_ALLOCATE_STRIPES, request)
         assert len(reply.stripes) == 3
         for stripe in reply.stripes:
             assert (stripe.k, stripe.m, len(set(stripe.disks))) == (POLICY.k, POLICY.m, 3)

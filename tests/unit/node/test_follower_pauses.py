@@ -20,7 +20,7 @@ class Stuck:
 
     sequence = 1
     durable_sequence = 1
-    keeper = SimpleNamespace(space=SimpleNamespace(outgrown="", shortage="", warning=""))
+    keeper = SimpleNamespace(needs_peer=False, space=SimpleNamespace(outgrown="", shortage="", warning=""))
 
     def __init__(self) -> None:
         self.asked = -1  # the first time there is no hole yet

@@ -322,9 +322,13 @@ async def test_a_damaged_checkpoint_is_not_installed(
     data[-100] ^= 1
     path.write_bytes(data)
     peers = [pb.ReplicaRecord(name="one", addresses=master.addresses)]
-    with pytest.raises(UnavailableError, match="checksum does not match"):
-        await fetch_checkpoint(nodes[1].replica, peers, 1, None)
+    with monkeypatch.context() as patch:
+        patch.setattr("wormfs.node.replica.checkpoint_service.verify", lambda _: None)  # as an older sender
+        with pytest.raises(UnavailableError, match="checksum does not match"):
+            await fetch_checkpoint(nodes[1].replica, peers, 1, None)
     assert nodes[1].replica.sequence == 0
+    await fetch_checkpoint(nodes[1].replica, peers, 1, None)  # the sender makes a new one
+    assert nodes[1].replica.sequence >= checkpoint.sequence
     await nodes[1].catch_up()
     assert nodes[1].digest() == nodes[0].digest()
 
