@@ -1,11 +1,13 @@
 """Programs on the mounts, which time each system call and check each byte that they read."""
 
+import multiprocessing
 import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import count
+from multiprocessing.connection import Connection
 from pathlib import Path
 from random import Random
 from typing import TypeVar
@@ -35,7 +37,7 @@ class Program:
         self.kind = kind
         self.errors: list[str] = []
         self.wrong: list[Path] = []
-        self.longest_s = 0.0
+        self.longest = 0.0, ""  # the seconds of the longest call, and what it was
         self._mount = mount
         self._folder = f"{kind}-{mount.name}"
         self._steps: list[tuple[float, float]] = []  # begin and end of those that worked
@@ -84,7 +86,7 @@ class Program:
     def _write(self, name: str, file: int, blocks: int, length_bytes: int) -> None:
         path = self._mount / self._folder / name
         self._synced.pop(name, None)
-        self._timed(lambda: path.unlink(missing_ok=True))
+        self._timed(path.unlink, True)
         with self._opened(path, os.O_WRONLY | os.O_CREAT) as descriptor:
             for block in range(blocks):
                 self._timed(os.write, descriptor, _content(file, block, length_bytes))
@@ -96,8 +98,13 @@ class Program:
         with self._opened(path, os.O_RDONLY) as descriptor:
             os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
             for block in range(blocks):
-                if self._timed(os.read, descriptor, length_bytes) != _content(file, block, length_bytes):
-                    self.wrong.append(path)
+                rest = _content(file, block, length_bytes)
+                while rest:  # a read ends early before a page that gives an error
+                    data = self._timed(os.read, descriptor, len(rest))
+                    if not data or not rest.startswith(data):
+                        self.wrong.append(path)
+                        return
+                    rest = rest[len(data) :]
 
     @contextmanager
     def _opened(self, path: Path, flags: int) -> Iterator[int]:
@@ -112,22 +119,42 @@ class Program:
         try:
             return call(*arguments)
         finally:
-            self.longest_s = max(self.longest_s, time.monotonic() - began_s)
+            if (took_s := time.monotonic() - began_s) > self.longest[0]:
+                self.longest = took_s, f"{call.__name__} on {self._mount.name}, until {time.strftime('%X')}"
 
 
-@contextmanager
-def working(mounts: Sequence[Path], step_s: float) -> Iterator[list[Program]]:
-    """Run a program of each kind on each mount. Raises BrokenPromiseError if one does not end."""
-    programs = [Program(kind, mount) for mount in mounts for kind in Program.KINDS]
+def _run_all(programs: Sequence[Program], step_s: float, parent: Connection) -> None:
     ended = threading.Event()
     threads = [threading.Thread(target=each.run, args=(ended, step_s), daemon=True) for each in programs]
     for thread in threads:
         thread.start()
-    try:
-        yield programs
-    finally:
-        ended.set()
+    parent.send("started")
+    parent.recv()
+    ended.set()
     for thread in threads:
-        thread.join(_END_S)
-        if thread.is_alive():
+        thread.join()
+    parent.send(programs)
+
+
+@contextmanager
+def working(mounts: Sequence[Path], step_s: float) -> Iterator[list[Program]]:
+    """Run a program of each kind on each mount. They have their figures after the block.
+
+    They get a process of their own. A command that this one starts would inherit their files, and all
+    threads would wait while it flushes them. Raises BrokenPromiseError if a program does not end.
+    """
+    programs = [Program(kind, mount) for mount in mounts for kind in Program.KINDS]
+    child, parent = multiprocessing.Pipe()
+    process = multiprocessing.get_context("spawn").Process(target=_run_all, args=(programs, step_s, parent))
+    with parent:
+        process.start()
+    try:
+        child.recv()
+        yield programs
+        child.send("end")
+        if not child.poll(_END_S):
             raise BrokenPromiseError(f"a call on a mount hangs for more than {_END_S:.0f} s")
+        programs[:] = child.recv()
+    finally:
+        child.close()
+        process.kill()

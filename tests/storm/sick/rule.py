@@ -42,7 +42,7 @@ class Verdict:
     """The figures of one fault, by kind of program. `broken` lists what is against the rule."""
 
     errors: dict[str, list[str]] = field(default_factory=dict)
-    longest_s: dict[str, float] = field(default_factory=dict)
+    longest: dict[str, tuple[float, str]] = field(default_factory=dict)
     rates: dict[str, tuple[float, float]] = field(default_factory=dict)  # before, and with the fault
     warnings: dict[str, float] = field(default_factory=dict)  # when `status` first had each
     healthy_after_s: float = 0.0
@@ -52,7 +52,7 @@ class Verdict:
         """For people."""
         for kind, (before, during) in self.rates.items():
             yield (
-                f"{kind:5}  {len(self.errors[kind])} errors, longest call {self.longest_s[kind]:.1f} s, "
+                f"{kind:5}  {len(self.errors[kind])} errors, longest call {self.longest[kind][0]:.1f} s, "
                 f"{before:.0f} -> {during:.0f} {'files' if kind == 'small' else 'MB'}/s"
             )
         shapes = set()
@@ -84,7 +84,7 @@ def try_fault(cluster: SickCluster, fault: Fault, step_s: float) -> Verdict:
     for kind in Program.KINDS:
         alike = [each for each in programs if each.kind == kind]
         verdict.errors[kind] = [error for each in alike for error in each.errors]
-        verdict.longest_s[kind] = max(each.longest_s for each in alike)
+        verdict.longest[kind] = max(each.longest for each in alike)
         verdict.rates[kind] = (
             sum(each.rate(calm_s, calm_s + _BEFORE_S) for each in alike),
             sum(each.rate(began_s + RATE_FROM_S, began_s + FAULT_S) for each in alike),
@@ -102,8 +102,8 @@ def _broken(verdict: Verdict, sickness: Sickness) -> Iterator[str]:
             continue
         if verdict.errors[kind]:
             yield f"a program got an error: {verdict.errors[kind][0]}"
-        if verdict.longest_s[kind] >= sickness.stall_s:
-            yield f"a call of `{kind}` stalled for {sickness.stall_s:g} s or more"
+        if verdict.longest[kind][0] >= sickness.stall_s:
+            yield f"a call of `{kind}` stalled for {sickness.stall_s:g} s or more: {verdict.longest[kind][1]}"
         if during < before / 2 and not sickness.is_slower:
             yield f"the rate of `{kind}` is below half after {RATE_FROM_S:g} s"
     said = "\n".join(verdict.warnings)
