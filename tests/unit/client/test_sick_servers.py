@@ -130,6 +130,17 @@ async def test_a_silent_server_delays_one_write_and_is_taken_back(
     assert await sick.write() == (0, set(NODE_OF))
 
 
+async def test_a_stripe_is_not_tried_again_on_another_disk_of_a_silent_server(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, autojump_clock: Clock
+) -> None:
+    for disk in range(7, 13):
+        monkeypatch.setitem(NODE_OF, disk, 3)
+    sick = Cluster(nursery)
+    monkeypatch.setattr(peers, "connect", sick.connect)
+    sick.lost_over_bytes = 0
+    assert await sick.write() == (2, {1, 2, 3, 4})
+
+
 async def test_a_reader_stops_asking_a_silent_server(sick: Cluster, autojump_clock: Clock) -> None:
     await sick.write()
     sick.lost_over_bytes = 1000

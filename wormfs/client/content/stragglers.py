@@ -85,6 +85,8 @@ class Stragglers:
         is_excused = any(disk in self._needed or peer.owner for disk, peer in peers.items())
         if not self._durable or not are_few or is_excused:
             return inf
+        for disk in peers:  # so the next try knows whether to avoid the server's other disks
+            self._peers.probe_node_of(disk)
         stored_s = min((self._stored_s.get(disk, -inf) for disk in peers), default=-inf)
         return max(self._moved_s, stored_s) + self.grace_s * (1 + is_busy) - trio.current_time()
 

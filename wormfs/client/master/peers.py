@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain
+from math import inf
 from typing import NoReturn, TypeVar
 
 import trio
@@ -51,7 +52,7 @@ class Peer:
         self._suspect_until_s = 0.0
         self.is_silent = False
         """It has not answered the last echo in time; see `probe`."""
-        self._is_probed = False
+        self._probed_s = inf  # since when echoes are under way
         self.reply_count = 0
         self._tries = 0  # to connect, in vain
         self._failed: UnavailableError | None = None
@@ -94,9 +95,13 @@ class Peer:
 
     def probe(self, is_wanted: Callable[[], bool]) -> None:
         """Send echoes in the background until one ends in time, so that no program has to try the node."""
-        if not self._is_probed:
-            self._is_probed = True
+        if self._probed_s == inf:
+            self._probed_s = trio.current_time()
             self._nursery.start_soon(self._probe, is_wanted)
+
+    def note_late(self) -> None:
+        """A write was given up. If an echo is late too, the node is at fault, and not only that disk."""
+        self.is_silent |= trio.current_time() - self._probed_s > self._options.straggler_s / 2
 
     async def _probe(self, is_wanted: Callable[[], bool]) -> None:
         try:
@@ -106,7 +111,7 @@ class Peer:
                     self._connection.close()  # TCP may take minutes to send its lost packets again
                 await trio.sleep(_ECHO_PAUSE_S)
         finally:
-            self.is_silent = self._is_probed = False
+            self.is_silent, self._probed_s = False, inf
 
     async def _misses_echo(self) -> bool:
         """A prompt refusal is no silence: it costs a caller nothing. Older nodes do not know the method."""
@@ -279,6 +284,8 @@ class PeerTable:
         else:
             self._late_until_s[disk] = trio.current_time() + self._options.suspect_s
             self.probe_node_of(disk)
+            if self.knows_disk(disk):
+                self.peer_of_disk(disk).note_late()
 
     def probe_node_of(self, disk: int) -> None:
         """Find out whether a trusted node is silent. That ends when the master has taken the disk offline."""
