@@ -10,7 +10,7 @@ import trio
 
 from tests.sim.test_failover_time import GOOD_NETWORK
 from wormfs.client.filesystem import open_filesystem
-from wormfs.core.errors import DataLossError, UnavailableError
+from wormfs.core.errors import DataLossError, StaleError, UnavailableError
 from wormfs.core.leases.locks import Lock, LockOwner
 from wormfs.core.limits import ROOT_INODE
 from wormfs.master import sessions
@@ -185,6 +185,42 @@ def test_calls_wait_for_the_master_and_then_for_the_chunks():
 def test_calls_wait_for_a_network_that_the_master_outlives():
     async def story(site, fs):
         async with busy(site, fs), site.cut_off(fs):
+            await trio.sleep(LONG_S)
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
+def test_a_new_master_keeps_the_session_and_still_frees_removed_files():
+    async def story(site, fs):
+        await write(fs, b"removed", OLD)
+        removed = (await fs.lookup(ROOT_INODE, b"removed")).attributes.inode
+        nameless = await dirty(fs, b"nameless", OLD)
+        await fs.unlink(ROOT_INODE, b"nameless")
+        await fs.fsync(nameless)
+        async with site.cut_off(fs):
+            site.crash()
+            await site.start()
+            await trio.sleep(10)
+            with site.on(other := await site.mount()):
+                await other.unlink(ROOT_INODE, b"removed")
+                await trio.sleep(LONG_S)
+                with pytest.raises(StaleError):
+                    await other.getattr(removed)
+        await fs.write(nameless, 0, PART)
+        await fs.sync()
+        assert bytes(await fs.read(nameless, 0, 1 << 20)) == PART + OLD[len(PART) :]
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
+def test_calls_wait_for_a_network_that_returns_long_after_a_new_master():
+    async def story(site, fs):
+        async with busy(site, fs), site.cut_off(fs):
+            await trio.sleep(1)
+            site.crash()
+            await site.start()
             await trio.sleep(LONG_S)
 
     simulate(story)

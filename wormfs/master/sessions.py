@@ -39,6 +39,9 @@ SESSIONS_MAX = 1000
 """Of one client's identity: it must not use up the master's memory."""
 HARD_KEEP_S = 86400.0
 """A hard mount may be silent for so long, and still have its open files and unanswered commands."""
+HARD_SUFFIX = " (hard)"
+"""Ends the label of a hard mount's session in the log, for later masters. Release 0.5.0 can store that."""
+ORPHANS_KEPT_MAX = 10_000
 LABEL_MAX = 200
 LEFT_STRIPES_MAX = 1000
 ACTIVITY_MAX_BYTES = 8 << 10
@@ -96,7 +99,11 @@ class SessionService:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """End sessions whose time is over, until cancelled."""
-        self._leases.restore([each.session_id for each in self._machine.sessions.all()], trio.current_time())
+        rows = self._machine.sessions.all()
+        self._leases.restore([row.session_id for row in rows], trio.current_time())
+        for row in rows:
+            if row.label.endswith(HARD_SUFFIX):
+                self._leases.sessions[row.session_id].keep_s = HARD_KEEP_S
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             try:
@@ -148,11 +155,19 @@ class SessionService:
             if session in self._admission.notes and self._leases.sessions[session].resumed:
                 writes = self._leases.sessions[session].writes
                 self._admission.notes[session].expired_writes = self._changes(writes)
+            self._keep_orphans(session)
             self._leases.expire(session, now_s)
             self._locks.table.expire(session)
             self._locks.wake()
             self._recalls.wake()
             self._admission.grace_changed()
+
+    def _keep_orphans(self, number: int) -> None:
+        """Until a hard mount reports its open files, assume that it uses all that are removed by now."""
+        session = self._leases.sessions[number]
+        if session.keep_s and not session.resumed:
+            for inode in self._machine.garbage.orphans(limit=ORPHANS_KEPT_MAX):
+                self._leases.opened(number, inode)
 
     async def open(
         self, context: RequestContext, request: metadata_pb2.OpenSessionRequest, _: DataBuffer | None
@@ -298,7 +313,8 @@ class SessionService:
     def _begin(
         self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply, identity: str
     ) -> None:
-        number = reply.session_id = self._machine.sessions.open(request.label, identity)
+        label = request.label + HARD_SUFFIX if request.is_hard else request.label
+        number = reply.session_id = self._machine.sessions.open(label, identity)
         self._leases.open_session(number, trio.current_time())
         for inode in request.open_inodes:  # open in the session that expired, and still in the mount
             self._leases.opened(number, inode)

@@ -41,9 +41,14 @@ def opens_are_known(leases: LeaseTable) -> bool:
     """True if every session that may come back has reported its open files.
 
     Sessions from before a restart report them when they resume. A session that was silent for longer than its
-    lease ends the grace period, and may still resume until it is given up.
+    lease ends the grace period, and may still resume until it is given up. A hard mount's session is kept far
+    longer, but it must not keep the cluster from freeing space for so long.
     """
-    return not leases.in_grace and all(session.resumed for session in leases.sessions.values())
+    overdue_s = trio.current_time() - leases.keep_s
+    return not leases.in_grace and all(
+        session.resumed or (session.keep_s and session.expired_s <= overdue_s)
+        for session in leases.sessions.values()
+    )
 
 
 async def free_orphans(machine: Machine, master: MasterService) -> None:
