@@ -6,10 +6,12 @@ from mmap import PAGESIZE
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from tests.unit.client.masters import masters
+from tests.unit.client.test_delegated_operations import mkdir
 from wormfs.client.content.kernel_pages import KernelPages
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import DataLossError, DeadlineError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
 
 
@@ -69,3 +71,32 @@ async def test_a_page_that_arrives_after_its_recall_overwrites_nothing_newer(tmp
         assert content[::PAGESIZE] == (b"BAA" if is_changed else b"AAA")
         with pytest.raises(DataLossError) if is_changed else nullcontext():
             await one.fs.sync()
+
+
+async def test_a_refused_page_fails_only_the_sync_of_the_mount_point(tmp_path):
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        folder = await mkdir(one.fs, ROOT_INODE, b"unrelated")
+        _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
+        one.fs.pages.opened(handle)
+        handle.state.kernel_pages.stale = True
+        with pytest.raises(DataLossError):
+            await one.fs.write(handle, 0, b"A" * PAGESIZE, 0)
+        await one.fs.fsync_directory(folder)
+        with pytest.raises(DataLossError):
+            await one.fs.fsync_directory(ROOT_INODE)
+
+
+async def test_a_sync_commits_a_file_whose_pages_the_kernel_keeps(tmp_path, monkeypatch):
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
+        one.fs.pages.opened(handle)
+        await one.fs.write(handle, 0, b"dirty")
+        released = trio.Event()
+        one.kernel.write_pages = lambda *_: released.wait()
+        handle.state.kernel_pages.lease_ended(0)
+        monkeypatch.setattr(one.fs.pages, "_deadline_s", 0)
+        with pytest.raises(DeadlineError):
+            await one.fs.sync()
+        assert not handle.state.has_dirty
+        monkeypatch.undo()
+        released.set()

@@ -3,6 +3,7 @@
 from math import inf
 
 from wormfs.client.journal.records import Journal, Kind, Marks
+from wormfs.core.limits import ROOT_INODE
 
 LOST = "changes that were answered before a failure are lost; the mount's log says more"
 LOST_MAX = 10_000
@@ -92,14 +93,17 @@ class LostChanges:
         return lost
 
     def take_for_directory(self, inode: int) -> bool:
-        """As `take`. Also true once for all other losses: people sync any directory to flush everything."""
+        """As `take`. Also true once for all other losses: people sync any directory to flush everything.
+
+        Only the root reports dropped data: else an unrelated program would fail, and use up the report.
+        """
         lost, self._any_for_directories = self._any_for_directories, False
         self._marks.discard(_FOR_DIRECTORIES)
         self._marks.discard(_ANY_INODE)  # else each later process would report it for every file
-        return self.take(inode) | self._take_dropped() | lost
+        return self.take(inode) | (inode == ROOT_INODE and self._take_dropped()) | lost
 
     def has_any(self) -> bool:
-        """Whether the next fsync of any directory will report a loss."""
+        """Whether the next fsync of the root will report a loss."""
         return self._any_for_directories or bool(self._dropped)
 
     def take_any(self) -> bool:

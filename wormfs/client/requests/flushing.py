@@ -145,15 +145,18 @@ class FlushRequests:
         failed: WormError | None = None
         is_loss = False
         for state in list(self._inodes.states.values()):
-            try:
-                await self._pages.wait_for_leftovers(state)
-                if state.has_dirty:
-                    async with locked_for_writing(state):
-                        await self._leases.flush(state)
-            except WormError as error:  # the others are written nevertheless
-                if failed is None:
-                    failed, is_loss = error, error is state.lost
+            for step in (self._pages.wait_for_leftovers, self._flush_file):
+                try:
+                    await step(state)
+                except WormError as error:  # all other bytes are written nevertheless
+                    if failed is None:
+                        failed, is_loss = error, error is state.lost
         if failed is not None:
             if is_loss and self._is_heard():
                 take_losses()
             raise failed
+
+    async def _flush_file(self, state: InodeState) -> None:
+        if state.has_dirty:
+            async with locked_for_writing(state):
+                await self._leases.flush(state)
