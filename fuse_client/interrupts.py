@@ -70,6 +70,13 @@ def caller_thread() -> int:
     return _running.get(trio.lowlevel.current_task(), (0, 0, 0))[1]
 
 
+def may_have_write(thread: int) -> bool:
+    """Whether a WRITE of this thread is being handled, or may be among the queued requests."""
+    if any(request[1:] == (thread, Opcode.WRITE) for request in _running.values()):
+        return True
+    return native.requests is not None and bool(native.requests.is_queued())
+
+
 def is_any_running() -> bool:
     """Whether any pyfuse3 handler is at work."""
     return bool(_running)

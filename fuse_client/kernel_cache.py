@@ -26,6 +26,7 @@ from fuse_client.notify import KernelNotifier, can_expire
 from fuse_client.stale_names import Invalidation
 from fuse_client.threads import is_blocked
 from fuse_client.used_inodes import UsedInodes
+from fuse_client.writer_watch import WriterWatch
 from wormfs.client.content.entries import WHOLE_FILE
 from wormfs.rpc.v1.metadata_pb2 import WantedDirectory
 from wormfs.system.mounts import write_back_pages
@@ -86,6 +87,10 @@ class MountKernelCache:
     def is_heard(self) -> bool:
         """Whether the program whose request the current task handles still waits for the reply."""
         return interrupts.is_heard()
+
+    def watch_writer(self) -> Callable[[], bool]:
+        """As KernelCache."""
+        return WriterWatch(interrupts.caller_thread()).is_writing
 
     def idle_until(self) -> int | None:
         """The FUSE device, if the current task handles the kernel's only request."""

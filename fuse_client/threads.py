@@ -64,11 +64,15 @@ def is_blocked(thread: int) -> bool:
     return stat.rpartition(b")")[2].split()[0] == b"D"
 
 
+def stat_fields(thread: int) -> list[bytes]:
+    """A caller's stat from field 3 on, see proc(5). Empty if it is hidden, or has ended."""
+    return (read(thread, "stat") or b"").rpartition(b")")[2].split()
+
+
 def is_dying(thread: int) -> bool:
     """Whether a thread is exiting, or has SIGKILL pending: fields 9 and 31 of its stat, see proc(5)."""
-    if not (stat := read(thread, "stat")):
+    if not (fields := stat_fields(thread)):
         return False
-    fields = stat.rpartition(b")")[2].split()
     return bool(int(fields[6]) & _PF_EXITING or int(fields[28]) >> (signal.SIGKILL - 1) & 1)
 
 

@@ -4,7 +4,7 @@ It reads at the worst moment: right after another mount got the answer that a ch
 neither the kernel's cache nor the client's caches may have the old state.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import trio
@@ -55,6 +55,10 @@ class SimKernel:
     def is_heard(self) -> bool:
         """As KernelCache."""
         return True
+
+    def watch_writer(self) -> Callable[[], bool]:
+        """As KernelCache."""
+        return bool
 
     def idle_until(self) -> int | None:
         """As KernelCache."""

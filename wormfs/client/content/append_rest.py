@@ -8,6 +8,7 @@ client cannot know at once that nothing follows: then a recall waits for a momen
 
 import logging
 import math
+from collections.abc import Callable
 
 import trio
 
@@ -19,6 +20,9 @@ REQUEST_STEP_BYTES = 128 << 10
 """The longest WRITE is a multiple of this. A page-aligned WRITE of another length is the last piece."""
 REST_WAIT_S = 0.2
 """The next piece usually follows within a millisecond; on an overloaded host, later."""
+LATE_WAIT_S = 4.0
+"""How much longer a piece is expected while the program seems to be still in its write(2)."""
+_LOOK_S = 0.02
 REST_WAIT_MAX_S = 5.0
 """For all pieces together: far less than the time that the master allows for a recall."""
 TAKEOVER_WAIT_S = 2.0
@@ -40,13 +44,17 @@ class AppendRest:
         self._handle: object = None  # an open file; only its identity counts
         self._offset_bytes = 0  # the kernel's offset; the file's true end may be elsewhere
         self._until_s = 0.0
+        self._is_writing: Callable[[], bool] = bool
         self._unleased_offset_bytes = 0
         self._changed = trio.Event()
 
     @property
     def expected(self) -> bool:
         """True while the next piece may still come, or is being written."""
-        return self._handle is not None and trio.current_time() < self._until_s
+        if self._handle is None:
+            return False
+        late_s = trio.current_time() - self._until_s
+        return late_s < 0 or (late_s < LATE_WAIT_S and self._is_writing())
 
     def inherit(self) -> None:
         """The mount's last process may have ended within an append: the next append counts as its rest."""
@@ -77,11 +85,13 @@ class AppendRest:
         self._until_s = math.inf  # until `taken`
         return True
 
-    def taken(self, handle: object, offset_bytes: int, length_bytes: int) -> None:
-        """An append was written into memory. The caller holds the inode's lock."""
+    def taken(
+        self, handle: object, offset_bytes: int, length_bytes: int, is_writing: Callable[[], bool] = bool
+    ) -> None:
+        """An append was written into memory, under the inode's lock. See KernelCache.watch_writer."""
         self.end()
         if rest_may_follow(offset_bytes, length_bytes):
-            self._handle = handle
+            self._handle, self._is_writing = handle, is_writing
             self._offset_bytes = offset_bytes + length_bytes
             self._until_s = trio.current_time() + REST_WAIT_S
 
@@ -99,8 +109,8 @@ class AppendRest:
         """Wait until no piece is expected, REST_WAIT_MAX_S at most. A later append does not count as one."""
         with trio.move_on_after(REST_WAIT_MAX_S):
             while self.expected:
-                with trio.move_on_at(self._until_s):
+                with trio.move_on_at(max(self._until_s, trio.current_time() + _LOOK_S)):
                     await self._changed.wait()
-                    continue
-                log.info("the wait for the rest of an append timed out")
+        if self._handle is not None:
+            log.info("the wait for the rest of an append timed out")
         self.end()

@@ -108,6 +108,9 @@ class KernelCache(Protocol):
     def is_heard(self) -> bool:
         """Whether the program whose request the current task handles still waits for the reply."""
 
+    def watch_writer(self) -> Callable[[], bool]:
+        """From within a write: a function that tells later whether its write(2) may still go on."""
+
     def idle_until(self) -> int | None:
         """If this task handles the kernel's only request: a descriptor that the next one makes readable."""
 
@@ -177,6 +180,10 @@ class NoKernelCache:
     def is_heard(self) -> bool:
         """Always true: a call whose caller is gone is cancelled."""
         return True
+
+    def watch_writer(self) -> Callable[[], bool]:
+        """Only a kernel splits writes."""
+        return bool
 
     def idle_until(self) -> int | None:
         """None: other callers may come at any time."""

@@ -183,7 +183,8 @@ class WriteRequests:
                 state.gate.append_rest.end()
                 state.keep_rest(0)
                 raise
-            state.gate.append_rest.taken(handle, kernel_offset_bytes, len(data))
+            is_writing = self._kernel.watch_writer() if has_rest else bool
+            state.gate.append_rest.taken(handle, kernel_offset_bytes, len(data), is_writing)
 
     def _refuse_rest(self, state: InodeState) -> NoReturn:
         """Fail the rest of an append. write(2) only returns a short count, so close reports it, too."""
