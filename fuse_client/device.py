@@ -105,6 +105,15 @@ def tune(point: Path) -> None:
     _set(connection / "congestion_threshold", _CONGESTION)
 
 
+def max_background(point: Path) -> int:
+    """How many background requests the kernel sends at a time; 0 if it does not tell."""
+    mount = find_kernel_mount(point)
+    try:
+        return int((connection_folder(mount.device) / "max_background").read_bytes()) if mount else 0
+    except (OSError, ValueError):
+        return 0
+
+
 def _set(path: Path, value: int) -> None:
     try:
         path.write_text(str(value), encoding="ascii")

@@ -45,6 +45,7 @@ class PageCopies:
         self._handled = HeldInodes()
         self._locking: set[int] = set()  # inodes for whose lock a thread waits
         self.notifier: KernelNotifier | None = None
+        self.max_background = _MAX_BACKGROUND
         self.threads = trio.CapacityLimiter(64)
         self.counts: Counter[int] = Counter()
         """How many write-backs each of the kernel's inodes has had. An inode with any was mapped."""
@@ -75,7 +76,11 @@ class PageCopies:
         if self.notifier is None:
             return True
         is_queued = bool(turns.repeated) or turns.is_readable(self.notifier.fileno())
-        return not is_queued and self._transfers.total() < _MAX_BACKGROUND
+        return not is_queued and self._transfers.total() < self.max_background
+
+    def _is_stalled(self, inodes: Collection[int]) -> bool:
+        """Whether other files keep the connection full. Requests for these inodes may wait for the caller."""
+        return sum(map(self._transfers.count, inodes)) < self.max_background <= self._transfers.total()
 
     async def _pass_lock(self, inode: int) -> bool:
         """Wait until the present holder of an inode's lock has released it."""
@@ -106,6 +111,9 @@ class PageCopies:
                 if not is_handled and is_done():
                     return True
                 before, count = count, sum(self.counts[inode] for inode in inodes)
-                polls = 0 if is_handled or count != before else polls + 1
+                if is_handled or count != before:
+                    polls = 0
+                elif not (inodes and self._is_stalled(inodes)):
+                    polls += 1
                 await trio.sleep(_POLL_S)
         return False

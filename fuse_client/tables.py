@@ -323,6 +323,10 @@ class HeldInodes:
     def __contains__(self, inode: object) -> bool:
         return inode in self._counts
 
+    def count(self, inode: int) -> int:
+        """The number of holds on one inode."""
+        return self._counts.get(inode, 0)
+
     def total(self) -> int:
         """The number of holds on all inodes."""
         return sum(self._counts.values())

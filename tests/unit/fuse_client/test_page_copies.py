@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from fuse_client import page_copies, turns
 from fuse_client.page_copies import PageCopies
@@ -41,3 +42,20 @@ async def test_the_wait_fails_while_a_place_may_hold_a_copy(monkeypatch, request
     monkeypatch.setattr(page_copies, "_MAPPED_POLLS", 10_000)  # a busy machine starts the thread late
     with copies.handling(OTHER, 0), copies.handling(INODE, os.O_RDWR):
         assert await copies.wait(INODE)
+
+
+@pytest.mark.parametrize("stalled", [OTHER, INODE])
+async def test_the_wait_outlasts_stalled_reads_unless_they_wait_for_it(autojump_clock, request, stalled):
+    device, transfers = os.eventfd(0), HeldInodes()
+    request.addfinalizer(lambda: os.close(device))
+    copies = PageCopies(transfers, has_copies=True)
+    copies.notifier = SimpleNamespace(fileno=lambda: device)
+
+    async def read(task_status):
+        with transfers.hold(*[stalled] * 12):
+            task_status.started()
+            await trio.sleep(1)
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(read)
+        assert await copies.wait(INODE) == (stalled == OTHER)
