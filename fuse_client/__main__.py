@@ -88,7 +88,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if supervised is None:
             tell_ready(f"{point} is mounted")
         else:
-            supervised.tell_serving()
+            supervised.tell_serving(is_hard=settings.options.hard)
         ready.succeeded()
         _log.info("%s is mounted from %s", point, record.cluster)
 

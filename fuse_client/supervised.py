@@ -143,10 +143,10 @@ class Supervised:
         """After a takeover: False if the mount point was unmounted meanwhile, and has another mount now."""
         return mount.device == self.history.text and is_connected(self.device)
 
-    def tell_serving(self) -> None:
+    def tell_serving(self, *, is_hard: bool = False) -> None:
         """The mount is usable. From now on the supervisor keeps the device, if a takeover can work."""
         gives_device = not self.takes_over and native.requests is not None
-        serving = Message(Word.SERVING, lost_files=self.lost_files)
+        serving = Message(Word.SERVING, lost_files=self.lost_files, is_hard=is_hard)
         self.channel.send(serving, [find_fuse_descriptor()] if gives_device else [])
 
     async def keep_settings(self, filesystem: FileSystem) -> None:

@@ -17,7 +17,7 @@ from tests.harness import Cluster, mount_pid, run, wait_until
 from wormfs.cli import mount_helper
 from wormfs.csi import statvfs
 from wormfs.system.mount_channel import TAKEOVER_S
-from wormfs.system.mounts import find_kernel_mount, read_record
+from wormfs.system.mounts import find_kernel_mount, read_record, remove_record
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(400)]
 CONTENT = Random(1).randbytes(300_000)
@@ -108,14 +108,19 @@ def test_calls_wait_can_be_killed_and_lose_nothing(one: Cluster, monkeypatch: py
 def test_a_forced_unmount_and_a_shutdown_end_the_wait(one: Cluster) -> None:
     points = kept, forced, stopped = [mount(one, name, "--hard") for name in ("kept", "forced", "stopped")]
     crashed = mount(one, "crashed", "--hard")
-    supervisor = read_record(crashed).supervisor
-    for point in points:  # in one directory the mounts would recall each other's dirty data
+    unmounted = mount(one, "unmounted", "--hard")
+    supervisors = [read_record(point).supervisor for point in (crashed, unmounted)]
+    for point in (*points, unmounted):  # in one directory the mounts would recall each other's dirty data
         (crashed / point.name).mkdir()
     records = [read_record(point) for point in points]
     with Programs() as programs, ThreadPoolExecutor() as pool:
         started = [programs.start(point / point.name / "f", *CALLS["fsync"]) for point in points]
+        programs.start(unmounted / unmounted.name / "f", WRITES.replace("content", "b'dirty'"), "")
         one.stop(1, kill=True)
-        os.kill(mount_pid(crashed), signal.SIGKILL)
+        for point in (crashed, unmounted):
+            os.kill(mount_pid(point), signal.SIGKILL)
+        assert mount_helper.unmount([str(unmounted), "-f"]) == 0
+        remove_record(unmounted)  # as the next mount there does
         crashed_s = time.monotonic()
         for program in started:
             program.stdin.close()
@@ -127,7 +132,10 @@ def test_a_forced_unmount_and_a_shutdown_end_the_wait(one: Cluster) -> None:
     assert records[2].wait_gone(90)
     assert not any(map(find_kernel_mount, points))
     assert [record.process.running for record in records] == [True, False, False]
-    assert not supervisor.wait_gone(max(1, crashed_s + TAKEOVER_S + 5 - time.monotonic()))
+    for supervisor in supervisors:
+        assert not supervisor.wait_gone(max(1, crashed_s + TAKEOVER_S + 5 - time.monotonic()))
     one.start(1)
     wait_until(lambda: not records[0].process.running, "the dirty data is written", 60)
     assert (crashed / kept.name / "f").read_bytes() == CONTENT
+    wait_until(lambda: not supervisors[1].running, "the journal is written", 60)
+    assert (crashed / unmounted.name / "f").read_bytes() == b"dirty"

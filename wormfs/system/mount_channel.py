@@ -50,6 +50,7 @@ class Message:
     upgrades: int = 0
     crashes: int = 0
     lost_files: int = 0
+    is_hard: bool = False
 
     @classmethod
     def of_error(cls, error: WormError) -> "Message":

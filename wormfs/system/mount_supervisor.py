@@ -114,6 +114,7 @@ class Supervisor:
         self._history = Message(Word.GO)
         self._paused_s = inf  # since when no process serves
         self._crashes = 0
+        self._is_hard = False
         self._must_stop = False
 
     def run(self) -> int:
@@ -176,9 +177,8 @@ class Supervisor:
         return None
 
     def _waits_on(self) -> bool:
-        """A hard mount waits for its cluster until it is stopped or unmounted."""
-        record = mounts.read_record(self._point)
-        return bool(record and record.is_hard) and not self._must_stop and is_connected(self._device)
+        """A hard mount waits for its cluster until it is stopped: the journal outlasts an unmount."""
+        return self._is_hard and not self._must_stop
 
     def _read(self, child: _Child) -> None:
         while child.is_connected and select.select([child.channel], [], [], 0)[0]:
@@ -212,7 +212,7 @@ class Supervisor:
             mount = mounts.find_kernel_mount(self._point)
             self._history = Message(Word.GO, mount.device if mount else "")
         self._history = dataclasses.replace(self._history, lost_files=message.lost_files)
-        self._python = child.python
+        self._python, self._is_hard = child.python, message.is_hard
         tell_ready(f"{self._point} is mounted")
         if self._paused_s < inf:
             pause_s, self._paused_s = time.monotonic() - self._paused_s, inf
