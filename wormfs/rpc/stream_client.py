@@ -182,7 +182,7 @@ class StreamConnection:
         listener = hops.listener
         began_s = perf_counter() if listener else 0.0
         request_id = self._next_id
-        timeout_ms = min(int(timeout_s * 1000) + 1, TIMEOUT_MAX_MS)
+        timeout_ms = min(int(max(timeout_s, longest_s) * 1000) + 1, TIMEOUT_MAX_MS)
         frame = pack_frame(
             KIND_REQUEST,
             method.number,
@@ -258,6 +258,11 @@ class StreamConnection:
     def has_unsent(self) -> bool:
         """Whether frames wait in this process, because the socket is full."""
         return self._link.queued_bytes > 0
+
+    @property
+    def queued_bytes(self) -> int:
+        """What waits for the network, in this process and in the kernel."""
+        return self._link.queued_bytes + unsent_bytes(self.sock)
 
     @property
     def kernel_has_unsent(self) -> bool:

@@ -11,7 +11,7 @@ import trio.testing
 
 from tests.unit.rpc.conftest import GET, PUT
 from wormfs.core.errors import DeadlineError
-from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, pack_frame
+from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, KIND_REQUEST, pack_frame
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import chunk_pb2
 
@@ -39,6 +39,16 @@ async def pass_second(clock: trio.testing.MockClock) -> None:
 async def take(node: trio.SocketStream, size_bytes: int) -> None:
     while size_bytes:
         size_bytes -= len(await node.receive_some(size_bytes))
+
+
+async def test_the_node_works_on_a_call_for_as_long_as_its_caller_may_wait() -> None:
+    async with link() as (caller, node), trio.open_nursery() as nursery:
+        patiently = partial(caller.call, timeout_s=TIMEOUT_S, longest_s=LONGEST_S)
+        nursery.start_soon(patiently, GET, chunk_pb2.GetChunkRequest())
+        assert await node.receive_some() == pack_frame(
+            KIND_REQUEST, GET.number, 1, LONGEST_S * 1000 + 1, b"", 0
+        )
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("way", ["read", "write"])
