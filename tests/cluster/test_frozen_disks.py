@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from tests.storm.disks import LoopDisk, tool
 from tests.unit.metadata.test_metadata_copies import formed, make, names_on
@@ -15,7 +16,10 @@ from tests.waiting import until
 from wormfs.core.errors import UnavailableError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
+from wormfs.node.registration import disk_info
+from wormfs.node.space import reserve_for_metadata
 from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.store.disk import Disk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 needs_throttles = pytest.mark.skipif(not LoopDisk.can_throttle(), reason="no blkio controller of cgroup v1")
@@ -81,6 +85,17 @@ async def test_changes_go_on_without_a_disk_that_hangs(machine, disks, fault, si
         assert not is_over.is_set()
         assert machine.keeper.copy_disks() == [machine.keeper.disk] == [disks[1 - sick].path]
     await check_taken_back(machine, disks[sick])
+
+
+async def test_a_disk_that_holds_up_the_metadata_is_reported_as_slow_at_once(machine, disks, nursery) -> None:
+    with closing(Disk.open(disks[1].path)) as disk:
+        nursery.start_soon(reserve_for_metadata, lambda: machine.keeper, [disk])
+        await trio.testing.wait_all_tasks_blocked()
+        assert not disk_info(disk, 1).slow
+        with during(disks[1].frozen()):
+            make(machine, b"during")
+            await machine.log.wait_durable(machine.sequence)
+            assert disk_info(disk, 1).slow
 
 
 async def test_a_master_with_peers_steps_down_when_its_commit_hangs(machine, disks) -> None:

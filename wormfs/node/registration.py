@@ -86,7 +86,7 @@ def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
         total_bytes=status.total_bytes,
         free_bytes=status.free_bytes,
         problem=status.problem,
-        slow=disk.is_slow,
+        slow=disk.is_slow or disk.holds_up_metadata(),
         slowness=disk.slowness,
         file_system=f"{kernel_id()}:{status.device}" if kernel_id() else "",
     )

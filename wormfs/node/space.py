@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from urllib.parse import quote
 
 from wormfs.metadata.keeper import StateKeeper
@@ -32,9 +33,13 @@ async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequenc
         for disk in disks:
             space = spaces.get(disk.status().device)
             disk.metadata_bytes = space.needed_bytes if space is not None else 0
-            disk.holds_up_metadata = keeper().log.guard.hangs(disk.path)
         keeper().avoid([disk.path for disk in disks if disk.is_slow])
 
+    def hangs(disk: Disk) -> bool:
+        return keeper().log.guard.hangs(disk.path)
+
+    for each in disks:
+        each.holds_up_metadata = partial(hangs, each)
     worker = NodeWorker(
         "metadata-reserve", "reserves space for the metadata, on disks that are not slow", log
     )

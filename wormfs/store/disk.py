@@ -8,6 +8,7 @@ import os
 import tempfile
 import uuid as uuids
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -87,7 +88,7 @@ class Disk:
         self.reads, self.writes = IoMeter(), IoMeter()
         self.slowness = 0.0  # speed_watch.py sets this and the next
         self.is_slow = False
-        self.holds_up_metadata = False  # a call for the metadata hangs here; the node sets it
+        self.holds_up_metadata: Callable[[], bool] = bool  # whether a call for the metadata hangs here
         self.device = 0
         self.total_bytes = 0
         self.free_bytes = 0

@@ -69,7 +69,7 @@ class _Samples:
     def looks_slow(self) -> bool:
         disk = self.disk
         is_high = self._values[-1] > slow_disks.SLOW_FACTOR or disk.slowness > slow_disks.RECOVERED_FACTOR
-        return disk.online and (is_high or disk.holds_up_metadata)
+        return disk.online and (is_high or disk.holds_up_metadata())
 
     async def test(self) -> None:
         try:

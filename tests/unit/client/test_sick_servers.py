@@ -35,7 +35,7 @@ class Cluster:
     def __init__(self, nursery: trio.Nursery) -> None:
         self.delays_s: dict[int, float] = {}  # by disk
         self.lost_over_bytes = inf  # on the way to server 3
-        self.is_sending = False
+        self.queued_bytes = 0  # with any, a megabyte leaves each second
         self.outage = Outage(inf, inf)
         self.chunks: dict[bytes, tuple[bytes, bytes]] = {}
         self.abandoned: set[int] = set()
@@ -81,17 +81,20 @@ class Cluster:
 
 
 class Connection:
-    is_relayed = busy = kernel_has_unsent = False
+    is_relayed = busy = False
 
     def __init__(self, cluster: Cluster, address: str) -> None:
         self._cluster, self._address = cluster, address
         self.closed = trio.Event()
         self.close = self.closed.set
-        self.has_unsent = True
+
+    @property
+    def queued_bytes(self) -> int:
+        return self._cluster.queued_bytes
 
     @property
     def traffic(self) -> Traffic:
-        return Traffic(int(trio.current_time() * 1e6) * self._cluster.is_sending)
+        return Traffic(int(trio.current_time() * 1e6) if self.queued_bytes else 0)
 
     async def call(self, method, request, *, timeout_s, data=(), into=(), **_) -> CallReply[Any]:
         cluster, length = self._cluster, request.ByteSize() + sum(map(len, [*data, *into]))
@@ -188,8 +191,24 @@ async def test_a_server_that_answers_other_calls_is_not_taken_for_silent(
 
 
 async def test_a_writer_waits_for_a_server_behind_a_slow_link(sick: Cluster, autojump_clock: Clock) -> None:
-    sick.delays_s, sick.is_sending = {5: 7, 6: 7}, True
+    sick.delays_s, sick.queued_bytes = {5: 7, 6: 7}, 6_500_000
     assert await sick.write() == (7, set(NODE_OF))
+
+
+async def test_the_traffic_of_later_stripes_is_no_reason_to_wait(
+    sick: Cluster, autojump_clock: Clock
+) -> None:
+    sick.delays_s, sick.queued_bytes = dict.fromkeys((1, 3, 5), 40), 1000
+    assert await sick.write() == (3, {2, 4, 6})
+
+
+async def test_stripes_under_way_leave_a_disk_that_another_stripe_has_given_up(
+    sick: Cluster, autojump_clock: Clock, nursery: trio.Nursery
+) -> None:
+    sick.delays_s = {6: 40}
+    nursery.start_soon(sick.write)
+    await trio.sleep(1.8)
+    assert await sick.write() == (0.5, {1, 2, 3, 4, 5})
 
 
 async def test_a_writer_waits_for_disks_that_are_all_slow(sick: Cluster, autojump_clock: Clock) -> None:

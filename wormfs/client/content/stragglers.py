@@ -38,6 +38,7 @@ class Stragglers:
         self._needed = needed
         self._durable = 0
         self._replies: dict[Peer, int] = {}  # of each node, at the first look
+        self._sent: dict[Peer, tuple[int, int]] = {}  # `sent_bytes` at the last look, and after this stripe
         self._began_s = self._moved_s = trio.current_time()
         self._scope = trio.CancelScope()
 
@@ -62,20 +63,20 @@ class Stragglers:
 
     async def wait(self) -> None:
         """Return when all puts have ended, or when those in `waiting` are to be given up."""
-        sent: dict[int, int] = {}
         look_s = self._straggler_s / _LOOKS
         with self._scope:
             await trio.sleep(look_s)
-            while (left_s := self._left_s(sent)) > 0:  # noqa: ASYNC110 - traffic has no event
+            while (left_s := self._left_s()) > 0:  # noqa: ASYNC110 - traffic has no event
                 await trio.sleep(min(look_s, left_s))
 
-    def _left_s(self, sent: dict[int, int]) -> float:
+    def _left_s(self) -> float:
         if not all(map(self._peers.knows_disk, self.waiting)):
             return inf
         peers = {disk: self._peers.peer_of_disk(disk) for disk in self.waiting}
-        for disk, peer in peers.items():
-            before, sent[disk] = sent.get(disk), peer.sent_bytes
-            if before is not None and sent[disk] > before and peer.has_unsent:  # the link is only slow
+        for disk in peers:  # so the next try knows whether to avoid the server's other disks
+            self._peers.probe_node_of(disk)
+        for peer in set(peers.values()):
+            if self._is_sending(peer):
                 self._moved_s = trio.current_time()
             self._replies.setdefault(peer, peer.reply_count)
         is_one_server = len(set(peers.values())) == 1
@@ -85,10 +86,18 @@ class Stragglers:
         is_excused = any(disk in self._needed or peer.owner for disk, peer in peers.items())
         if not self._durable or not are_few or is_excused:
             return inf
-        for disk in peers:  # so the next try knows whether to avoid the server's other disks
-            self._peers.probe_node_of(disk)
         stored_s = min((self._stored_s.get(disk, -inf) for disk in peers), default=-inf)
+        if self.waiting <= self._peers.late_disks():  # another call has done the waiting
+            return stored_s + self.grace_s - trio.current_time()
         return max(self._moved_s, stored_s) + self.grace_s * (1 + is_busy) - trio.current_time()
+
+    def _is_sending(self, peer: Peer) -> bool:
+        """Whether this stripe is still on its way over a slow link. Bytes of later stripes do not count."""
+        if not (sent_bytes := peer.sent_bytes):  # it is not connected yet
+            return False
+        before_bytes, end_bytes = self._sent.get(peer, (sent_bytes, sent_bytes + peer.queued_bytes))
+        self._sent[peer] = sent_bytes, end_bytes
+        return before_bytes < min(sent_bytes, end_bytes)
 
     def _are_of_one_host(self) -> bool:
         """Whether all missing chunks are those of one owner, who then counts as one slow disk."""

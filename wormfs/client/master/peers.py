@@ -75,10 +75,9 @@ class Peer:
         return 0 if self._connection is None else self._connection.traffic.sent_bytes
 
     @property
-    def has_unsent(self) -> bool:
-        """Whether bytes wait for the network."""
-        live = self._connection
-        return live is not None and (live.has_unsent or live.kernel_has_unsent)
+    def queued_bytes(self) -> int:
+        """What waits for the network on the present connection."""
+        return 0 if self._connection is None else self._connection.queued_bytes
 
     def follow(self, addresses: Sequence[str]) -> bool:
         """Take the addresses of a newer map. False: they may be another node's, so make another Peer.
