@@ -199,8 +199,6 @@ class Cluster:
         point = self.folder.parent / f"{self.folder.name}-{name}"
         point.mkdir(exist_ok=True)
         log = self.folder / f"{point.name}.log"
-        if SLOWDOWN > 1:  # a node that has just started may not answer within the 2 s of one attempt
-            options = ("--wait", "60", *options)
         run_well("mount", str(point), "--cluster", self.addresses, "--log-file", log, *options)
         if point not in self.mounts:
             self.mounts.append(point)

@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from tests.harness import Cluster, mount_pid, run, wait_until
+from tests.harness import SLOWDOWN, Cluster, mount_pid, run, wait_until
 from wormfs.cli import mount_helper
 from wormfs.csi import statvfs
 from wormfs.system.mount_channel import TAKEOVER_S
@@ -50,7 +50,7 @@ class Programs(ExitStack):
         )
         command = [sys.executable, "-S", "-c", "\n".join(lines), path]
         program = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        self.callback(program.wait, 30)
+        self.callback(program.wait, 30 * SLOWDOWN)
         self.callback(program.kill)
         self.enter_context(program.stdin)
         assert self.enter_context(program.stdout).readline()
@@ -97,9 +97,9 @@ def test_calls_wait_can_be_killed_and_lose_nothing(one: Cluster, monkeypatch: py
         killed = [started.pop(f"killed-{name}") for name in CALLS]
         for program in killed:
             program.terminate()
-        assert {program.wait(30) for program in killed} == {-signal.SIGTERM}
+        assert {program.wait(30 * SLOWDOWN) for program in killed} == {-signal.SIGTERM}
         one.start(1)
-        assert [name for name, program in started.items() if program.wait(60)] == []
+        assert [name for name, program in started.items() if program.wait(60 * SLOWDOWN)] == []
     assert [name for name in calls if (soft / name / "f").read_bytes() != CONTENT] == []
 
 
@@ -127,9 +127,9 @@ def test_a_forced_unmount_and_a_shutdown_end_the_wait(one: Cluster) -> None:
         assert mount_helper.unmount([str(kept), "-f"]) == 0
         forcing = pool.submit(run, "umount", "--force", forced)
         os.kill(mount_pid(stopped), signal.SIGTERM)
-        assert [program.wait(60) for program in started] == [1, 1, 1]
+        assert [program.wait(60 * SLOWDOWN) for program in started] == [1, 1, 1]
         assert "may be lost" in forcing.result().stderr
-    assert records[2].wait_gone(90)
+    assert records[2].wait_gone(90 * SLOWDOWN)
     assert not any(map(find_kernel_mount, points))
     assert [record.process.running for record in records] == [True, False, False]
     for supervisor in supervisors:

@@ -5,6 +5,7 @@ set -eu
 . "$1"
 export HOME=/root LANG=C.UTF-8 TMPDIR=/scratch TERM=dumb
 export WORMFS_TEST_SLOWDOWN=5  # each system call and page fault goes through ptrace
+export WORMFS_OPTIONS_CONNECT=10s  # a new mount asks its node only once, and both share the one processor
 mount -t proc proc /proc
 trap 'echo o >/proc/sysrq-trigger; sleep 60' EXIT  # power off
 
