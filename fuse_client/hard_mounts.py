@@ -29,8 +29,9 @@ def has_unwritten(filesystem: FileSystem) -> bool:
     return bool(filesystem.writer.held()) or filesystem.session.keeps_changes
 
 
-async def call_at_signal(stop: Callable[[], None]) -> None:
-    """Wait for SIGTERM or SIGINT, and call `stop`."""
+async def call_at_signal(stop: Callable[[], None], has_come: Callable[[], bool]) -> None:
+    """Wait for SIGTERM or SIGINT unless one has come, and call `stop`."""
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
-        await anext(signals)
+        if not has_come():
+            await anext(signals)
     stop()

@@ -123,7 +123,7 @@ async def serve_mount(
             )
             if successor is not None:
                 await successor.resume(filesystem)
-            signalled = trio.Event()
+            signalled = trio.Event()  # a signal handler may set it, so no task waits for it
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
                 maintenance = partial(_maintenance, filesystem, settings, supervised)
@@ -133,7 +133,6 @@ async def serve_mount(
             except Exception as error:  # written bytes are flushed below all the same
                 failure = error
             finally:
-                signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a shutdown may send it again during the flush
                 tell_stopping()
                 phase = (
                     f"the cluster did not confirm within {settings.stop_s:.0f} s that all is written: "
@@ -141,7 +140,7 @@ async def serve_mount(
                 )
                 stop = partial(_limit_end, scope, settings.stop_s, stopping)
                 if settings.options.hard and not signalled.is_set() and hard_mounts.has_unwritten(filesystem):
-                    filesystem.start_soon(hard_mounts.call_at_signal, stop)
+                    filesystem.start_soon(hard_mounts.call_at_signal, stop, signalled.is_set)
                 else:
                     stop()
             await _write_back(filesystem)
@@ -152,6 +151,7 @@ async def serve_mount(
 
 
 def _limit_end(scope: trio.CancelScope, stop_s: float, start_watchdog: Callable[[], None]) -> None:
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a shutdown may send it again during the flush
     start_watchdog()
     scope.deadline = trio.current_time() + stop_s
 
@@ -270,6 +270,7 @@ async def _stop_on_signal(
     *,
     task_status: trio.TaskStatus[None],
 ) -> None:
+    signal.signal(signal.SIGTERM, lambda *_: on_signal())  # in force again when the receiver closes
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         task_status.started()
         async for number in signals:
