@@ -10,7 +10,7 @@ import trio
 
 from tests.sim.test_failover_time import GOOD_NETWORK
 from wormfs.client.filesystem import open_filesystem
-from wormfs.core.errors import DataLossError, StaleError, UnavailableError
+from wormfs.core.errors import DataLossError, RefusedError, StaleError, UnavailableError, WormError
 from wormfs.core.leases.locks import Lock, LockOwner
 from wormfs.core.limits import ROOT_INODE
 from wormfs.master import sessions
@@ -307,5 +307,22 @@ def test_a_loss_that_only_a_killed_writer_met_is_reported_by_sync(monkeypatch):
         await fs.release(handle)
         with pytest.raises(DataLossError):
             await fs.sync()
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
+def test_chunks_that_are_refused_for_good_are_an_error(monkeypatch):
+    async def refuse(*_, **__):
+        raise RefusedError("no right to write")
+
+    async def story(site, fs):
+        with monkeypatch.context() as refusing:
+            refusing.setattr("wormfs.client.content.stripe_writer.put_chunk", refuse)
+            handle = await dirty(fs, b"file", PART)
+            with pytest.raises(WormError, match="no right to write"), trio.fail_after(LONG_S):
+                await fs.fsync(handle)
+        await fs.fsync(handle)
+        assert await site.contents(b"file") == [PART]
 
     simulate(story)

@@ -29,11 +29,15 @@ from wormfs.codec.erasure import get_codec
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import (
     CapabilityError,
+    InvalidError,
     NoSpaceError,
+    NotPermittedError,
+    NotSupportedError,
     RefusedError,
     SessionExpiredError,
     UnavailableError,
     WormError,
+    WrongClusterError,
 )
 from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, STRIPE_WIDTH_MAX
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
@@ -51,6 +55,7 @@ STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 ALLOCATE_AHEAD_MAX = 16
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
+_REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
 _Purpose: TypeAlias = int | PackKind
 """What placements are for: a file, by its inode, or packs."""
 
@@ -71,6 +76,7 @@ class _Failures:
     messages: list[str] = field(default_factory=list)
     no_space: bool = False
     refused: bool = False
+    refusals: int = 0  # errors of the kinds in _REFUSALS
     hosted: list[int] = field(default_factory=list)  # those of `disks` that are to be doubted
 
 
@@ -163,7 +169,7 @@ class StripeWriter:
     ) -> types_pb2.Stripe:
         deadline_s = trio.current_time() + self._options.deadline_s
         suspects: set[int] = set()
-        pause_s = 0.0
+        pause_s, is_refused = 0.0, True
         while True:
             with trio.move_on_at(deadline_s) as scope:
                 stripe = await self._placement(purpose, inode, suspects)
@@ -193,8 +199,11 @@ class StripeWriter:
                 "" if failures.refused else ", to other disks",
                 "; ".join(failures.messages),
             )
-            if trio.current_time() > deadline_s:
-                kind = NoSpaceError if failures.no_space else UnavailableError
+            is_refused &= failures.refusals == len(failures.disks)
+            if trio.current_time() + pause_s > deadline_s:  # else the next placement would time out
+                # A hard mount waits out UnavailableError, but refusals in every attempt are no outage.
+                other = WormError if is_refused and self._options.hard else UnavailableError
+                kind = NoSpaceError if failures.no_space else other
                 raise kind(f"a stripe of inode {inode} cannot be written: {failures.messages[0]}")
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
@@ -385,6 +394,7 @@ class StripeWriter:
             failures.disks.append(disk)
             failures.messages.append(f"disk {disk}: {error.message}")
             failures.no_space = failures.no_space or isinstance(error, NoSpaceError)
+            failures.refusals += isinstance(error, _REFUSALS)
             is_excused = isinstance(error, CapabilityError) and self._doubts.excuses(trio.current_time())
             if stripe.seal and self._peers.owner_of_disk(disk) and not is_excused:
                 failures.hosted.append(disk)
