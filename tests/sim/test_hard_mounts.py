@@ -215,6 +215,31 @@ def test_a_new_master_keeps_the_session_and_still_frees_removed_files():
 
 
 @pytest.mark.unsampled
+def test_a_new_master_waits_for_a_hard_mount_only_while_it_may_have_leases():
+    async def restart_s(site, other):
+        site.crash()
+        began_s = trio.current_time()
+        await site.start()
+        with site.on(other):
+            await write(other, b"%d" % began_s, b"")
+        return trio.current_time() - began_s
+
+    async def story(site, fs):
+        other, handle = await site.mount(), await dirty(fs, b"file", OLD)
+        await fs.fsync(handle)
+        await fs.write(handle, 0, PART)
+        async with site.cut_off(fs):
+            await trio.sleep(70)
+            assert await restart_s(site, other) < 5
+        await fs.fsync(handle)
+        assert await site.contents(b"file") == [PART + OLD[len(PART) :]]
+        async with site.cut_off(fs):
+            assert await restart_s(site, other) > 6
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
 def test_calls_wait_for_a_network_that_returns_long_after_a_new_master():
     async def story(site, fs):
         async with busy(site, fs), site.cut_off(fs):

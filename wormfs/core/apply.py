@@ -140,6 +140,11 @@ def _session_opened(state: State, event: ev.SessionOpened, _at: At) -> None:
     state.sessions.use_id(event.session_id)
 
 
+@_applies(ev.SessionRelabelled)
+def _session_relabelled(state: State, event: ev.SessionRelabelled, _at: At) -> None:
+    state.sessions.relabel(event.session_id, event.label)
+
+
 @_applies(ev.SessionClosed)
 def _session_closed(state: State, event: ev.SessionClosed, _at: At) -> None:
     for allocation in state.allocations.of_session(event.session_id):

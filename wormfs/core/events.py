@@ -119,6 +119,14 @@ class SessionOpened(Independent):
 
 
 @dataclass(frozen=True, slots=True)
+class SessionRelabelled(Independent):
+    """A session has a new label; see leases/hard_sessions.py."""
+
+    session_id: int
+    label: str
+
+
+@dataclass(frozen=True, slots=True)
 class SessionClosed(Independent):
     """A session ended; the stripes allocated to it become garbage."""
 

@@ -282,6 +282,9 @@ class Sessions(SessionsView, Protocol):
     def put(self, session_id: int, label: str, identity: str) -> None:
         """Make a session."""
 
+    def relabel(self, session_id: int, label: str) -> None:
+        """Set the label of a session."""
+
     def identify(self, session_id: int, identity: str) -> None:
         """Set the identity of a session."""
 

@@ -9,6 +9,7 @@ import trio
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import FatalError, InvalidError, NotSupportedError, UnavailableError, WormError
+from wormfs.core.leases import hard_sessions
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import printable
@@ -39,8 +40,6 @@ SESSIONS_MAX = 1000
 """Of one client's identity: it must not use up the master's memory."""
 HARD_KEEP_S = 86400.0
 """A hard mount may be silent for so long, and still have its open files and unanswered commands."""
-HARD_SUFFIX = " (hard)"
-"""Ends the label of a hard mount's session in the log, for later masters. Release 0.5.0 can store that."""
 ORPHANS_KEPT_MAX = 10_000
 LABEL_MAX = 200
 LEFT_STRIPES_MAX = 1000
@@ -58,6 +57,10 @@ For each, somebody who changes a file waits 20 s. The connection is not broken: 
 def _one_line(label: str) -> str:
     """A label as logs and people may see it, whatever the client sent."""
     return printable(label, LABEL_MAX)
+
+
+def _mark(request: metadata_pb2.OpenSessionRequest) -> str:
+    return hard_sessions.HARD if request.is_hard else ""
 
 
 class SessionService:
@@ -102,8 +105,10 @@ class SessionService:
         rows = self._machine.sessions.all()
         self._leases.restore([row.session_id for row in rows], trio.current_time())
         for row in rows:
-            if row.label.endswith(HARD_SUFFIX):
+            if hard_sessions.is_hard(row.label):
                 self._leases.sessions[row.session_id].keep_s = HARD_KEEP_S
+            if row.label.endswith(hard_sessions.EXPIRED):
+                self._leases.sessions[row.session_id].expires_s = trio.current_time()
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             try:
@@ -133,6 +138,11 @@ class SessionService:
                     log.warning("session %d expired; its unfinished writes are gone", session)
                     with item(key):
                         self.end(session)
+            for session in tuple(self._leases.expired_sessions):
+                kept = self._leases.sessions[session]
+                if kept.keep_s and kept.expired_s + self._leases.keep_s <= now_s:
+                    with suppress(WormError):  # without the mark, a failover is only slower
+                        self._machine.sessions.mark(session, hard_sessions.EXPIRED)
             for session in tuple(self._unclosed):
                 with item(f"session {session}"):
                     self._close_in_log(session)
@@ -202,6 +212,8 @@ class SessionService:
         reply.entries_lost |= not self._replay(principal, request.session_id, request.kept_entries[:])
         numbers = self._numbers.verified(request.session_id, request.number_grants)
         reply.lost_locks.extend(self._gate.limit_claims(principal, request, numbers))
+        if request.session_id in self._leases.sessions:  # before it gets leases again
+            self._machine.sessions.mark(request.session_id, _mark(request))
         if request.session_id and self._resume(request, reply):
             self._machine.sessions.identify(request.session_id, request.label, principal.short)
         else:
@@ -313,7 +325,7 @@ class SessionService:
     def _begin(
         self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply, identity: str
     ) -> None:
-        label = request.label + HARD_SUFFIX if request.is_hard else request.label
+        label = hard_sessions.marked(request.label, _mark(request))
         number = reply.session_id = self._machine.sessions.open(label, identity)
         self._leases.open_session(number, trio.current_time())
         for inode in request.open_inodes:  # open in the session that expired, and still in the mount

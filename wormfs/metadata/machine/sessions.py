@@ -1,7 +1,9 @@
 """Clients' sessions, as the log has them."""
 
 from wormfs.core.content.writing import decide_close_session, decide_open_session
-from wormfs.core.events import SessionOpened
+from wormfs.core.events import SessionOpened, SessionRelabelled
+from wormfs.core.features import Feature
+from wormfs.core.leases import hard_sessions
 from wormfs.core.model.records import SessionRow
 from wormfs.core.state import Decision
 from wormfs.metadata.keeper import StateKeeper
@@ -25,6 +27,13 @@ class SessionRegistry:
         """Note the identity that the client of a session has got since it began. Idempotent."""
         if identity and not self._read(lambda state: state.sessions.identity(session_id)):
             self._change(lambda _: Decision((SessionOpened(session_id, label, identity),)))
+
+    def mark(self, session_id: int, mark: str) -> None:
+        """Change the end of a session's label, if the cluster has that feature. Idempotent."""
+        old = self._read(lambda state: state.sessions.label(session_id))
+        new = hard_sessions.marked(old, mark)
+        if new != old and self._read(lambda state: state.features.has(Feature.HARD_SESSIONS)):
+            self._change(lambda _: Decision((SessionRelabelled(session_id, new),)))
 
     def close(self, session_id: int) -> None:
         """End a session: its allocated stripes become garbage. Idempotent."""

@@ -74,11 +74,20 @@ class SqliteSessions:
         row = self._execute("SELECT identity FROM sessions WHERE session_id = ?", (session_id,)).fetchone()
         return None if row is None else row[0]
 
+    def label(self, session_id: int) -> str:
+        """Empty if there is no such session."""
+        row = self._execute("SELECT label FROM sessions WHERE session_id = ?", (session_id,)).fetchone()
+        return "" if row is None else row[0]
+
     def put(self, session_id: int, label: str, identity: str) -> None:
         """Make a session."""
         self._execute("INSERT INTO sessions VALUES (?, ?, 0, ?)", (session_id, label, identity))
         self._acknowledged[session_id] = 0
         self._head.count("sessions", 1)
+
+    def relabel(self, session_id: int, label: str) -> None:
+        """Set the label of a session."""
+        self._execute("UPDATE sessions SET label = ? WHERE session_id = ?", (label, session_id))
 
     def identify(self, session_id: int, identity: str) -> None:
         """Set the identity of a session."""
