@@ -223,6 +223,7 @@ class ReplicaRole:
             checked=self._check_cluster,
             rescue=self._rescue,
         )
+        self._health.follows = not own
         try:
             async with trio.open_nursery() as nursery:
                 if registration is not None:
@@ -232,7 +233,7 @@ class ReplicaRole:
                 await self._until_gone(leader, revision)
                 nursery.cancel_scope.cancel()
         finally:
-            self._registration = None
+            self._registration, self._health.follows = None, False
             if registration is not None and registration.map.nodes:
                 self._seen = registration.map
             serve_as_not_master(self._parts, NOBODY, seen=self._seen)

@@ -68,3 +68,13 @@ async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, 
         for link in health._links:
             await health._probe(link)
     health.mastership.end.assert_called_once()
+
+
+@pytest.mark.parametrize("follows", [True, False])
+async def test_a_follower_leaves_the_sampling_of_etcd_s_disks_to_the_master(tmp_path, follows):
+    client = MagicMock(syncs=AsyncMock(return_value={}))
+    health = EtcdHealth(settings(tmp_path, free_endpoints(3), 0), client, EtcdKeys("test"), None)
+    health.follows = follows
+    health._be_alert(2.0)
+    await health._sample()
+    assert client.syncs.await_count == (0 if follows else 1)

@@ -62,6 +62,8 @@ class EtcdHealth:
         self._logged: set[str] = set()
         self.mastership: Mastership | None = None
         """Set it while this node is master."""
+        self.follows = False
+        """Set it while another node is master."""
 
     @property
     def is_cut_off(self) -> bool:
@@ -154,6 +156,8 @@ class EtcdHealth:
     def _be_alert(self, took_s: float) -> None:
         """Samples cost processor time. So in a busy cluster only a call much slower than others counts."""
         now_s = trio.current_time()
+        if self.follows:  # samples by all nodes would keep an overloaded etcd overloaded
+            return
         if now_s < self._alert_until_s + _AGAIN_S and took_s < min(2 * self._alerted_by_s, _HANGS_S):
             return
         self._alerted_by_s = took_s
