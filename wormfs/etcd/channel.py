@@ -110,6 +110,11 @@ class CallFailedError(Exception):
         """True if etcd did nothing for lack of a valid token."""
         return self.details.startswith(_TOKEN)
 
+    @property
+    def is_denied(self) -> bool:
+        """True if the user's roles do not allow the call."""
+        return self.details.startswith("etcdserver: permission denied")
+
     def as_error(self) -> WormError:
         """The error that the client's caller gets."""
         message = str(self)

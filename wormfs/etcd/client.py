@@ -13,13 +13,14 @@ import trio
 from wormfs.core.errors import (
     InvalidError,
     NotFoundError,
+    NotPermittedError,
     StaleError,
     UnavailableError,
     WormError,
 )
 from wormfs.etcd import queries
 from wormfs.etcd import types as etcd_types
-from wormfs.etcd.channel import STATUS, CallFailedError, EtcdMethod
+from wormfs.etcd.channel import CallFailedError, EtcdMethod
 from wormfs.etcd.endpoints import EtcdEndpoints
 from wormfs.etcd.tls import TlsFiles
 from wormfs.etcd.tls_check import tls_problem
@@ -151,6 +152,12 @@ class EtcdClient:
         reply = await self._endpoints.call(_RANGE_LOCAL if serializable else _RANGE, request, timeout_s)
         return etcd_types.range_of(reply, reply.header.revision)
 
+    async def quick_has(self, key: bytes, range_end: bytes) -> bool:
+        """Whether a serializable `range` finds anything. For short replies, and few tasks at a time."""
+        request = etcd_pb2.EtcdRangeRequest(key=key, range_end=range_end, serializable=True)
+        reply = await self._endpoints.call_directly(_RANGE_LOCAL, request, self._options.timeout_s)
+        return bool((reply or await self._endpoints.call(_RANGE_LOCAL, request, None)).kvs)
+
     @property
     def addresses(self) -> list[str]:
         """Those of the endpoints."""
@@ -240,6 +247,11 @@ class EtcdClient:
             await self._endpoints.call(_COMPACT, request, timeout_s)
         except StaleError:
             return
+        except NotPermittedError as error:
+            raise NotPermittedError(
+                "etcd lets only its role root compact: give metadata.user that role, or start etcd with "
+                "--auto-compaction-retention"
+            ) from error
 
     def watch(self, key: bytes, range_end: bytes = b"", *, start_revision: int) -> EtcdWatch:
         """The changes of a key, or of those in [key, range_end), from this revision (1 or more) on.
@@ -302,8 +314,8 @@ class EtcdClient:
         endpoint = self._endpoints.at(address)
         limit_s = self._options.timeout_s if timeout_s is None else timeout_s
         try:
-            reply = await endpoint.call(STATUS, etcd_pb2.EtcdStatusRequest(), timeout_s=limit_s)
-        except (CallFailedError, UnavailableError) as error:
+            reply = await self._endpoints.status(endpoint, limit_s)
+        except (CallFailedError, WormError) as error:
             return EtcdStatus(address, problem=str(error))
         status = etcd_types.status_of(address, reply)
         if status.leader == status.member_id:

@@ -1,13 +1,15 @@
 """Chooses the etcd member for a call, and gets the token that the call carries."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import trio
 from google.protobuf.message import Message
 
 from wormfs.core.errors import DeadlineError, UncertainError, WormError
-from wormfs.etcd.channel import CallFailedError, EtcdEndpoint, EtcdMethod
+from wormfs.etcd import queries
+from wormfs.etcd.channel import STATUS, CallFailedError, EtcdEndpoint, EtcdMethod
 from wormfs.etcd.types import EtcdOptions
 from wormfs.rpc.v1 import etcd_pb2
 
@@ -115,6 +117,28 @@ class EtcdEndpoints:
             if failure.wants_token:
                 self.reject_token(token)
             raise failure.as_error() from None
+
+    async def status(self, endpoint: EtcdEndpoint, timeout_s: float) -> etcd_pb2.EtcdStatusReply:
+        """One member's status. Raises CallFailedError, and as `token`."""
+        try:
+            return await self._ask_status(endpoint, timeout_s)
+        except CallFailedError as failure:  # etcd 3.5.28 to 3.5.30 have this call only for the role root
+            if not failure.is_denied:
+                raise
+            if (found := await queries.status(endpoint.address, endpoint.tls, timeout_s=timeout_s)) is None:
+                raise
+            return found
+
+    async def _ask_status(self, endpoint: EtcdEndpoint, timeout_s: float) -> etcd_pb2.EtcdStatusReply:
+        """A new token is requested only if the member wants one, because that needs a quorum."""
+        ask = partial(endpoint.call, STATUS, etcd_pb2.EtcdStatusRequest(), timeout_s=timeout_s)
+        token, deadline_s = self._token or "", trio.current_time() + timeout_s
+        try:
+            return await ask(token=token)
+        except CallFailedError as failure:
+            if not failure.wants_token or not self.reject_token(token):
+                raise
+        return await ask(token=await self.token(deadline_s))
 
     async def token(self, deadline_s: float | None = None) -> str:
         """The token for a call; empty for none. Tasks that need one at the same time send one request for it.

@@ -160,7 +160,7 @@ class LinkProbe:
     async def _read_large(self) -> None:
         self._large = self._large or self._connect()
         end = self._key + bytes(self._packet_bytes)
-        self._lacks_key = not (await self._large.range(self._key, end, serializable=True)).kvs
+        self._lacks_key = not await self._large.quick_has(self._key, end)
 
     async def _read_small(self) -> None:
         await self.small.range(self._key, keys_only=True, serializable=True)

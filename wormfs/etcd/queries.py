@@ -9,8 +9,10 @@ import trio
 
 from wormfs.core.errors import ConfigError
 from wormfs.etcd.tls import TlsFiles
+from wormfs.rpc.v1 import etcd_pb2
 
 _ANSWER_BYTES = 1 << 20
+_OTHER_MEMBER = 1  # the metrics do not say which one leads
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +67,26 @@ async def syncs(address: str, tls: TlsFiles | None, *, timeout_s: float) -> Sync
     count = int(_metric(page, b"disk_wal_fsync_duration_seconds_count"))
     total_s = _metric(page, b"disk_wal_fsync_duration_seconds_sum")
     return Syncs(count, total_s, bool(_metric(page, b"server_has_leader"))) if count else None
+
+
+async def status(address: str, tls: TlsFiles | None, *, timeout_s: float) -> etcd_pb2.EtcdStatusReply | None:
+    """The part of a member's status that it publishes as metrics; None: unknown."""
+    page = await _get(address, "/metrics", tls, timeout_s) or b""
+    own = re.search(rb'\netcd_server_id{server_id="([0-9a-f]{1,16})"', page)
+    version = re.search(rb'\netcd_server_version{server_version="([\w.-]+)"', page)
+    if own is None or version is None:
+        return None
+    reply = etcd_pb2.EtcdStatusReply(
+        version=version[1].decode(),
+        db_size_bytes=int(_metric(page, b"mvcc_db_total_size_in_bytes")),
+        db_size_in_use_bytes=int(_metric(page, b"mvcc_db_total_size_in_use_in_bytes")),
+        is_learner=bool(_metric(page, b"server_is_learner")),
+    )
+    reply.header.member_id = int(own[1], 16)
+    reply.header.revision = int(_metric(page, b"debugging_mvcc_current_revision"))
+    if _metric(page, b"server_has_leader"):
+        reply.leader = reply.header.member_id if _metric(page, b"server_is_leader") else _OTHER_MEMBER
+    return reply
 
 
 def _metric(page: bytes | None, name: bytes) -> float:

@@ -8,8 +8,8 @@ from weakref import WeakKeyDictionary
 
 import trio
 
-from wormfs.core.errors import NotPermittedError, StaleError, UnavailableError
-from wormfs.etcd.channel import STATUS, CallFailedError, WatchStream
+from wormfs.core.errors import NotPermittedError, StaleError, UnavailableError, WormError
+from wormfs.etcd.channel import CallFailedError, WatchStream
 from wormfs.etcd.endpoints import EtcdEndpoints
 from wormfs.etcd.types import EtcdEvents, event_of
 from wormfs.rpc.v1 import etcd_pb2
@@ -163,10 +163,9 @@ class EtcdWatch:
         while True:
             await trio.sleep(_QUIET_MAX_S)
             try:
-                request = etcd_pb2.EtcdStatusRequest()
-                reply = await stream.endpoint.call(STATUS, request, timeout_s=_PROBE_TIMEOUT_S)
+                reply = await self._endpoints.status(stream.endpoint, _PROBE_TIMEOUT_S)
                 problem = "" if reply.leader else f"etcd at {stream.endpoint.address} knows no leader"
-            except (CallFailedError, UnavailableError) as error:
+            except (CallFailedError, WormError) as error:
                 problem = str(error)
             if problem:
                 log.debug("a quiet watch is ended: %s", problem)

@@ -679,6 +679,19 @@ async def test_many_tasks_get_one_token(tmp_path: Path) -> None:
             assert len(found.kvs) == 50
 
 
+async def test_users_with_and_without_the_role_root_get_a_member_s_status(tmp_path: Path) -> None:
+    with EtcdMembers(tmp_path, arguments=("--bcrypt-cost", "4")) as members:
+        enable_authentication(members)
+        found = []
+        for user in ("root", "reader"):
+            async with EtcdClient(as_user(members, user)) as client:
+                (status,) = await client.status()
+            assert (status.problem, status.leader) == ("", status.member_id)
+            assert status.db_size_bytes >= status.db_size_in_use_bytes > 0
+            found.append((status.member_id, status.version, status.revision))
+        assert found[0] == found[1]
+
+
 def test_secrets_are_not_shown() -> None:
     shown = EtcdOptions(("127.0.0.1:2379",), user="root", password=PASSWORD)
     assert PASSWORD not in repr(shown)
