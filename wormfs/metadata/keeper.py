@@ -36,7 +36,7 @@ from wormfs.metadata.log.disks import checksums_mark
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
-from wormfs.metadata.page_checksums import found_damage, wal_path
+from wormfs.metadata.page_checksums import found_damage, mark_damaged, wal_path
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
@@ -64,6 +64,8 @@ INDEXED_PAGE = 500
 """The same for stripes that are added to their index."""
 COUNTING_S = 2.0
 """How long a care round counts."""
+REPORT_S = 2.0
+"""A master whose scrub has found damage steps down so much later, so that its report gets out."""
 WAL_MAX_BYTES = 8 << 20
 WAL_PASSES = 3
 """Each pass of the thread moves what came during the one before, so little is left for the event loop."""
@@ -103,6 +105,7 @@ class StateKeeper:
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._needs_checkpoint = False  # a copy of the last one, or of an increment, is damaged
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
+        self._reports_until_s = 0.0
         self.log_full = ""
         """Set from outside while the shared log has no space, as "WHAT: REMEDY"; see `short_of_space`."""
         self.replicas_full: Callable[[], str] = str
@@ -147,6 +150,11 @@ class StateKeeper:
     def is_lost(self) -> bool:
         """Whether there is no state now."""
         return self._state is None
+
+    @property
+    def is_about_to_step_down(self) -> bool:
+        """See REPORT_S. Reads check their checksums meanwhile, as always."""
+        return time.monotonic() < self._reports_until_s
 
     @property
     def identity(self) -> SqliteState:
@@ -586,6 +594,8 @@ class StateKeeper:
         _require_descriptors()
         guarded.guard_reads(self._guard, self.disk)
         self._log.copies.check()
+        if self.is_about_to_step_down:
+            return
         if self._state is not None and (problem := self._state_problem()):
             self.rebuild_state(problem)
         if self._must_leave:
@@ -654,8 +664,12 @@ class StateKeeper:
             self._replace_damaged(log_problem)
         problem = await late_checks.state_problem(state_files.state_path(disk))
         if problem and self._state is state:
-            self.rebuild_state(problem)
-        if not log_problem and self._state is state:
+            if self.on_loss is not None and state_files.note_damage(disk, problem):
+                mark_damaged(state_files.state_path(disk), str(problem))
+                self._reports_until_s = time.monotonic() + REPORT_S
+            else:
+                self.rebuild_state(problem)
+        elif not log_problem and self._state is state:
             self._guard.call(disk, late_checks.note_passed, disk)
 
     async def count_totals(self, limit_s: float) -> bool:

@@ -28,8 +28,6 @@ from wormfs.core.wording import counted
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.page_checksums import mark_damaged
-from wormfs.metadata.state.files import state_path
 from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LIST_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
@@ -145,11 +143,6 @@ class Fsck:
                 yield reply
             async for reply in self._unknown():
                 yield reply
-            # Last, because a master with etcd steps down to rebuild its state.
-            if self._verify and (lines := await self._machine.check_inline_data()):
-                for line in lines:
-                    yield self._problem("damaged-inline", f"{line}; the master's state is rebuilt now")
-                mark_damaged(state_path(self._machine.keeper.disk), lines[0])
             yield cluster_pb2.FsckReply(checked=self._checked, total=self._checked, end=True)
         finally:
             self._scratch.close()

@@ -15,6 +15,7 @@ from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.objects import inline_extents
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata import database
+from wormfs.metadata.database import corruption
 from wormfs.metadata.operations import content, delegated, replies
 from wormfs.metadata.state.kept_entry import UnusableEntryError, read_kept
 from wormfs.rpc.extents import extent_checksum, new_extent
@@ -185,20 +186,33 @@ async def test_old_rows_get_the_checksums_of_the_agreed_bytes(
         await world.check()
 
 
-@pytest.mark.parametrize("finder", ["fsck", "checkpoint"])
+@pytest.mark.parametrize("finder", ["scrub", "checkpoint"])
 async def test_damage_that_nobody_reads_is_found_and_mended(tmp_path, finder):
     async with space_world(tmp_path) as world:
         keeper, inode = world.node.machine.keeper, await world.make(DATA)
         await world.closed()
         flip_stored(world.node.machine, inode)
-        if finder == "fsck":
-            assert await world.node.fsck(verify_data=True) == ["damaged-inline"]
+        if finder == "scrub":
+            await keeper.scrub()
         else:
             with pytest.raises((WormError, sqlite3.Error), match="checksum"):
                 await keeper.checkpoint()
         await keeper.care()
-        assert await world.node.fsck(verify_data=True) == []
+        assert not corruption(keeper.state.connection)
         await world.check()
+
+
+async def test_a_master_reports_what_its_scrub_finds_before_it_steps_down(tmp_path):
+    async with space_world(tmp_path) as world:
+        keeper, inode, losses = world.node.machine.keeper, await world.make(DATA), []
+        await world.closed()
+        flip_stored(world.node.machine, inode)
+        keeper.on_loss = losses.append
+        await keeper.scrub()
+        assert (keeper.is_about_to_step_down, losses) == (True, [])
+        keeper.on_loss, keeper._reports_until_s = None, 0.0
+        await keeper.care()
+        assert not corruption(keeper.state.connection)
 
 
 async def test_the_catalog_takes_no_wrong_byte_and_a_rescue_writes_none(tmp_path, monkeypatch):

@@ -7,7 +7,6 @@ itself. Call everything that is not async from the trio thread.
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing
-from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -22,7 +21,6 @@ from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Counts, Stripe
 from wormfs.core.state import At, Decision, Touch
 from wormfs.metadata.database import connect
-from wormfs.metadata.inline_checks import inline_damage
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.port import EventLog
@@ -52,7 +50,6 @@ NameChange: TypeAlias = (
 )
 
 T = TypeVar("T")
-_DAMAGED_LINES_MAX = 1000
 
 
 class Outcome(NamedTuple):
@@ -352,19 +349,6 @@ class Machine:
         if any(each.startswith(WRONG_INDEX) for each in problems):
             self.read(lambda state: state.stripe_index.distrust())
         return problems
-
-    async def check_inline_data(self) -> list[str]:
-        """A line for each committed extent that does not match its checksum, while the machine goes on."""
-        database = state_path(self.keeper.disk)
-
-        def check() -> list[str]:
-            with closing(connect(database)) as connection:
-                return list(map(str, islice(inline_damage(connection), _DAMAGED_LINES_MAX)))
-
-        try:
-            return await trio.to_thread.run_sync(check)
-        except sqlite3.Error as error:
-            raise UnavailableError(f"{database}: the metadata state cannot be read: {error}") from error
 
 
 def _tell_directories(state: SqliteState, request: NameChange, outcome: Outcome) -> None:

@@ -121,6 +121,10 @@ async def fsck(
         comparison.check_done()
     for reply in await scrub_metadata(cluster.nodes, cluster.links) if request.verify_data else ():
         yield reply
+    if cluster.machine.keeper.is_about_to_step_down:
+        problem = "the master steps down to repair its metadata; run fsck again to check the files"
+        yield pb.FsckReply(kind="unchecked-metadata", problem=problem, end=True)
+        return
     check = Fsck(
         cluster.machine,
         cluster.nodes,
