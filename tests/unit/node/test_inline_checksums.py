@@ -1,7 +1,6 @@
 """Inline data that has changed anywhere between its writer and its reader is never served or stored."""
 
 import os
-import sqlite3
 from unittest.mock import AsyncMock
 
 import pytest
@@ -195,7 +194,7 @@ async def test_damage_that_nobody_reads_is_found_and_mended(tmp_path, finder):
         if finder == "scrub":
             await keeper.scrub()
         else:
-            with pytest.raises((WormError, sqlite3.Error), match="checksum"):
+            with pytest.raises(WormError, match=r"state\.db is damaged .* checksum\): try again"):
                 await keeper.checkpoint()
         await keeper.care()
         assert not corruption(keeper.state.connection)

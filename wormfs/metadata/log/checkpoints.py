@@ -19,6 +19,7 @@ import xxhash
 
 from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata.database import connect, copy_compact, remove
+from wormfs.metadata.page_checksums import found_damage
 from wormfs.system.descriptors import is_shortage
 from wormfs.system.durable import fsync_folder
 
@@ -124,6 +125,8 @@ def _copy_state(database: Path, folders: Sequence[Path]) -> tuple[Path, dict[str
                 return copy, dict(copied.execute("SELECT key, value FROM head").fetchall())
         except (OSError, sqlite3.Error) as error:
             remove(copy)
+            if found := found_damage(database):
+                raise DiskError(f"{database} is damaged ({found}): try again when it is rebuilt") from error
             problem = f"{folder}: {error}"
     raise DiskError(f"no metadata disk takes a checkpoint: {problem}")
 
