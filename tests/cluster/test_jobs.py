@@ -87,7 +87,12 @@ def kill_master(cluster: Cluster) -> int:
     """Return its number when another node is master."""
     killed = cluster.master()
     cluster.stop(killed, kill=True)
-    wait_until(lambda: cluster.master() != killed, "another node is master", timeout_s=60)
+
+    def has_successor() -> bool:  # `status` fails during the election
+        found = json.loads(run("status", "--json", "--cluster", cluster.addresses).stdout or "{}")
+        return found.get("master", "") not in ("", f"node-{killed}")
+
+    wait_until(has_successor, "another node is master", timeout_s=60)
     return killed
 
 

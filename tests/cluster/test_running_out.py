@@ -101,7 +101,9 @@ def test_a_full_cluster_comes_back(short_folder, request, name):
         wait_until(is_full_again, "the freed space is used again", PATIENCE_S)
         print(f"{refilled} files;", status(cluster)["warnings"])
         cluster.fsck()
-        assert not any("copy on" in line for line in cluster.log_tails(10_000))
+        dropped = [line for line in cluster.log_tails(10_000) if "copy on" in line]
+        # A copy of the log moves to the third disk, if that one is emptied first. No copy may fail.
+        assert [line for line in dropped if "has taken its place" not in line] == []
 
 
 def wait_for_log(log, after_bytes, texts):
