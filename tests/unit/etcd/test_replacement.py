@@ -81,6 +81,7 @@ async def test_a_member_with_a_corrupt_wal_is_replaced_once_the_others_are_a_quo
         assert {each.member.id for each in await changes.member_states(nodes[0].metadata)} == before
         async with living(Node(nodes[1].metadata)):
             await until_replaced(nodes[2], before)
+        assert f"damaged metadata: {nodes[2].metadata.folder}" in caplog.text  # `status` shows these
 
 
 async def test_a_member_that_serves_a_wrong_value_is_outvoted_and_replaced(nodes):

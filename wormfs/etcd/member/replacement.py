@@ -18,6 +18,7 @@ from wormfs.etcd import notices
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member import changes
 from wormfs.settings.node import MetadataConfig, peer_address
+from wormfs.system import damage
 from wormfs.system.durable import fsync_folder, write_file
 
 OUTVOTED = "its keys differ from those of the other members"
@@ -75,6 +76,7 @@ class Replacement:
             self._unwritten_reason = reason
             raise
         log.error("the etcd member's data is damaged, so a new member replaces it: %s", reason)
+        damage.note(self._data, reason)
 
     async def make_room(self) -> None:
         """Remove the old member, which must not run, set its data aside, and add a learner."""
