@@ -36,6 +36,7 @@ class Cluster:
         self.delays_s: dict[int, float] = {}  # by disk
         self.lost_over_bytes = inf  # on the way to server 3
         self.queued_bytes = 0  # with any, a megabyte leaves each second
+        self.has_master_from_s = -inf
         self.outage = Outage(inf, inf)
         self.chunks: dict[bytes, tuple[bytes, bytes]] = {}
         self.abandoned: set[int] = set()
@@ -55,6 +56,7 @@ class Cluster:
         return Connection(self, addresses[0])
 
     async def command(self, _: object, request: metadata_pb2.AllocateStripesRequest) -> CallReply[Any]:
+        await trio.sleep_until(self.has_master_from_s)
         self.abandoned.update(request.abandoned)
         views = [
             DiskView(*each, 1 << 40, suspect=each[0] in request.suspect_disks) for each in NODE_OF.items()
@@ -209,6 +211,16 @@ async def test_stripes_under_way_leave_a_disk_that_another_stripe_has_given_up(
     nursery.start_soon(sick.write)
     await trio.sleep(1.8)
     assert await sick.write() == (0.5, {1, 2, 3, 4, 5})
+
+
+async def test_a_placement_that_was_asked_for_before_a_disk_was_given_up_is_not_used(
+    sick: Cluster, autojump_clock: Clock, nursery: trio.Nursery
+) -> None:
+    sick.delays_s = {6: 40}
+    nursery.start_soon(sick.write)
+    await trio.sleep(1)
+    sick.has_master_from_s = trio.current_time() + 3
+    assert await sick.write() == (3, {1, 2, 3, 4, 5})
 
 
 async def test_a_writer_waits_for_disks_that_are_all_slow(sick: Cluster, autojump_clock: Clock) -> None:

@@ -279,6 +279,11 @@ class StripeWriter:
                     return stripe
                 self._abandoned.append(stripe.stripe_id)
                 suspects.update(down)
+            stripe = await self._allocate(purpose, inode, ahead, suspects)
+            if (self._peers.late_disks() - self._needed).isdisjoint(stripe.disks):
+                return stripe
+            self.give_up(stripe)  # a disk was found to hang while the request waited, as in a failover
+            self._give_back(purpose)
             return await self._allocate(purpose, inode, ahead, suspects)
 
     async def _allocate(

@@ -117,7 +117,7 @@ class LinkWatch:
                 try:
                     found = await self._peers.reach_master()
                 except WormError:
-                    await trio.sleep(PROBE_S)
+                    await trio.sleep_until(began_s + PROBE_S)
                     continue
                 # Perhaps the network is slow, not the connection. A relay wins only if the direct way fails.
                 if found.address == connection.address and not found.is_relayed:
