@@ -94,6 +94,8 @@ class OwnFiles:
                 for path in paths:
                     with suppress(OSError):  # full and failed disks are reported elsewhere
                         spares.keep(path)
+            except OSError as error:  # in listing `paths`, as without descriptors
+                log.debug("some spares are not kept now: %s", error)
             finally:
                 lock.release()
 
