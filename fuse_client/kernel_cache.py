@@ -20,7 +20,7 @@ from pathlib import Path
 
 import trio
 
-from fuse_client import device, expiry, interrupts, native
+from fuse_client import expiry, interrupts, native
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.notify import KernelNotifier, can_expire
 from fuse_client.stale_names import Invalidation
@@ -79,10 +79,10 @@ class MountKernelCache:
         if before is not None and not any(each.borrowed_tokens for each in limiters):
             before.close()
 
-    def read_limits(self) -> None:
-        """Learn the connection's limits, once they are set."""
+    def note_max_background(self, count: int) -> None:
+        """Learn the connection's limit, once it is set; 0 if it is unknown."""
         copies = self._tables.copies
-        copies.max_background = device.max_background(self._point) or copies.max_background
+        copies.max_background = count or copies.max_background
 
     def has_inode(self, inode: int) -> bool:
         """Ask the kernel whether it has an inode. This drops the inode's attributes."""

@@ -219,7 +219,7 @@ async def _serve(
         async with trio.open_nursery() as nursery:
             await nursery.start(_stop_on_signal, mount, kernel, nursery.cancel_scope, on_signal)
             if takes_over:
-                kernel.read_limits()
+                kernel.note_max_background(device.max_background(point))
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
                 nursery.start_soon(_announce, point, kernel, on_ready)
@@ -252,7 +252,7 @@ async def _announce(point: Path, kernel: MountKernelCache, on_ready: Callable[[]
     except (trio.TooSlowError, OSError) as error:
         raise UnavailableError(f"{point} is mounted but does not answer: {error}") from error
     await trio.to_thread.run_sync(device.tune, point)
-    kernel.read_limits()
+    kernel.note_max_background(device.max_background(point))
     on_ready()
 
 
