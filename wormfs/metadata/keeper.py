@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain
+from math import inf
 from pathlib import Path
 from typing import TypeVar
 
@@ -105,7 +106,7 @@ class StateKeeper:
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._needs_checkpoint = False  # a copy of the last one, or of an increment, is damaged
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
-        self._reports_until_s = 0.0
+        self._scrub_failed_s = inf  # when a scrub first found this state damaged
         self.log_full = ""
         """Set from outside while the shared log has no space, as "WHAT: REMEDY"; see `short_of_space`."""
         self.replicas_full: Callable[[], str] = str
@@ -154,7 +155,7 @@ class StateKeeper:
     @property
     def is_about_to_step_down(self) -> bool:
         """See REPORT_S. Reads check their checksums meanwhile, as always."""
-        return time.monotonic() < self._reports_until_s
+        return self._state is not None and self._scrub_failed_s < inf
 
     @property
     def identity(self) -> SqliteState:
@@ -169,6 +170,7 @@ class StateKeeper:
             logger.warning("there is a metadata state again, on %s", disk)
         guarded.prepare(state)
         self._must_leave = self.needs_peer = False
+        self._scrub_failed_s = inf
         self._state = self._last = state
         self._problem = ""
         left, self.disk = self.disk, disk
@@ -594,10 +596,12 @@ class StateKeeper:
         _require_descriptors()
         guarded.guard_reads(self._guard, self.disk)
         self._log.copies.check()
-        if self.is_about_to_step_down:
+        if self.is_about_to_step_down and time.monotonic() < self._scrub_failed_s + REPORT_S:
             return
         if self._state is not None and (problem := self._state_problem()):
             self.rebuild_state(problem)
+        elif self.is_about_to_step_down:  # a full disk took no mark
+            self.rebuild_state("a scrub has found it damaged")
         if self._must_leave:
             await self._leave_disk()
         elif self._state is None:
@@ -666,7 +670,7 @@ class StateKeeper:
         if problem and self._state is state:
             if self.on_loss is not None and state_files.note_damage(disk, problem):
                 mark_damaged(state_files.state_path(disk), str(problem))
-                self._reports_until_s = time.monotonic() + REPORT_S
+                self._scrub_failed_s = min(self._scrub_failed_s, time.monotonic())
             else:
                 self.rebuild_state(problem)
         elif not log_problem and self._state is state:

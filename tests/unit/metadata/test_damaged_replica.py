@@ -2,6 +2,7 @@
 
 import errno
 import shutil
+import time
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,6 +13,7 @@ from tests.unit.metadata.test_damaged_files import NAME, failing, flip_name
 from tests.unit.metadata.test_etcd_log import client, keys, make, members, nodes  # noqa: F401
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.etcd.types import prefix_end, put
+from wormfs.metadata import keeper as keeper_module
 from wormfs.metadata.log.batches import DamagedBatchError, pack_batch, read_batch
 from wormfs.metadata.log.disks import checkpoint_path, state_path
 from wormfs.metadata.log.port import LogRecord
@@ -83,6 +85,24 @@ async def test_a_master_with_a_damaged_state_steps_down(pair):
             await machine.log.confirm()
     await one.replica.keeper.care()
     assert one.names() == [NAME]
+
+
+async def test_further_scrubs_do_not_put_off_the_repair_of_a_master(pair, monkeypatch):
+    one, _ = pair
+    now_s = time.monotonic()
+    monkeypatch.setattr(keeper_module, "time", SimpleNamespace(monotonic=lambda: now_s))
+    async with one.leading() as machine:
+        await machine.keeper.commit_when_settled()
+        damage_state(one)
+        for _ in range(2):
+            await machine.keeper.scrub()
+            assert machine.keeper.is_about_to_step_down
+            now_s += 0.6 * keeper_module.REPORT_S
+        await machine.keeper.scrub()
+        with pytest.raises(UnavailableError, match="damaged"):
+            await machine.keeper.care()
+    await one.replica.keeper.care()
+    assert (one.names(), one.replica.keeper.is_about_to_step_down) == ([NAME], False)
 
 
 @pytest.mark.parametrize("moment", ["running", "stopped"])

@@ -201,7 +201,7 @@ async def test_damage_that_nobody_reads_is_found_and_mended(tmp_path, finder):
         await world.check()
 
 
-async def test_a_master_reports_what_its_scrub_finds_before_it_steps_down(tmp_path):
+async def test_a_master_reports_what_its_scrub_finds_before_it_steps_down(tmp_path, monkeypatch):
     async with space_world(tmp_path) as world:
         keeper, inode, losses = world.node.machine.keeper, await world.make(DATA), []
         await world.closed()
@@ -209,7 +209,8 @@ async def test_a_master_reports_what_its_scrub_finds_before_it_steps_down(tmp_pa
         keeper.on_loss = losses.append
         await keeper.scrub()
         assert (keeper.is_about_to_step_down, losses) == (True, [])
-        keeper.on_loss, keeper._reports_until_s = None, 0.0
+        keeper.on_loss = None
+        monkeypatch.setattr("wormfs.metadata.keeper.REPORT_S", 0.0)
         await keeper.care()
         assert not corruption(keeper.state.connection)
 
