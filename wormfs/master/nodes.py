@@ -304,10 +304,13 @@ class Nodes:
         return changed
 
     def _is_slow(self, disk: _DiskLife, *, was_slow: bool) -> bool:
+        """Compare a disk with the trusted ones: a host can report any figure."""
         others = [
-            life for life in self._disks.values() if life.online and life.file_system != disk.file_system
+            life.slowness
+            for number, life in self._disks.items()
+            if life.online and life.file_system != disk.file_system and number not in self.hosted
         ]
-        return is_slow(disk.slowness, [life.slowness for life in others], was_slow=was_slow)
+        return is_slow(disk.slowness, others, was_slow=was_slow)
 
     def sweep(self) -> None:
         """Suspect silent nodes, and mark them offline when the silence lasts; called a few times a second."""

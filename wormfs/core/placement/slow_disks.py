@@ -5,6 +5,7 @@ same work. So a long queue does not raise it. It is at least 1, so a spinning di
 """
 
 from collections.abc import Sequence
+from math import isnan
 from statistics import median_low
 
 SEEK_S = 0.012
@@ -21,6 +22,6 @@ def expected_s(operation_count: int, length_bytes: int = 0) -> float:
 
 
 def is_slow(slowness: float, others: Sequence[float], *, was_slow: bool) -> bool:
-    """Judge a disk beside others: a loaded machine slows them all. A slowness of 0 is unknown."""
-    known = [each for each in others if each]
+    """Judge a disk beside others: a loaded machine slows them all. A slowness of 0 or NaN is unknown."""
+    known = [max(each, 1.0) for each in others if each and not isnan(each)]
     return bool(known) and slowness > (RECOVERED_FACTOR if was_slow else SLOW_FACTOR) * median_low(known)
