@@ -14,6 +14,7 @@ from wormfs.client.calls import Target
 from wormfs.client.status import ask_status
 from wormfs.core.errors import UnavailableError
 from wormfs.core.wording import counted
+from wormfs.etcd.slow_disks import IS_SLOW
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.node import host_of
 
@@ -56,9 +57,13 @@ def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> li
         for replica in status.replicas
         if replica.name in nodes and (replica.lags or not replica.online)
     ]
+    # A slow member still votes, and waiting does not make it quicker.
+    voters = [
+        each for each in status.log_members.members if not (each.answers and each.problem.startswith(IS_SLOW))
+    ]
     reasons += [
         f"the etcd member {member.address} is not well"
-        for member in (*status.log_members.members, *status.log_members.joining)
+        for member in (*voters, *status.log_members.joining)
         if (member.problem or not member.answers) and host_of(member.address) not in elsewhere
     ]
     spread = status.repair.spread

@@ -16,6 +16,8 @@ EVIDENCE_S = 0.7
 """A member is named when it has spent this long in slow syncs, without a quick sample in between."""
 RECOVERY_S = 10.0
 """It is taken back when it has had no slow sample for this long."""
+IS_SLOW = "its disk is slow"
+"""How the complaint about a member begins that still stores entries. `wormfs node ready` looks for it."""
 _SAMPLE_MAX_S = 0.5  # one hiccup is not enough, however long
 _STUCK_SAMPLE_S = 0.2
 
@@ -25,6 +27,7 @@ class _Disk:
     syncs: Syncs
     seen_s: float
     mean_s: float | None = None  # in the last sample with a sync
+    synced_s: float = 0.0  # when that sample was taken
     evidence_s: float = 0.0
     slow_at_s: float = 0.0
     complaint: str = ""
@@ -59,7 +62,7 @@ class SlowDisks:
             before, disk.syncs, disk.seen_s = disk.syncs, sample[endpoint], now_s
             if count := disk.syncs.count - before.count:
                 spent_s[endpoint] = disk.syncs.total_s - before.total_s
-                disk.mean_s = spent_s[endpoint] / count
+                disk.mean_s, disk.synced_s = spent_s[endpoint] / count, now_s
         # A slow disk also delays the member's answers.
         self._disks = {each: disk for each, disk in self._disks.items() if now_s < disk.seen_s + RECOVERY_S}
         self._disks |= {
@@ -70,14 +73,16 @@ class SlowDisks:
             return
         usual_s = means_s[self._needed - 1]
         for endpoint, disk in known.items():
-            limit_s = max(SLOW_S, SLOW_FACTOR * usual_s) / (2 if disk.complaint else 1)
+            limit_s = max(SLOW_S, SLOW_FACTOR * usual_s / (2 if disk.complaint else 1))
             if endpoint not in spent_s:
+                if disk.complaint.startswith(IS_SLOW) and now_s >= disk.synced_s + RECOVERY_S:
+                    disk.complaint = ""  # it must not hide a worse fault
                 if len(spent_s) >= self._needed and disk.syncs.has_leader and usual_s < SLOW_S:
                     text = disk.complaint or "it stores nothing: its disk hangs, or its link loses packets"
                     _blame(disk, _STUCK_SAMPLE_S, text, now_s)
             elif disk.mean_s is not None and disk.mean_s >= limit_s:
                 its_ms, usual_ms = ceil(disk.mean_s * 1000), ceil(usual_s * 1000)
-                text = f"its disk is slow: a sync takes {its_ms} ms, and {usual_ms} ms elsewhere"
+                text = f"{IS_SLOW}: a sync takes {its_ms} ms, and {usual_ms} ms elsewhere"
                 _blame(disk, min(spent_s[endpoint], _SAMPLE_MAX_S), text, now_s)
             else:
                 disk.evidence_s = 0.0

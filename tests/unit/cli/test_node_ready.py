@@ -56,6 +56,24 @@ def test_a_member_at_an_unknown_address_may_belong_to_any_node(status: StatusRep
     assert reasons_to_wait(status, ["a"]) == ["the etcd member 10.1.0.1:2379 is not well"]
 
 
+@pytest.mark.parametrize(
+    ("problem", "answers", "is_ready"),
+    [
+        ("its disk is slow: a sync takes 40 ms, and 1 ms elsewhere", True, True),
+        ("its disk is slow: a sync takes 9000 ms, and 1 ms elsewhere", False, False),
+        ("it stores nothing: its disk hangs, or its link loses packets", True, False),
+    ],
+)
+def test_a_slow_member_that_votes_holds_up_no_upgrade(
+    status: StatusReply, problem: str, answers: bool, is_ready: bool
+) -> None:
+    member = status.log_members.members[0]
+    member.problem, member.answers = problem, answers
+    assert (not reasons_to_wait(status, [])) == is_ready
+    status.log_members.joining.append(status.log_members.members.pop(0))
+    assert reasons_to_wait(status, []) == ["the etcd member a.example:2379 is not well"]
+
+
 def test_nothing_is_ready_without_a_master_or_under_a_wrong_name(status: StatusReply) -> None:
     assert reasons_to_wait(status, ["d"]) == ["the cluster has no node d"]
     status.master = ""

@@ -14,7 +14,7 @@ from wormfs.etcd.endpoints import EtcdEndpoints
 from wormfs.etcd.leader import relief
 from wormfs.etcd.links import Outcome, race
 from wormfs.etcd.queries import Syncs
-from wormfs.etcd.slow_disks import RECOVERY_S, SlowDisks
+from wormfs.etcd.slow_disks import IS_SLOW, RECOVERY_S, SlowDisks
 from wormfs.etcd.types import EtcdOptions, EtcdStatus
 
 
@@ -60,6 +60,25 @@ QUICK = (0.001, 0.001, 0.001)
 def test_a_slow_disk_is_named_with_the_second_sample_and_taken_back():
     wait = int(RECOVERY_S)
     assert named([(0.001, 0.1, 0.002)] * 2 + [QUICK] * wait) == ["", *"b" * wait, ""]
+
+
+def test_a_spinning_disk_beside_ssds_is_taken_back():
+    found = named([(0.1, 0.001, 0.001)] * 2 + [(0.017, 0.001, 0.001)] * int(RECOVERY_S))
+    assert (found[1], found[-1]) == ("a", "")
+
+
+def test_a_slow_disk_is_taken_back_only_well_below_the_factor():
+    assert named([(0.2, 0.02, 0.02)] * 2 + [(0.06, 0.02, 0.02)] * 30)[-1] == "a"
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_a_member_that_stores_nothing_any_more_is_not_merely_slow(has_leader):
+    disks, is_slow = SlowDisks(3), []
+    for now_s in range(1, 20):
+        count, quick = min(now_s, 5), Syncs(now_s, now_s / 1000)
+        disks.note({"a": Syncs(count, count / 2, has_leader), "b": quick, "c": quick}, now_s)
+        is_slow.append(disks.complaints.get("a", "").startswith(IS_SLOW))
+    assert (is_slow[6], is_slow[-1], bool(disks.complaints)) == (True, False, has_leader)
 
 
 def test_a_disk_that_hangs_is_named():
