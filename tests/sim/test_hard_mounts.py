@@ -215,6 +215,30 @@ def test_a_new_master_keeps_the_session_and_still_frees_removed_files():
 
 
 @pytest.mark.unsampled
+def test_a_silent_mount_keeps_only_those_removed_files_that_it_has_open():
+    async def story(site, fs):
+        with site.on(other := await site.mount()):
+            for name in (b"known", b"open"):
+                await write(other, name, OLD)
+        known, opened = [(await fs.lookup(ROOT_INODE, name)).attributes.inode for name in (b"known", b"open")]
+        handle = await fs.open(opened, os.O_RDONLY)
+        await trio.sleep(3)  # the master hears of the open
+        async with site.cut_off(fs):
+            with site.on(other):
+                for name in (b"known", b"open"):
+                    await other.unlink(ROOT_INODE, name)
+                other.forget([known, opened])
+                await trio.sleep(LONG_S)
+                with pytest.raises(StaleError):
+                    await other.getattr(known)
+        assert bytes(await fs.read(handle, 0, 1 << 20)) == OLD
+        with pytest.raises(StaleError):
+            await fs.open(known, os.O_RDONLY)
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
 def test_a_new_master_waits_for_a_hard_mount_only_while_it_may_have_leases():
     async def restart_s(site, other):
         site.crash()

@@ -53,7 +53,7 @@ class RemovedInodes:
         self._kernels[session] = shares
 
     def end(self, session: int) -> None:
-        """The session ended: do not wait for its answer."""
+        """The session has ended or is dormant: do not wait for its answer."""
         self._kernels.pop(session, None)
         self._note_answer(session)
 

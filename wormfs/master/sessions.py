@@ -138,11 +138,11 @@ class SessionService:
                     log.warning("session %d expired; its unfinished writes are gone", session)
                     with item(key):
                         self.end(session)
-            for session in tuple(self._leases.expired_sessions):
-                kept = self._leases.sessions[session]
-                if kept.keep_s and kept.expired_s + self._leases.keep_s <= now_s:
-                    with suppress(WormError):  # without the mark, a failover is only slower
-                        self._machine.sessions.mark(session, hard_sessions.EXPIRED)
+            for session in self._leases.make_dormant(now_s):
+                self._removed.end(session)
+            for session in self._leases.dormant_sessions:
+                with suppress(WormError):  # without the mark, a failover is only slower
+                    self._machine.sessions.mark(session, hard_sessions.EXPIRED)
             for session in tuple(self._unclosed):
                 with item(f"session {session}"):
                     self._close_in_log(session)

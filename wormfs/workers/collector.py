@@ -72,9 +72,11 @@ async def free_orphans(machine: Machine, master: MasterService) -> None:
             with item("a group of removed files"):
                 left = list(machine.garbage.free_small_orphans(group))
             for inode in left:
+                if leases.is_open(inode):
+                    continue
                 with item(f"inode {inode}"):
-                    # A long file is freed in steps, as long as no session opens it.
-                    while not leases.is_open(inode) and not machine.garbage.free_orphan(inode):
+                    # A long file is cut in steps. An open in between must not keep the shortened file.
+                    while not machine.garbage.free_orphan(inode):
                         await trio.lowlevel.checkpoint()
             await trio.lowlevel.checkpoint()
         await trio.lowlevel.checkpoint()

@@ -108,3 +108,17 @@ async def test_the_next_master_asks_again(tmp_path: Path) -> None:
             assert await left(served) == [inode]
             back.used = ()
             assert await left(served) == []
+
+
+async def test_a_file_that_is_freed_in_part_is_not_kept_for_a_late_open(tmp_path, monkeypatch):
+    async with serving(tmp_path) as served, served.mount() as late:
+        inode, garbage = await make_removed(late, b"long"), served.machine.garbage
+
+        def first_step(_):
+            monkeypatch.undo()
+            served.master.leases.opened(late.session, inode)
+            return False
+
+        monkeypatch.setattr(garbage, "free_small_orphans", list)
+        monkeypatch.setattr(garbage, "free_orphan", first_step)
+        assert await left(served) == []

@@ -4,7 +4,8 @@ This table is in the master's memory only, never in the log (the log has the ses
 
 - a *session* loses its leases `lease_s` after its last renewal, or when it leaves a recall unanswered for
   `recall_limit_s`: it has *expired* then. For `keep_s` more it may come back without leases. It still has its
-  open files, and gets the replies that it waits for;
+  open files, and gets the replies that it waits for. After that a hard mount's session is *dormant*: it may
+  still come back, but nothing waits for it, and nothing but its open files and stripes is kept for it;
 - *read leases*: the inodes whose attributes, entries or content a session may serve from a cache. They expire
   by themselves (read_leases.py), so the table has only those that were granted within a lease's time;
 - *name leases*: what is left of a directory's read lease when the session has given way for one page of it.
@@ -110,6 +111,7 @@ class LeaseTable:
         self.recalls_of: dict[int, set[int]] = {}  # inode -> unanswered recall ids
         self._untold: dict[int, set[int]] = {}  # inode -> unanswered recalls of changes that touched it
         self.expired_sessions: set[int] = set()  # sessions that must resume before they are served
+        self.dormant_sessions: set[int] = set()  # those of them that others need not consider
         self._grace: dict[int, float] = {}  # session from before a restart -> when its caches end
         self._unheard: dict[int, float] = {}  # resumed session without a message since -> when its caches end
         self._next_recall = first_recall
@@ -174,6 +176,7 @@ class LeaseTable:
         self.exclusive.grant(number, () if has_expired else exclusive)
         if has_expired:
             self.expired_sessions.discard(number)
+            self.dormant_sessions.discard(number)
             session.expired_s = math.inf
         for inode in session.writes - claimed:
             self._drop_write(session, inode)
@@ -226,6 +229,7 @@ class LeaseTable:
         session = self.sessions.pop(number, None)
         self._end_grace(number)
         self.expired_sessions.discard(number)
+        self.dormant_sessions.discard(number)
         return self._end_leases(session) if session is not None else ()
 
     def expire(self, number: int, now_s: float) -> tuple[Recall, ...]:
@@ -270,6 +274,16 @@ class LeaseTable:
             for number in self.expired_sessions
             if self.sessions[number].expired_s + max(self.keep_s, self.sessions[number].keep_s) <= now_s
         ]
+
+    def make_dormant(self, now_s: float) -> list[int]:
+        """Hard sessions become dormant when a soft one would end. Returns those that do so now."""
+        due = [
+            number
+            for number in self.expired_sessions - self.dormant_sessions
+            if self.sessions[number].keep_s and self.sessions[number].expired_s + self.keep_s <= now_s
+        ]
+        self.dormant_sessions.update(due)
+        return due
 
     def prolong(self, pause_s: float) -> None:
         """Extend all time limits after a pause of the master, in which no session could renew its lease."""
