@@ -29,7 +29,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.metadata import late_checks
-from wormfs.metadata.database import is_checked_at_start
+from wormfs.metadata.database import is_checked_at_start, is_damage
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import Taken, take
 from wormfs.metadata.log.disk_guard import DiskHangError
@@ -118,9 +118,11 @@ class StateKeeper:
         self._last: SqliteState | None = None  # the newest state, maybe closed; its memory can be read
         self._problem = ""  # why there is no state
         self.disk = log.copy_disks()[0]
-        self.space.remove_spill()
+        self._is_damaged = False  # the last state has wrong bytes, and must not be opened again
+        if not (places.spill and state_files.stored_bytes(places.spill) and state_files.log_loss(log)):
+            self.space.remove_spill()
         try:
-            self._install(*state_files.open_state(log, disks, self.space.spill_folder()))
+            self._install(*state_files.open_state(log, disks, self.space.spill_folder(), self._old_states()))
         except UnavailableError as error:
             self._lost(error.message)
         except DataLossError as error:
@@ -165,20 +167,27 @@ class StateKeeper:
         """
         return self._last if self._last is not None else self.state
 
+    def _old_states(self) -> state_files.OldStates:
+        """With peers, a replica whose log is damaged gets the checkpoint of another one."""
+        places = dict.fromkeys([self.disk, *self._log.copy_disks(), self.space.places.spill])
+        disks = [disk for disk in places if disk is not None and not self._guard.hangs(disk)]
+        return state_files.OldStates(disks, not (self._is_damaged or self.has_peers), self._replace_damaged)
+
     def _install(self, state: SqliteState, disk: Path) -> None:
         if self._problem:
             logger.warning("there is a metadata state again, on %s", disk)
         guarded.prepare(state)
-        self._must_leave = self.needs_peer = False
+        self._must_leave = self.needs_peer = self._is_damaged = False
         self._scrub_failed_s = inf
         self._state = self._last = state
         self._problem = ""
         left, self.disk = self.disk, disk
         if left != disk:
+            guarded.remove(self._guard, left)
             if self.space.is_spilled:
                 logger.warning("no metadata disk has space for the state: it is kept in %s for now", disk)
-            else:
-                self.space.remove_spill()
+        if not self.space.is_spilled:
+            self.space.remove_spill()
         self._identity = (0, 0)
         with suppress(OSError):  # gone already: the next round sees it
             found = state_files.state_path(disk).stat()
@@ -270,13 +279,14 @@ class StateKeeper:
             raise
 
     def rebuild_state(self, reason: Exception | str) -> None:
-        """Discard the state, and rebuild it from checkpoint and log.
+        """Replace the state by one from checkpoint and log. If these are damaged, open its file again.
 
         Raises UnavailableError when no disk takes the state: then there is none until a care round rebuilds
         it. So does a master with etcd whose state is damaged: it steps down, because a rebuild may take long.
         """
         logger.warning("metadata state on %s is rebuilt: %s", self.disk, reason)
         state, self._state = self._state, None
+        self._is_damaged |= is_damage(reason)
         has_closed = state is None or guarded.close(self._guard, self.disk, state)
         if isinstance(reason, DiskHangError) or not has_closed:
             self._drop_if_others(self.disk, "it does not answer")
@@ -309,9 +319,7 @@ class StateKeeper:
             # The disk that just failed comes last.
             left = self.disk
             disks = chain(sorted(copies, key=lambda disk: disk == left), self.space.spill_folder())
-            self._install(*state_files.rebuild(self._log, disks, self.source))
-            if self.disk != left and left in copies:
-                state_files.discard([left])
+            self._install(*state_files.rebuild(self._log, disks, self.source, self._old_states()))
         except DataLossError as error:
             if descriptors.is_shortage(error) or self._asks_peer(error):
                 raise UnavailableError(error.message) from error
@@ -329,7 +337,9 @@ class StateKeeper:
         checkpoint = self._log.checkpoint
         needed = self._log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
         places = chain(self._log.copy_disks(), self.space.spill_folder())
-        if not any(spare_disks.free_bytes(disk) >= needed for disk in places):
+        if not any(
+            spare_disks.free_bytes(disk) + state_files.stored_bytes(disk) >= needed for disk in places
+        ):
             return
         try:
             self._build()
@@ -442,13 +452,13 @@ class StateKeeper:
         try:
             moved = state_files.take_staged(self._log, disk, self.source)
         except (OSError, sqlite3.Error, WormError) as error:
+            if left != disk:  # else the copy has taken the old file's place
+                guarded.remove(self._guard, disk)
             self.rebuild_state(error)
             return
         self._install(moved, disk)
         if left != disk:
             logger.warning("metadata state left %s for %s", left, disk)
-            with suppress(DiskHangError):
-                self._guard.call(left, state_files.discard, [left])
 
     # --- disks --------------------------------------------------------------------------------
 
@@ -668,6 +678,7 @@ class StateKeeper:
             self._replace_damaged(log_problem)
         problem = await late_checks.state_problem(state_files.state_path(disk))
         if problem and self._state is state:
+            self._is_damaged |= isinstance(problem, str) or is_damage(problem)
             if self.on_loss is not None and state_files.note_damage(disk, problem):
                 mark_damaged(state_files.state_path(disk), str(problem))
                 self._scrub_failed_s = min(self._scrub_failed_s, time.monotonic())

@@ -2,22 +2,25 @@
 
 It lies in metadata/state/state.db of one metadata disk, and is a cache: a file that is lost, corrupt, of
 another history or ahead of the log is deleted, and rebuilt from the newest checkpoint and the log behind it.
+But if these are damaged, the file may be the only copy of the metadata. So they are read before it is
+deleted.
 """
 
 import logging
 import os
 import shutil
 import sqlite3
-from collections.abc import Iterable, Sequence
-from contextlib import closing, suppress
-from itertools import chain, islice
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack, closing, suppress
+from itertools import chain, filterfalse, islice
 from pathlib import Path
+from typing import NamedTuple
 
 from wormfs.core.errors import DataLossError, UnavailableError
 from wormfs.metadata.database import copy_compact, corruption, is_checked_at_start, is_damage
 from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.log import disks as files
-from wormfs.metadata.log.checkpoints import extract
+from wormfs.metadata.log.checkpoints import extract, verify
 from wormfs.metadata.log.disks import state_path as state_path  # noqa: PLC0414
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog, LogRecord
@@ -34,6 +37,17 @@ STAGING_PASSES = 3
 logger = logging.getLogger(__name__)
 
 
+class OldStates(NamedTuple):
+    """The state files that a rebuild replaces."""
+
+    disks: Sequence[Path] = ()  # where there may be one
+    may_serve: bool = False  # whether to go on with one if checkpoint or log are damaged
+    on_damage: Callable[[str], object] = str  # is then called with that damage
+
+
+NO_OLD_STATES = OldStates()
+
+
 def staged_path(disk: Path) -> Path:
     """Where a copy is made that then becomes the live database."""
     return disk / "metadata" / "staged" / "state.db"
@@ -44,6 +58,13 @@ def discard(disks: Iterable[Path]) -> None:
     for disk in disks:
         for path in (state_path(disk), staged_path(disk)):
             shutil.rmtree(path.parent, ignore_errors=True)
+
+
+def stored_bytes(disk: Path) -> int:
+    """The space that deleting the state on this disk would free."""
+    with suppress(OSError):
+        return sum(path.stat().st_size for path in state_path(disk).parent.iterdir())
+    return 0
 
 
 def apply_record(state: SqliteState, record: LogRecord) -> None:
@@ -71,12 +92,12 @@ def replay(state: SqliteState, log: EmbeddedLog, count: int | None = None) -> No
 
 
 def open_state(
-    log: EmbeddedLog, disks: Sequence[Path], spill: Iterable[Path] = ()
+    log: EmbeddedLog, disks: Sequence[Path], spill: Iterable[Path] = (), old: OldStates = NO_OLD_STATES
 ) -> tuple[SqliteState, Path]:
     """The state at the log's end, on a metadata disk: the file found there, or a rebuilt one.
 
     `spill`: folders for it if no metadata disk takes it. State files on other disks are removed. Raises
-    UnavailableError when there is no place for it.
+    as `rebuild`.
     """
     for disk in disks:
         shutil.rmtree(staged_path(disk).parent, ignore_errors=True)
@@ -87,7 +108,7 @@ def open_state(
         if state is not None:
             opened = (state, disk)
     if opened is None:
-        opened = rebuild(log, chain(copies, spill))
+        opened = rebuild(log, chain(copies, spill), old=old)
     discard(disk for disk in disks if disk != opened[1])
     return opened
 
@@ -97,25 +118,33 @@ def _reopen(log: EmbeddedLog, disk: Path) -> SqliteState | None:
     path = state_path(disk)
     if not path.exists():
         return None
-    if sums_path(path).exists() and not files.checksums_mark(disk).exists():
+    if _has_stale_sums(disk):
         logger.info("metadata state %s is rebuilt: an earlier release has used it", path)
         return None
-    problem: Exception | str
-    state: SqliteState | None = None
     try:
-        state = SqliteState.at(path, needs_sums=False)  # a rebuild would need even more space
-        problem = corruption(state.connection) if is_checked_at_start(path.stat().st_size) else ""
-        problem = problem or _problem(log, state)
-        if not problem:
-            replay(state, log)
-            return state
+        return _open_existing(log, path)
     except (sqlite3.Error, OSError, DataLossError, ValueError, KeyError) as error:
-        problem = error
-    note_damage(disk, problem)
-    if state is not None:
-        state.close()
-    logger.warning("metadata state %s is rebuilt: %s", path, problem)
+        note_damage(disk, error)
+        logger.warning("metadata state %s is rebuilt: %s", path, error)
     return None
+
+
+def _has_stale_sums(disk: Path) -> bool:
+    mark = files.checksums_mark(disk)  # the spill folder has no place for one
+    return sums_path(state_path(disk)).exists() and mark.parent.exists() and not mark.exists()
+
+
+def _open_existing(log: EmbeddedLog, path: Path) -> SqliteState:
+    """Raises DataLossError if the state cannot follow the log, sqlite3.Error, OSError."""
+    with ExitStack() as failed:
+        # A rebuild would need even more space than the checksums.
+        state = failed.enter_context(closing(SqliteState.at(path, needs_sums=False)))
+        problem = corruption(state.connection) if is_checked_at_start(path.stat().st_size) else ""
+        if problem := problem or _problem(log, state):
+            raise DataLossError(problem)
+        replay(state, log)
+        failed.pop_all()
+    return state
 
 
 def note_damage(disk: Path, reason: Exception | str) -> bool:
@@ -155,13 +184,18 @@ def _fresh_folder(disk: Path) -> Path:
 
 
 def rebuild(
-    log: EmbeddedLog, disks: Iterable[Path], source: EventLog | None = None
+    log: EmbeddedLog, disks: Iterable[Path], source: EventLog | None = None, old: OldStates = NO_OLD_STATES
 ) -> tuple[SqliteState, Path]:
     """Build the state from checkpoint and log, on the first of these disks that takes it.
 
     `source`: the log that the state follows, if it may be ahead of the node's own. Entries that only `source`
     has are applied, but not committed. Raises UnavailableError when no disk takes the state, DataLossError.
     """
+    found = [disk for disk in old.disks if os.path.exists(state_path(disk))]
+    if found and (loss := log_loss(log)):
+        kept = _keep_serving(log, found if old.may_serve else [], source, loss)
+        old.on_damage(loss.message)
+        return kept
     problem = "no disk"
     for disk in disks:
         try:
@@ -178,15 +212,49 @@ def rebuild(
     )
 
 
+def log_loss(log: EmbeddedLog) -> DataLossError | None:
+    """Read all that a rebuild needs. Returns the error that it would meet in checkpoint or log, if any."""
+    try:
+        if log.checkpoint is not None:
+            _read_checkpoint(log, verify)
+        for _ in log.read(log.checkpoint.sequence if log.checkpoint else 0):
+            pass
+    except DataLossError as error:
+        return error
+    except OSError as error:
+        loss = DataLossError(f"the metadata checkpoint cannot be read: {error}")
+        loss.__cause__ = error
+        return loss
+    return None
+
+
+def _keep_serving(
+    log: EmbeddedLog, disks: Sequence[Path], source: EventLog | None, loss: DataLossError
+) -> tuple[SqliteState, Path]:
+    """Open the state of one of these disks again. Raises `loss` if none is sound, UnavailableError."""
+    for disk in filterfalse(_has_stale_sums, disks):
+        try:
+            return _catch_up(_open_existing(log, state_path(disk)), log, source), disk
+        except (DataLossError, ValueError, KeyError) as error:
+            logger.warning("metadata state %s cannot be used: %s", state_path(disk), error)
+        except (sqlite3.Error, OSError) as error:
+            if not note_damage(disk, error):
+                raise UnavailableError(
+                    f"only {state_path(disk)} has the metadata ({loss.message}), and it fails now ({error}): "
+                    "free some space, or check its disk"
+                ) from error
+    raise loss
+
+
 def _rebuild_on(log: EmbeddedLog, disk: Path, source: EventLog | None) -> SqliteState:
     path = _fresh_folder(disk)
     try:
         if log.checkpoint is not None:
             extract_checkpoint(log, path)
+        return _catch_up(SqliteState.at(path), log, source)
     except BaseException:
-        shutil.rmtree(path.parent, ignore_errors=True)
+        shutil.rmtree(path.parent, ignore_errors=True)  # a part of a state is of no use, and takes space
         raise
-    return _catch_up(path, log, source)
 
 
 def stage(source: Path, disk: Path) -> None:
@@ -225,13 +293,11 @@ def take_staged(log: EmbeddedLog, disk: Path, source: EventLog) -> SqliteState:
     """Make the staged copy the live state, at the log's end. Raises OSError, sqlite3.Error, DataLossError."""
     shutil.rmtree(state_path(disk).parent, ignore_errors=True)
     staged_path(disk).parent.rename(state_path(disk).parent)
-    return _catch_up(state_path(disk), log, source)
+    return _catch_up(SqliteState.at(state_path(disk)), log, source)
 
 
-def _catch_up(path: Path, log: EmbeddedLog, source: EventLog | None) -> SqliteState:
-    state: SqliteState | None = None
+def _catch_up(state: SqliteState, log: EmbeddedLog, source: EventLog | None) -> SqliteState:
     try:
-        state = SqliteState.at(path)
         state.begin()
         state.head.set_log_id(log.log_id)
         replay(state, log)
@@ -240,20 +306,22 @@ def _catch_up(path: Path, log: EmbeddedLog, source: EventLog | None) -> SqliteSt
         for record in log.held():
             apply_record(state, record)
     except BaseException:
-        if state is not None:
-            state.close()
-        shutil.rmtree(path.parent, ignore_errors=True)  # a part of a state is of no use, and takes space
+        state.close()
         raise
     return state
 
 
 def extract_checkpoint(log: EmbeddedLog, path: Path) -> None:
     """Write the database in any sound copy of the checkpoint to a file. Raises OSError, DataLossError."""
+    _read_checkpoint(log, lambda checkpoint: extract(checkpoint, path))
+
+
+def _read_checkpoint(log: EmbeddedLog, read: Callable[[Path], object]) -> None:
     error: Exception | None = None
     for source in log.copy_disks():
         if log.checkpoint is not None:
             try:
-                extract(files.checkpoint_path(source, log.checkpoint.sequence), path)
+                read(files.checkpoint_path(source, log.checkpoint.sequence))
             except (OSError, DataLossError) as caught:
                 error = caught
                 continue

@@ -46,13 +46,16 @@ def close(guard: DiskGuard, disk: Path, state: SqliteState) -> bool:
 
 
 def abandon(guard: DiskGuard, disk: Path, state: SqliteState) -> None:
-    """Close and remove a state in the background, when its disk answers."""
+    """Close a state in the background, when its disk answers. Its files stay until it is replaced."""
+    guard.later(disk, state.close)
 
-    def remove() -> None:
-        state.close()
-        discard([disk])
 
-    guard.later(disk, remove)
+def remove(guard: DiskGuard, disk: Path) -> None:
+    """Remove a state that another one has replaced; in the background if its disk hangs."""
+    try:
+        guard.call(disk, discard, [disk])
+    except DiskHangError:
+        guard.later(disk, partial(discard, [disk]))
 
 
 def guard_reads(guard: DiskGuard, disk: Path) -> None:
