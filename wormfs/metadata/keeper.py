@@ -65,6 +65,9 @@ INDEXED_PAGE = 500
 """The same for stripes that are added to their index."""
 COUNTING_S = 2.0
 """How long a care round counts."""
+LEAVE_PAUSE_MIN_S = 10.0
+LEAVE_PAUSE_MAX_S = 3600.0
+"""The pause after a failed move off a slow disk doubles between these."""
 REPORT_S = 2.0
 """A master whose scrub has found damage steps down so much later, so that its report gets out."""
 WAL_MAX_BYTES = 8 << 20
@@ -99,6 +102,8 @@ class StateKeeper:
         self._log = log
         self._guard = log.guard
         self._must_leave = False  # the disk of the state hung, or is slow
+        self._no_leaving_before_s = 0.0
+        self._leave_pause_s = LEAVE_PAUSE_MIN_S
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
         self.space = SpaceKeeper(self, self._spare_disks, places)
@@ -289,7 +294,8 @@ class StateKeeper:
         self._is_damaged |= is_damage(reason)
         has_closed = state is None or guarded.close(self._guard, self.disk, state)
         if isinstance(reason, DiskHangError) or not has_closed:
-            self._drop_if_others(self.disk, "it does not answer")
+            if self._guard.others(self.disk):
+                self._log.drop([self.disk], "it does not answer")
             if self.has_peers:  # another node leads, and this one serves its chunks, while a thread rebuilds
                 self._must_leave = True
                 self._lost(f"{self.disk} does not answer, and the metadata state is rebuilt on another disk")
@@ -428,19 +434,31 @@ class StateKeeper:
 
     async def _leave_disk(self) -> None:
         """Rebuild the state on another disk, in a thread. A state that is only slow is used meanwhile."""
-        others = self._guard.others(self.disk)
         if self.is_copying or time.monotonic() < self._no_rebuild_before_s:
             return
         self._must_leave = False  # after a failure, a lost state is rebuilt in the usual way
-        if not others:
+        if not (others := self._successors(self.disk)):
             return
         self.is_copying, begun_s = True, time.monotonic()
         try:
             await self._guard.in_thread(others[:1], state_files.stage_from_log, self._log, others[0])
+        except (OSError, sqlite3.Error, WormError) as error:
+            logger.warning("the metadata state cannot leave %s for %s now: %s", self.disk, others[0], error)
+            if isinstance(error, DataLossError) and not isinstance(error.__cause__, OSError):
+                self._replace_damaged(error.message)
+            self._no_leaving_before_s = time.monotonic() + self._leave_pause_s
+            self._leave_pause_s = min(2 * self._leave_pause_s, LEAVE_PAUSE_MAX_S)
+            return
         finally:
             self.is_copying = False
             self._no_rebuild_before_s = time.monotonic() + 4 * (time.monotonic() - begun_s)
+        self._leave_pause_s = LEAVE_PAUSE_MIN_S
         self._take_staged(others[0])
+
+    def _successors(self, disk: Path) -> list[Path]:
+        """Copies on other devices that have space for what this disk holds; slow ones last."""
+        others = self.space.with_headroom(self._guard.others(disk), for_state=disk == self.disk)
+        return sorted(others, key=lambda other: other in self._spare_disks.slow)
 
     def _take_staged(self, disk: Path) -> None:
         left, state, self._state = self.disk, self._state, None
@@ -471,17 +489,13 @@ class StateKeeper:
                 self.move_state("its disk failed")
 
     def avoid(self, slow: Collection[Path]) -> None:
-        """Move log and state off these disks, as long as another disk has a copy; stop avoiding the rest."""
+        """Move log and state off these disks, if another has a copy and space; stop avoiding the rest."""
         self._spare_disks.slow = slow
         for disk in slow:
-            self._drop_if_others(disk, "its disk is slow")
-        self._must_leave |= (
-            self._state is not None and self.disk in slow and bool(self._guard.others(self.disk))
-        )
-
-    def _drop_if_others(self, disk: Path, reason: str) -> None:
-        if self._guard.others(disk):
-            self._log.drop([disk], reason)
+            if disk in self._log.used_disks() and self._successors(disk):
+                self._log.drop([disk], "its disk is slow")
+        if self._state is not None and self.disk in slow and time.monotonic() >= self._no_leaving_before_s:
+            self._must_leave = self._must_leave or bool(self._successors(self.disk))
 
     def disk_usable(self, path: Path) -> None:
         """A disk may be used (again)."""

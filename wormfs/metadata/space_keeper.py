@@ -97,6 +97,18 @@ class SpaceKeeper:
         if self.is_spilled or (space is not None and space.headroom_bytes < self.budget.size.total_bytes):
             raise NoSpaceError(f"{disk} has no space for a copy of the metadata state: {REMEDY}")
 
+    def with_headroom(self, disks: Sequence[Path], *, for_state: bool) -> list[Path]:
+        """Those of these disks on which the log can grow, even with the state beside it if `for_state`."""
+        with suppress(OSError, sqlite3.Error, UnavailableError):  # then the last measure counts
+            self._measure()
+        wanted_bytes = self._log.segment_bytes + (self.budget.size.used_bytes if for_state else 0)
+        return [
+            disk
+            for disk in disks
+            if (space := self.budget.space_of(disk)) is None
+            or (space.has_inodes and space.headroom_bytes >= wanted_bytes)
+        ]
+
     def _called(self, space: FileSystemSpace) -> str:
         return (
             f"the disk of {'etcd' if space.folder == self.places.etcd else 'the metadata'}, {space.folder},"
