@@ -13,6 +13,8 @@ this event is committed, because the old chunks are deleted only when it is dura
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
 from random import Random
 
 from wormfs.codec.erasure import codec_for
@@ -84,11 +86,13 @@ class Mover:
         damaged: Collection[int] = (),
         wider: bool = False,
         servers: int = 0,
+        full: Collection[int] = (),
     ) -> bool:
         """Write a stripe anew; narrower, if too few disks are online.
 
         `number`: of the policy for the new stripe; None: as the old one was written. `damaged`: indexes of
         chunks to read last. `wider`: the new stripe must have a larger k. `servers`: it must survive so many.
+        `full`: disks that count as having no space.
         Returns False when the file does not have the stripe any more. Raises NoSpaceError, TooFewDisksError,
         TooFewChunksError, PutFailedError, NotMasterError.
         """
@@ -96,7 +100,8 @@ class Mover:
         policies = self._machine.cluster.policies
         policy = target_policy(stripe, policies) if number is None else policies[number]
         number = stripe.policy if number is None else number
-        self._place(stripe, policy, (), servers, wider=wider)  # before anything is read for nothing
+        place = partial(self._place, stripe, policy, servers=servers, wider=wider, full=full)
+        place(())  # before anything is read for nothing
         offline = self._nodes.offline()
         try:
             data = await self.copier.read(inode, stripe, offline, damaged)
@@ -107,7 +112,7 @@ class Mover:
         stripe_size_bytes = self.stripe_size_bytes(inode)
         suspects: set[int] = set()
         while True:
-            placement = self._place(stripe, policy, suspects, servers, wider=wider)
+            placement = place(suspects)
             new = self._allocate(inode, placement, number, policy.codec)
             try:
                 await self._machine.log.confirm()
@@ -129,10 +134,20 @@ class Mover:
                 self._machine.content.abandon(self._session, [new.stripe_id])  # nothing, if it is committed
 
     def _place(
-        self, stripe: Stripe, policy: Policy, suspects: Collection[int], servers: int, *, wider: bool
+        self,
+        stripe: Stripe,
+        policy: Policy,
+        suspects: Collection[int],
+        *,
+        servers: int,
+        wider: bool,
+        full: Collection[int],
     ) -> Placement:
         """Choose disks. NoSpaceError if the stripe would stay too narrow or crowded, round after round."""
-        disks = self._nodes.views(suspects, hosted=bool(stripe.seal))
+        disks = [
+            replace(disk, free_bytes=0) if disk.number in full else disk
+            for disk in self._nodes.views(suspects, hosted=bool(stripe.seal))
+        ]
         (placement,) = place_stripes(disks, policy, 1, self._random)
         if wider and placement.k <= stripe.k:
             raise NoSpaceError(

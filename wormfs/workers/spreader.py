@@ -143,7 +143,13 @@ class Spreader:
             left.stuck += now_s - since_s >= STUCK_AFTER_S
 
         async def mend(each: FileStripe, moves: Sequence[Move], servers: int) -> None:
-            if not await self._mend(each, moves, servers):
+            full: Collection[int] = ()
+            if not moves and (counts := self._machine.content.stripe_counts()):  # a pass fills disks itself
+                crowding, now_bytes = self._crowding(), counts.used_bytes()
+                if not crowding.has_space(each.stripe, now_bytes):
+                    return
+                full = crowding.too_full(each.stripe, now_bytes)
+            if not await self._mend(each, moves, servers, full):
                 note_failure(each.stripe.stripe_id)
 
         def needed(page: Page) -> Iterator[tuple[int, Task]]:
@@ -183,8 +189,13 @@ class Spreader:
         await work_through(walk, tasks_of, at_once=AT_ONCE)
         self._left[is_exposed] = left
 
-    async def _mend(self, each: FileStripe, moves: Sequence[Move], servers: int) -> bool:
-        """Move chunks, or without `moves` write the stripe anew, to survive `servers`. True if it worked."""
+    async def _mend(
+        self, each: FileStripe, moves: Sequence[Move], servers: int, full: Collection[int]
+    ) -> bool:
+        """Make the stripe survive `servers`. True if it worked.
+
+        Without `moves` it is written anew, to other disks than the `full` ones.
+        """
         await self._wait_turn(each.stripe.length_bytes)
         began_s, is_mended = trio.current_time(), False
         with item(each.stripe.stripe_id, passes=()):
@@ -194,7 +205,7 @@ class Spreader:
                 if moves:
                     await self._mover.move_or_rewrite(each, moves, servers=servers)
                 else:
-                    await self._mover.rewrite(each, servers=servers)
+                    await self._mover.rewrite(each, servers=servers, full=full)
                 self._mended += 1
                 is_mended = True
             except WormError as error:

@@ -166,6 +166,28 @@ async def test_narrowing_leaves_the_last_space_to_users(tmp_path: Path) -> None:
         await until(lambda: servers.shapes() == {(2, 2)}, "all are narrower", timeout_s=30)
 
 
+@pytest.mark.parametrize(
+    ("held", "shapes"),
+    [
+        pytest.param(12, {(2, 2)}, id="full before"),
+        pytest.param(1, {(2, 2), (2, 2, 1)}, id="fills meanwhile"),
+    ],
+)
+async def test_narrowing_keeps_off_a_disk_that_is_nearly_full(
+    tmp_path: Path, held: int, shapes: set[tuple[int, ...]]
+) -> None:
+    async with servers_of(tmp_path, 4, 4, 1) as servers:
+        inode, session = servers.world.make_file(b"other")
+        other = await servers.world.write(inode, session, bytes(3 * held * CHUNK_BYTES), (1, 2, 5, 6, 9), m=2)
+        servers.world.machine.execute(other)
+        await servers.write((1, 2, 3, 5, 6, 7), 16 * CONTENT)
+        servers.report(9, FREE_RESERVE_BYTES + CHUNK_BYTES)
+        await servers.start()
+        await until(lambda: not servers.warnings(), "all are narrower", timeout_s=60)
+        assert servers.shapes() == shapes
+        assert await servers.world.read(servers.inode) == 16 * CONTENT
+
+
 @pytest.mark.parametrize("layout", [(2, 2, 2), (6,)])
 async def test_widening_waits_for_a_slow_disk_that_it_needs(tmp_path: Path, layout: tuple[int, ...]) -> None:
     async with servers_of(tmp_path, *layout) as servers:

@@ -58,15 +58,23 @@ class Crowding:
             self._wanted[key] = spread if k <= new_k else min(1, new_k)
         return self._wanted[key]
 
-    def has_space(self, stripe: Stripe | StripeGroup, used_bytes: Mapping[int, int]) -> bool:
-        """False if the stripe would have to become narrower, and the disks are too full for that."""
+    def too_full(self, stripe: Stripe | StripeGroup, used_bytes: Mapping[int, int]) -> set[int]:
+        """The disks that the stripe must keep off; none unless it has to become narrower."""
         if self._domains[stripe.policy].surviving_k(stripe.k, stripe.m) == stripe.k:
+            return set()
+        return {
+            disk.number
+            for disk in self._disks
+            if (used := used_bytes.get(disk.number, 0))
+            >= NARROWING_FULL * (used + disk.free_bytes - FREE_RESERVE_BYTES)
+        }
+
+    def has_space(self, stripe: Stripe | StripeGroup, used_bytes: Mapping[int, int]) -> bool:
+        """False if the stripe would survive no server without the disks that are too full for it."""
+        if not (full := self.too_full(stripe, used_bytes)):
             return True
         roomy = [
-            disk
-            for disk in writable(self._disks, self._policies[stripe.policy])
-            if (used := used_bytes.get(disk.number, 0))
-            < NARROWING_FULL * (used + disk.free_bytes - FREE_RESERVE_BYTES)
+            disk for disk in writable(self._disks, self._policies[stripe.policy]) if disk.number not in full
         ]
         return FailureDomains.of(roomy).surviving_k(stripe.k, stripe.m) > 0
 
