@@ -19,6 +19,7 @@ metadata:
   name: wormfs-admin
 spec:
   sessionAffinity: ClientIP
+  publishNotReadyAddresses: true  # no pod is ready without a master, or while stripes are spread
   selector:
     app.kubernetes.io/name: wormfs
   ports:

@@ -5,6 +5,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+import yaml
 
 from scripts.make_man_pages import pages
 from wormfs.cli.completion import levels
@@ -41,3 +42,11 @@ def test_every_program_command_and_option_is_in_a_man_page() -> None:
         assert " ".join(words) in page
         for option in level.options:
             assert option.flags[-1] in page or "--help" in option.flags or "SUPPRESS" in option.text
+
+
+def test_services_answer_while_no_pod_is_ready() -> None:
+    """One stripe that survives no server makes all pods unready at once."""
+    files = (ROOT / "packaging/kubernetes").rglob("*.yaml")
+    objects = [each for file in files for each in yaml.safe_load_all(file.read_text())]
+    services = [each for each in objects if each.get("kind") == "Service"]
+    assert {each["spec"].get("publishNotReadyAddresses") for each in services} == {True}
