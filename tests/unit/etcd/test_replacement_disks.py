@@ -86,13 +86,30 @@ def outvoted(metadata, monkeypatch):
     return member
 
 
-async def test_the_database_of_an_outvoted_member_is_never_deleted(metadata, outvoted):
+async def test_the_database_of_an_outvoted_member_outlasts_its_replacement(metadata, outvoted):
     await outvoted._compare()
     after_restart = Replacement(metadata, "test", metadata.folder / "data")
     await after_restart.make_room()
     after_restart.free_space(1 << 60)
     await after_restart.clean_up()
     assert [each.read_bytes() for each in metadata.folder.iterdir()] == [b"sound"]
+
+
+async def test_only_the_newest_outvoted_database_is_kept(metadata, outvoted):
+    for number in (1, 2):
+        (metadata.folder / f"outvoted-{number}.db").write_bytes(b"older")
+    await outvoted._compare()
+    await outvoted._replacement.make_room()
+    assert [each.read_bytes() for each in metadata.folder.glob("outvoted-*.db")] == [b"sound"]
+
+
+async def test_a_member_without_space_names_the_outvoted_database(metadata, outvoted, monkeypatch):
+    await outvoted._compare()
+    await outvoted._replacement.make_room()
+    (kept,) = metadata.folder.glob("outvoted-*.db")
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=100 << 20))
+    with pytest.raises(DiskError, match=f"free some space.*{kept.name}"):
+        outvoted._make_folder()
 
 
 async def test_a_wrong_member_on_a_full_disk_stops_and_is_replaced_later(outvoted, monkeypatch):

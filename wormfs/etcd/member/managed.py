@@ -216,9 +216,13 @@ class ManagedMember:
                 f"metadata.folder {self._folder}: etcd's member cannot keep its data there: {error.strerror}"
             ) from None
         if free_bytes < _FREE_BYTES and not self._has_data():
+            kept = "".join(
+                f"; {each} is the database of an outvoted member: move it away, or delete it if all is well"
+                for each in self._replacement.kept_databases()
+            )
             raise DiskError(
                 f"metadata.folder {self._folder} has {free_bytes >> 20} MiB free; etcd's member needs "
-                f"{_FREE_BYTES >> 20} MiB to begin with: free some space"
+                f"{_FREE_BYTES >> 20} MiB to begin with: free some space{kept}"
             )
 
     async def _first_certificate(self) -> None:

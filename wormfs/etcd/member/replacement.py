@@ -54,6 +54,10 @@ class Replacement:
         # Path.exists raises on a failed disk.
         return bool(self._unwritten_reason) or os.path.exists(self._mark)
 
+    def kept_databases(self) -> list[Path]:
+        """The databases of outvoted members: at most one, except after a crash. Blocks."""
+        return sorted(self._data.parent.glob("outvoted-*.db"))
+
     async def begin(self, reason: str) -> None:
         """Give the member up, if the others are a healthy quorum without it. DiskError does not undo that."""
         if not self._others:
@@ -138,12 +142,14 @@ class Replacement:
     def _keep_database(self) -> None:
         """The majority may be wrong: a leader's snapshot copies its damage to another member."""
         database = self._data / "member/snap/db"
-        with suppress(FileNotFoundError, FileExistsError):
-            kept = self._data.with_name(f"outvoted-{database.stat().st_ino}.db")
+        if not database.exists():
+            return
+        kept = self._data.with_name(f"outvoted-{database.stat().st_ino}.db")
+        with suppress(FileExistsError):
             kept.hardlink_to(database)
-            log.warning(
-                "the old etcd member's database is kept as %s: delete it if the cluster is well", kept
-            )
+        for older in set(self.kept_databases()) - {kept}:
+            older.unlink(missing_ok=True)
+        log.warning("the old etcd member's database is kept as %s: delete it if the cluster is well", kept)
 
     def _set_data_aside(self) -> None:
         if self._mark.read_bytes().startswith(OUTVOTED.encode()):
