@@ -276,6 +276,24 @@ def test_calls_wait_for_a_network_that_returns_long_after_a_new_master():
 
 
 @pytest.mark.unsampled
+def test_a_stripe_that_the_master_finds_outdated_is_stored_again(monkeypatch):
+    asked = []
+
+    def only_the_first(_, stripe):
+        asked.append(stripe.stripe_id)
+        return stripe.stripe_id == asked[0]
+
+    async def story(site, fs):
+        monkeypatch.setattr("wormfs.master.service.is_outdated", only_the_first)
+        handle = await dirty(fs, b"file", PART)
+        await fs.fsync(handle)
+        assert asked[0] not in [each.stripe_id for each in handle.state.stripes.values()]
+        assert await site.contents(b"file") == [PART]
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
 def test_a_second_writer_waits_while_the_first_has_no_disks_to_flush_to():
     async def story(site, fs):
         other = await site.mount()

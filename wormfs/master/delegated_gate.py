@@ -17,6 +17,8 @@ from wormfs.core.placement.policies import policy_below
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.capabilities import Capabilities
 from wormfs.master.format_gate import FormatGate
+from wormfs.master.nodes import Nodes
+from wormfs.master.placing import is_outdated
 from wormfs.master.share_gate import check_change
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Machine, Outcome
@@ -45,12 +47,14 @@ class DelegatedGate:
         capabilities: Capabilities,
         unpaid: UnpaidShares,
         formats: FormatGate,
+        nodes: Nodes,
     ) -> None:
         self._machine = machine
         self._notes = admission.notes
         self._capabilities = capabilities
         self._unpaid = unpaid
         self._formats = formats
+        self._nodes = nodes
         self._in_shortage: Counter[str] = Counter()  # bytes, by identity
 
     def admit(self, command: metadata_pb2.OwnCommand) -> None:
@@ -78,11 +82,12 @@ class DelegatedGate:
             self._in_shortage[notes.identity] += weight_bytes(command)
 
     def packs(self, session: int, named: Iterable[metadata_pb2.OwnPack]) -> list[metadata_pb2.OwnPack]:
-        """Those of the packs that were allocated to the session's identity. Other files go into the log."""
+        """The packs of the session's identity that are not outdated. Other files go into the log."""
         notes = self._notes[session]
         return [
             each
             for each in named
+            if not is_outdated(self._nodes, each.stripe)
             if notes.grants is None or self._capabilities.may_write(notes.identity, notes.grants, each.stripe)
         ]
 

@@ -7,7 +7,7 @@ from random import Random
 import trio
 
 from wormfs.codec.erasure import codec_for
-from wormfs.core.errors import TooFewDisksError
+from wormfs.core.errors import NotFoundError, TooFewDisksError
 from wormfs.core.placement.new_stripes import Placement, place_stripes
 from wormfs.core.types import Policy
 from wormfs.master.nodes import Nodes
@@ -19,6 +19,8 @@ PATIENCE_S = 8.0
 
 The time does not start anew with each request: a file needs many, and its writer would wait for each.
 """
+GONE_S = 60.0
+"""A disk that is offline for so long has taken no chunk lately, and may never return."""
 _PAUSE_S = 0.1
 
 
@@ -34,6 +36,22 @@ def lacks_disks(nodes: Nodes, policies: Iterable[Policy]) -> bool:
         return False
     online = sum(disk.online for disk in nodes.views())
     return any(offline > policy.m or online <= policy.m for policy in policies)
+
+
+def is_outdated(nodes: Nodes, stripe: types_pb2.Stripe) -> bool:
+    """Whether an uncommitted stripe must be stored again: a disk of it is forgotten, or too many are gone.
+
+    A hard mount may commit a day after it has stored. Drains and repair move only committed stripes.
+    """
+    absent = {disk for disk in stripe.disks if not nodes.is_online(disk)}
+    if not absent:
+        return False
+    try:
+        for disk in absent:
+            nodes.node_of(disk)
+    except NotFoundError:
+        return True
+    return len(absent & nodes.offline(GONE_S).keys()) > stripe.m
 
 
 async def place(

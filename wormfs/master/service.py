@@ -17,6 +17,7 @@ from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
+    StaleError,
     WormError,
 )
 from wormfs.core.features import Feature
@@ -42,7 +43,7 @@ from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
 from wormfs.master.object_gate import serving_objects
-from wormfs.master.placing import disks_expected_s, lacks_disks, place
+from wormfs.master.placing import disks_expected_s, is_outdated, lacks_disks, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.removed_inodes import RemovedInodes
@@ -109,7 +110,7 @@ class MasterService:
         self._unpaid = UnpaidShares(machine)
         self.formats: FormatGate = FormatGate(machine, nodes, self._admission)
         capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
-        own_gate = DelegatedGate(machine, self._admission, capabilities, self._unpaid, self.formats)
+        own_gate = DelegatedGate(machine, self._admission, capabilities, self._unpaid, self.formats, nodes)
         self.delegated_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
         self._exclusive = Exclusive(
             machine,
@@ -326,6 +327,10 @@ class MasterService:
     async def _commit(
         self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None
     ) -> filesystem_pb2.AttrReply:
+        if request.stripes and any(is_outdated(self._nodes, each) for each in request.stripes):
+            await self._admission.admit(request.caller.session_id, context.connection)
+            if self._machine.remembered(request) is None:
+                raise StaleError(f"inode {request.inode}: disks of a new stripe have left: store it again")
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
             with suppress(WormError):  # the commit is done; the client's Sync gets the error
