@@ -119,6 +119,10 @@ class SessionAdmission:
             check_connection(self.connections, session, connection)
             self.hear(session, connection)
 
+    def present(self) -> list[Notes]:
+        """The notes of all sessions that are not dormant."""
+        return [each for session, each in self.notes.items() if session not in self._leases.dormant_sessions]
+
     def check_running(self) -> None:
         """Raise NotMasterError when the mastership ended."""
         if self.has_ended:

@@ -31,6 +31,7 @@ class FormatGate:
         self._machine = machine
         self._nodes = nodes
         self._notes = admission.notes
+        self._present = admission.present
         machine.gate_events(self._check_events)
 
     def _check_events(self, events: Iterable[Event]) -> None:
@@ -59,8 +60,8 @@ class FormatGate:
         return ""
 
     def hosts_without(self, feature: Feature) -> list[str]:
-        """The host of each session that lacks a feature."""
-        return [each.label.partition(":")[0] for each in self._notes.values() if feature not in each.features]
+        """The host of each session that lacks a feature. A dormant one counts when it returns."""
+        return [each.label.partition(":")[0] for each in self._present() if feature not in each.features]
 
     def check_write(self, request: object) -> None:
         """As `require`, for a change of a file's content. The retry of an applied change passes."""

@@ -341,14 +341,19 @@ class SessionService:
             raise UnavailableError(f"{identity} does not give leases back: it gets none for some minutes")
 
     def _check_number(self, principal: Principal) -> None:
-        """Refuse a client that has too many sessions. Those that it left open end by themselves."""
+        """Refuse a client that has too many sessions. Its oldest dormant session makes way instead."""
         if not principal.identity or Permission.SERVE in principal.permissions:
             return
-        known = self._admission.notes.values()
-        if sum(notes.identity == principal.short for notes in known) >= SESSIONS_MAX:
+        own = [key for key, notes in self._admission.notes.items() if notes.identity == principal.short]
+        if len(own) < SESSIONS_MAX:
+            return
+        dormant = self._leases.dormant_sessions.intersection(own)
+        if not dormant:
             raise UnavailableError(
                 f"{principal.short} has {SESSIONS_MAX} sessions: end programs there that use WormFS"
             )
+        log.warning("session %d ends: %s has too many", min(dormant), principal.short)
+        self.end(min(dormant))
 
     def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> Notes:
         notes = self._admission.notes.setdefault(number, Notes())

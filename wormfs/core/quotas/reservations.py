@@ -1,7 +1,7 @@
 """The master's ledger of reservations: space in quotas that is promised to sessions (docs/use/quotas.md).
 
 A *reservation* is the size up to which a session may make an open file grow without asking. The ledger is in
-the master's memory only. Sessions report their dirty data to each new master.
+the master's memory only. Sessions report their dirty data whenever they resume.
 
 Invariant: what is used of a quota, plus what is promised, grows only through `ReservationTable.take`, and so
 only as far as the limit. Reports of sessions are the exception: they tell what programs were answered
@@ -93,10 +93,11 @@ class ReservationTable:
 
     def last_home(self, inode: int) -> int | None:
         """As Promises."""
-        return self.nameless[inode] if inode in self.nameless and self._leases.is_open(inode) else None
+        return self.nameless[inode] if inode in self.nameless and self.openers(inode) else None
 
     def _has_open(self, session: int, inode: int) -> bool:
-        return session in self._leases.sessions and inode in self._leases.sessions[session].opens
+        held = self._leases.sessions.get(session)
+        return held is not None and inode in held.opens and session not in self._leases.dormant_sessions
 
     # --- space ---------------------------------------------------------------------------------
 
@@ -146,8 +147,9 @@ class ReservationTable:
         return found
 
     def openers(self, inode: int) -> list[int]:
-        """The sessions that have a file open."""
-        return [number for number, session in self._leases.sessions.items() if inode in session.opens]
+        """The sessions that have a file open, and are not dormant."""
+        every, dormant = self._leases.sessions.items(), self._leases.dormant_sessions
+        return [number for number, session in every if inode in session.opens and number not in dormant]
 
     # --- reservations ------------------------------------------------------------------------------
 
@@ -198,12 +200,14 @@ class ReservationTable:
         self._spaces.clear()
 
     def end_answers(self, session: int) -> None:
-        """Forget a session's `answering` if no delegated command can come any more."""
-        if session not in self._leases.exclusive.sessions and session not in self._leases.expired_sessions:
+        """Forget a session's `answering` if no delegated command is expected any more."""
+        leases = self._leases
+        may_return = session in leases.expired_sessions and session not in leases.dormant_sessions
+        if session not in leases.exclusive.sessions and not may_return:
             self.answering.pop(session, None)
 
     def _prune(self) -> None:
-        """Drop what has ended. A session that expired keeps all: it may come back with its changes."""
+        """Drop what has ended. An expired session keeps all until it is dormant: it may come back soon."""
         for inode, given in list(self.reservations.items()):
             for session in [each for each in given if not self._has_open(each, inode)]:
                 del given[session]
