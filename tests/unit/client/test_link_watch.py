@@ -40,6 +40,10 @@ class Peers:
     def __init__(self, address: str, search_s: float) -> None:
         self._address = address
         self._search_s = search_s
+        self.probe_count = 0
+
+    def probe_master(self) -> None:
+        self.probe_count += 1
 
     async def reach_master(self) -> Connection:
         await trio.sleep(self._search_s)
@@ -56,23 +60,26 @@ class Peers:
 async def test_a_slow_connection_is_kept_and_a_dead_one_is_not(
     autojump_clock: MockClock, nursery: trio.Nursery, answers_after_s: float, found_at: str, given_up: bool
 ) -> None:
-    watch = LinkWatch(cast("PeerTable", Peers(found_at, search_s=0.3)))
+    peers = Peers(found_at, search_s=0.3)
+    watch = LinkWatch(cast("PeerTable", peers))
     connection = Connection("master:1", answers_after_s)
     nursery.start_soon(watch.run)
     watch.begin(cast("StreamConnection", connection))
     await trio.sleep(4.0)
     assert connection.closed.is_set() == given_up
     assert (watch.take_found() is not None) == given_up
+    assert peers.probe_count
     nursery.cancel_scope.cancel()
 
 
 async def test_a_master_that_keeps_a_call_waiting_is_asked_once_a_second(
     autojump_clock: MockClock, nursery: trio.Nursery
 ) -> None:
-    watch = LinkWatch(cast("PeerTable", Peers("master:1", search_s=0.3)))
+    peers = Peers("master:1", search_s=0.3)
+    watch = LinkWatch(cast("PeerTable", peers))
     connection = Connection("master:1", 0.01)
     nursery.start_soon(watch.run)
     watch.begin(cast("StreamConnection", connection))
     await trio.sleep(5.0)
-    assert connection.calls == 5
+    assert (connection.calls, peers.probe_count) == (5, 0)
     nursery.cancel_scope.cancel()

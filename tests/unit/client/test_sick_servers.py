@@ -146,6 +146,25 @@ async def test_a_stripe_is_not_tried_again_on_another_disk_of_a_silent_server(
     assert await sick.write() == (2, {1, 2, 3, 4})
 
 
+@pytest.mark.parametrize(("lost_over_bytes", "disks"), [(1000, {1, 2, 3, 4}), (inf, set(NODE_OF))])
+async def test_the_wait_for_a_failover_also_shows_whether_the_old_master_takes_chunks(
+    sick: Cluster, autojump_clock: Clock, lost_over_bytes: float, disks: set[int]
+) -> None:
+    def elect(node: int) -> None:
+        newer = cluster_pb2.ClusterMap(
+            version=sick.peers.map.version + 1, nodes=sick.map.nodes, disks=sick.map.disks
+        )
+        newer.nodes[node - 1].master = True
+        sick.peers.learn(newer)
+
+    elect(3)
+    sick.lost_over_bytes = lost_over_bytes
+    sick.peers.probe_master()
+    await trio.sleep(0.5)
+    elect(1)
+    assert await sick.write() == (0, disks)
+
+
 async def test_a_reader_stops_asking_a_silent_server(sick: Cluster, autojump_clock: Clock) -> None:
     await sick.write()
     sick.lost_over_bytes = 1000

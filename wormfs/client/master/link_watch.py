@@ -112,6 +112,7 @@ class LinkWatch:
         async with trio.open_nursery() as probing:
             probing.start_soon(probe)
             await trio.sleep(PROBE_S)
+            self._peers.probe_master()
             while found is None and self._hangs(connection):
                 began_s = trio.current_time()
                 try:

@@ -98,9 +98,9 @@ class Peer:
             self._probed_s = trio.current_time()
             self._nursery.start_soon(self._probe, is_wanted)
 
-    def note_late(self) -> None:
-        """A write was given up. If an echo is late too, the node is at fault, and not only that disk."""
-        self.is_silent |= trio.current_time() - self._probed_s > self._options.straggler_s / 2
+    def note_trouble(self, late_s: float) -> None:
+        """There is another sign of a fault. If an echo is this late too, do not wait for its timeout."""
+        self.is_silent |= trio.current_time() - self._probed_s > late_s
 
     async def _probe(self, is_wanted: Callable[[], bool]) -> None:
         try:
@@ -235,6 +235,11 @@ class Peer:
         return reply
 
 
+def _master_of(found: cluster_pb2.ClusterMap) -> int:
+    """The number of the master's node; 0 if the map names none."""
+    return next((node.number for node in found.nodes if node.master), 0)
+
+
 class PeerTable:
     """The cluster map and the peers in it, found through any of the given addresses."""
 
@@ -284,7 +289,7 @@ class PeerTable:
             self._late_until_s[disk] = trio.current_time() + self._options.suspect_s
             self.probe_node_of(disk)
             if self.knows_disk(disk):
-                self.peer_of_disk(disk).note_late()
+                self.peer_of_disk(disk).note_trouble(self._options.straggler_s / 2)
 
     def probe_node_of(self, disk: int) -> None:
         """Find out whether a trusted node is silent. That ends when the master has taken the disk offline."""
@@ -296,6 +301,13 @@ class PeerTable:
 
         if self.knows_disk(disk) and not (peer := self.peer_of_disk(disk)).owner:
             peer.probe(is_wanted)
+
+    def probe_master(self) -> None:
+        """The master does not answer. Find out whether its server still takes chunks."""
+        master = _master_of(self.map)
+        for disk, node in self._nodes_by_disk.items():
+            if node == master and disk not in self.offline_disks:
+                self.probe_node_of(disk)
 
     def late_disks(self) -> set[int]:
         """Those that would probably keep this client waiting, although the master may not know it."""
@@ -355,6 +367,9 @@ class PeerTable:
             if disk.node in offline_nodes or disk.state == cluster_pb2.DISK_STATE_OFFLINE
         )
         self._avoided_disks = self.offline_disks.union(disk.number for disk in new.disks if disk.slow)
+        # A new master takes the last one's server for sound at first, and would place stripes there.
+        if (last := _master_of(self.map)) != _master_of(new) and last in self._peers:
+            self._peers[last].note_trouble(self._options.hedge_s)
         self.map = new
         self.cluster_id = new.cluster_id
         credentials = own()
