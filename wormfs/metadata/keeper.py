@@ -123,6 +123,7 @@ class StateKeeper:
         self._last: SqliteState | None = None  # the newest state, maybe closed; its memory can be read
         self._problem = ""  # why there is no state
         self.disk = log.copy_disks()[0]
+        self._rebuilt_after: set[str] = set()  # errors of workers; see `_distrust`
         self._is_damaged = False  # the last state has wrong bytes, and must not be opened again
         if not (places.spill and state_files.stored_bytes(places.spill) and state_files.log_loss(log)):
             self.space.remove_spill()
@@ -252,6 +253,18 @@ class StateKeeper:
             return again()
         except sqlite3.Error as failed:
             raise UnavailableError(f"the metadata state on {self.disk} fails: {failed}; check it") from failed
+
+    def _distrust(self, error: sqlite3.Error) -> None:
+        """A worker has met this error outside of `read`: in the state, or in another database.
+
+        An error that comes back after a rebuild causes no further one, unless the state shows a failure.
+        """
+        if self._state is None:
+            return
+        if str(error) not in self._rebuilt_after or self._state.is_rolled_back or self._state_problem():
+            self._rebuilt_after.add(str(error))
+            with suppress(WormError):  # then there is no state, and a care round rebuilds it
+                self.rebuild_state(error)
 
     def _is_settled(self, state: SqliteState) -> bool:
         """True if no entry in the state can be taken back. Checkpoints copy what SQLite has committed."""
@@ -601,6 +614,7 @@ class StateKeeper:
             level=logging.WARNING,
             errors=(OSError, sqlite3.Error, WormError),
             failing="the metadata cannot be looked after now",
+            on_sqlite_error=self._distrust,
         )
         await worker.run(duty, interval_s, at_once=True, backoff_max_s=8 * interval_s)
 

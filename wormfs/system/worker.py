@@ -88,17 +88,22 @@ class Worker:
         fatal: ErrorTypes = (),
         failing: str = "",
         recovered: str = "",
+        on_sqlite_error: Callable[[sqlite3.Error], None] | None = None,
     ) -> None:
         """`progress` describes the work that is done or left.
 
         `errors` are expected, and are logged at `level` after the words `failing`; `recovered` is logged when
-        they end. `fatal` errors are raised, to end the role or the process. So are FatalError, and SQLite's
-        errors unless they are expected: the state may be damaged then. Any other error counts as a bug.
+        they end. `fatal` errors are raised, to end the role or the process. So is FatalError. Any other
+        error counts as a bug.
+
+        `on_sqlite_error` is for the owner of the metadata state. It gets each unexpected error of SQLite in
+        any worker of the same `listing_workers` block, or of a nested one.
         """
         self.name, self.purpose, self.progress = name, purpose, progress
         self._log, self._level, self._errors = log, level, errors
         self._fatal: ErrorTypes = (FatalError, *fatal)
         self._failing, self._recovered = failing or f"{name} pauses", recovered
+        self.on_sqlite_error = on_sqlite_error
         self._causes = RepeatFilter()
         self._failure = _Failure()
         self._failed_items: LruDict[Hashable, _Failure] = LruDict(FAILED_ITEMS_MAX)
@@ -224,6 +229,7 @@ class Worker:
         try:
             yield
         except Exception as error:
+            self._report_sqlite_errors(error)
             self._raise_if_final(error)
             self._failure = self._note(error, self._failure, self._failing)
         else:
@@ -247,6 +253,7 @@ class Worker:
         try:
             yield
         except Exception as error:
+            self._report_sqlite_errors(error)
             self._raise_if_final(error)
             if all(isinstance(each, passes) for each in leaves(error)):
                 raise
@@ -262,12 +269,17 @@ class Worker:
             return False
         return trio.current_time() < failure.last_s + failure.backoff_s(BACKOFF_MIN_S, BACKOFF_MAX_S)
 
-    def _raise_if_final(self, error: Exception) -> None:
+    def _report_sqlite_errors(self, error: Exception) -> None:
         harmless: ErrorTypes = (sqlite3.ProgrammingError, *self._errors)
         for each in leaves(error):
-            is_damage = isinstance(each, sqlite3.DatabaseError) and not isinstance(each, harmless)
-            if is_damage or isinstance(each, self._fatal):
-                raise error
+            if isinstance(each, sqlite3.DatabaseError) and not isinstance(each, harmless):
+                for worker in [worker for listing in listings() for worker in listing.values()]:
+                    if worker.on_sqlite_error is not None:
+                        worker.on_sqlite_error(each)
+
+    def _raise_if_final(self, error: Exception) -> None:
+        if any(isinstance(each, self._fatal) for each in leaves(error)):
+            raise error
         for each in leaves(error):
             if isinstance(each, self._ends_on):
                 raise each

@@ -10,7 +10,6 @@ job: a master that finds the job unfinished compares all disks again.
 """
 
 import logging
-import sqlite3
 from collections import Counter
 from contextlib import suppress
 
@@ -29,6 +28,7 @@ from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.system.worker import Worker
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.moved_chunks import MovedChunks
+from wormfs.workers.scratch import ScratchError
 
 log = logging.getLogger(__name__)
 
@@ -139,8 +139,8 @@ class Comparison:
         try:
             check = Fsck(self._machine, self._nodes, self._links, found_damaged=_ignore, verify_data=False)
             found = await check.adopt(moved)
-        except* sqlite3.Error as group:
-            log.warning("the lists of the disks do not fit into $TMPDIR: %s", group.exceptions[0])
+        except ScratchError as error:
+            log.warning("the disks are not compared now: %s", error.message)
         else:
             self._compared |= found.listed - moved.unchecked
             self._unreadable = found.unreadable

@@ -11,7 +11,6 @@ have them deleted (`collect_unknown`). Chunks that only moved since the backup a
 """
 
 import logging
-import sqlite3
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, field
@@ -33,6 +32,7 @@ from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LI
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
 from wormfs.workers.fsck_names import paths_of, shown, unnamed
 from wormfs.workers.moved_chunks import MovedChunks
+from wormfs.workers.scratch import Scratch, ScratchError
 from wormfs.workers.walk import Page, StripeWalk, Task, work_through
 
 log = logging.getLogger(__name__)
@@ -106,9 +106,7 @@ class Fsck:
         self._checked = 0
         self._total = 0
         self._looked_s: defaultdict[str, float] = defaultdict(float)  # by hosted node
-        self._scratch = sqlite3.connect("", isolation_level=None)  # "": a temporary file
-        self._scratch.executescript(
-            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;"
+        self._scratch = Scratch(
             "CREATE TABLE found (stripe_id INTEGER, disk INTEGER, chunk INTEGER, file INTEGER,"
             " damaged INTEGER, wanted INTEGER DEFAULT 0, PRIMARY KEY (stripe_id, disk, chunk)) WITHOUT ROWID;"
             # Files with stripes that cannot be read: for good, or until disks are back.
@@ -122,7 +120,7 @@ class Fsck:
         )
 
     async def run(self) -> AsyncGenerator[cluster_pb2.FsckReply, None]:
-        """Check everything. Raises WormError only when the metadata itself cannot be read."""
+        """Check everything. Raises ScratchError, and other WormErrors when the metadata cannot be read."""
         try:
             for line in await self._machine.check_namespace_apart():
                 yield self._problem("namespace", line)
@@ -168,6 +166,8 @@ class Fsck:
                 async for reply in self._list(disk.number):
                     yield reply
                 listed.add(disk.number)
+            except ScratchError:
+                raise
             except WormError as error:
                 yield self._problem("unreadable-disk", f"{where} could not be listed: {error.message}")
 
@@ -199,7 +199,7 @@ class Fsck:
                     self._found_damaged(disk, key)
                     await trio.lowlevel.checkpoint()  # that may have read the whole map of a long file
                     yield self._problem("damaged-chunk", f"disk {disk}: {info.problem}")
-            self._scratch.executemany(
+            self._scratch.run_for_each(
                 "INSERT OR IGNORE INTO found (stripe_id, disk, chunk, file, damaged) VALUES (?, ?, ?, ?, ?)",
                 rows,
             )
@@ -225,7 +225,7 @@ class Fsck:
             for each in page:
                 if each.stripe.stripe_id >= self._first_new_id:
                     continue
-                found = self._scratch.execute(query, (each.stripe.stripe_id,)).fetchall()
+                found = self._scratch.run(query, (each.stripe.stripe_id,))
                 missing = {index for index, _ in set(enumerate(each.stripe.disks)).difference(found)}
                 if places := [(index, disk) for index, disk in found if index in missing]:
                     yield partial(adopt, each, missing, places)
@@ -248,11 +248,11 @@ class Fsck:
                         unlisted[disk] = unlisted.get(disk, 0) + 1
                         gaps.setdefault(stripe.stripe_id, _Gaps(inode, stripe)).unlisted += 1
                         continue
-                    ticked = self._scratch.execute(
+                    ticked = self._scratch.run(
                         "UPDATE found SET wanted = 1 "
                         "WHERE stripe_id = ? AND disk = ? AND chunk = ? AND file = ? RETURNING damaged",
                         (stripe.stripe_id, disk, index, key.file),
-                    ).fetchall()
+                    )
                     if not ticked:
                         missing.append(_Place(disk, key, (inode, stripe.index)))
                         gaps.setdefault(stripe.stripe_id, _Gaps(inode, stripe))
@@ -297,8 +297,8 @@ class Fsck:
         if gone + gaps.unlisted > stripe.m:
             lost = int(gone > stripe.m)
             owners = [owner.inode for owner in self._machine.content.owners(gaps.inode, stripe)]
-            self._scratch.executemany("INSERT OR IGNORE INTO needed VALUES (?)", zip([stripe.file, *owners]))
-            self._scratch.executemany(
+            self._scratch.run_for_each("INSERT OR IGNORE INTO needed VALUES (?)", zip([stripe.file, *owners]))
+            self._scratch.run_for_each(
                 "INSERT INTO unreadable VALUES (?, ?, ?) ON CONFLICT (inode) DO UPDATE SET "
                 "lost = lost + excluded.lost, waiting = waiting + excluded.waiting",
                 [(owner, lost, 1 - lost) for owner in owners],
@@ -309,11 +309,11 @@ class Fsck:
     async def _leftovers(self) -> AsyncIterator[cluster_pb2.FsckReply]:
         """Chunks on the disks that no file needs, without allocated ones and known garbage."""
         last = (-1, -1, -1)
-        while rows := self._scratch.execute(
+        while rows := self._scratch.run(
             "SELECT stripe_id, disk, chunk, file FROM found WHERE wanted = 0 "
             "AND (stripe_id, disk, chunk) > (?, ?, ?) ORDER BY stripe_id, disk, chunk LIMIT ?",
             (*last, LEFTOVER_PAGE),
-        ).fetchall():
+        ):
             last = rows[-1][:3]
             leftover = []
             for stripe_id, disk, index, file in rows:
@@ -321,7 +321,7 @@ class Fsck:
                 if not await self._is_left_over(place):
                     continue
                 if self._is_of_before(stripe_id):
-                    self._scratch.execute(
+                    self._scratch.run(
                         "INSERT INTO unknown VALUES (?, ?, ?, ?)", (file, stripe_id, disk, index)
                     )
                 else:
@@ -356,11 +356,11 @@ class Fsck:
         """One line for each file that has chunks which this metadata does not know."""
         restored = self._machine.cluster.restored
         last = -1
-        while files := self._scratch.execute(
+        while files := self._scratch.run(
             "SELECT file, count(*), count(DISTINCT stripe_id), group_concat(DISTINCT disk), max(stripe_id) "
             "FROM unknown WHERE file > ? GROUP BY file ORDER BY file LIMIT ?",
             (last, LEFTOVER_PAGE),
-        ).fetchall():
+        ):
             last = files[-1][0]
             for file, chunks, stripes, disks, newest in files:
                 which = f"{counted(chunks, 'chunk')} of {counted(stripes, 'stripe')}"
@@ -368,7 +368,7 @@ class Fsck:
                 which += f" on {'disk' if len(numbers) == 1 else 'disks'} {', '.join(numbers)}"
                 if newest >= self._machine.content.next_stripe_id:
                     why = "are newer than the metadata: it was not put back by a restore; they stay"
-                elif self._scratch.execute("SELECT 1 FROM needed WHERE file = ?", (file,)).fetchone():
+                elif self._scratch.run("SELECT 1 FROM needed WHERE file = ?", (file,)):
                     why = "may be the only copy of a file that cannot be read; they stay until it is removed"
                 elif self._collect:
                     async for reply in self._delete(self._places(file), f"of {self._called(file)}"):
@@ -383,7 +383,7 @@ class Fsck:
             await trio.lowlevel.checkpoint()
 
     def _places(self, file: int) -> list[_Place]:
-        rows = self._scratch.execute("SELECT disk, stripe_id, chunk FROM unknown WHERE file = ?", (file,))
+        rows = self._scratch.run("SELECT disk, stripe_id, chunk FROM unknown WHERE file = ?", (file,))
         return [_Place(disk, ChunkKey(file, stripe_id, index)) for disk, stripe_id, index in rows]
 
     async def _delete(self, places: list[_Place], whose: str) -> AsyncIterator[cluster_pb2.FsckReply]:
@@ -417,21 +417,21 @@ class Fsck:
     async def _find_names(self) -> None:
         """Find the names of all files that will be reported."""
         concerned = "SELECT inode FROM unreadable UNION SELECT file FROM unknown"
-        if self._scratch.execute(f"{concerned} LIMIT 1").fetchone() is None:
+        if not self._scratch.run(f"{concerned} LIMIT 1"):
             return
         query = (
             "SELECT EXISTS (SELECT 1 FROM unreadable WHERE inode = ?1) "
             "OR EXISTS (SELECT 1 FROM unknown WHERE file = ?1)"
         )
         async for inode, path in paths_of(
-            self._machine, lambda inode: bool(self._scratch.execute(query, (inode,)).fetchone()[0])
+            self._machine, lambda inode: bool(self._scratch.run(query, (inode,))[0][0])
         ):
-            self._scratch.execute("INSERT OR IGNORE INTO names VALUES (?, ?)", (inode, path))
+            self._scratch.run("INSERT OR IGNORE INTO names VALUES (?, ?)", (inode, path))
 
     def _called(self, inode: int) -> str:
-        rows = self._scratch.execute(
+        rows = self._scratch.run(
             "SELECT path FROM names WHERE inode = ? ORDER BY path LIMIT ?", (inode, NAMES_SHOWN)
-        ).fetchall()
+        )
         names = " = ".join(shown(row[0]) for row in rows if self._may_name(row[0]))
         if not names:
             return f"inode {inode}" if rows else unnamed(inode)
@@ -439,9 +439,7 @@ class Fsck:
 
     def _unreadable(self) -> Iterator[cluster_pb2.FsckReply]:
         """One line for each file that cannot be read whole."""
-        for inode, lost, waiting in self._scratch.execute(
-            "SELECT * FROM unreadable ORDER BY inode"
-        ).fetchall():
+        for inode, lost, waiting in self._scratch.run("SELECT * FROM unreadable ORDER BY inode"):
             if lost:
                 rest = f", and {waiting} until disks are back" if waiting else ""
                 yield self._problem(

@@ -33,6 +33,7 @@ from wormfs.workers.metadata_scrub import scrub_metadata
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.parity_check import ParityCheck
 from wormfs.workers.repair import Repair
+from wormfs.workers.scratch import ScratchError
 from wormfs.workers.tally import JobTally
 from wormfs.workers.walk import PAGE, Page, StripeWalk
 
@@ -96,7 +97,10 @@ class Scrub:
                 return
         for found in await scrub_metadata(self._nodes, self._links) if job.deep else ():
             self._add(tally, f"{found.kind}: {found.problem}")
-        await self._compare(tally)
+        try:
+            await self._compare(tally)
+        except ScratchError as error:  # a paused job would list all disks again and again
+            self._add(tally, f"the disks were not searched for leftover chunks: {error.message}")
 
     async def _check_or_skip(self, page: Page, job: Job, tally: JobTally) -> None:
         what = f"the page of stripes that begins at inode {page[0].inode if page else 0}"

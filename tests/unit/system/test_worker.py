@@ -1,7 +1,6 @@
 """Workers, the retry helper and the bounded cache."""
 
 import logging
-import sqlite3
 
 import pytest
 import trio
@@ -64,7 +63,7 @@ async def test_a_bug_is_contained_with_a_backoff_and_an_alert(autojump_clock, ca
     assert [each.exc_info[1] for each in caplog.records] == [bug]
 
 
-@pytest.mark.parametrize("fatal", [FatalError(), sqlite3.DatabaseError("malformed"), DataLossError()])
+@pytest.mark.parametrize("fatal", [FatalError(), DataLossError()])
 async def test_a_fatal_error_passes_item_and_round_also_in_a_group(autojump_clock, fatal):
     def work():
         with item(1):

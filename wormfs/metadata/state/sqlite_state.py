@@ -188,6 +188,11 @@ class SqliteState:
             self.connection.execute("BEGIN")
             self._open = True
 
+    @property
+    def is_rolled_back(self) -> bool:
+        """Whether SQLite has ended the open transaction by itself, as it may after an error."""
+        return self._open and not self.connection.in_transaction
+
     def commit(self) -> None:
         """Flush and commit the open transaction, if one is."""
         if self._open:
