@@ -342,6 +342,7 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.metadata.state.allocations": {"Allocations": "SqliteAllocations"},
     "wormfs.metadata.state.cluster": {"Cluster": "SqliteCluster"},
     "wormfs.metadata.state.content": {"Content": "SqliteContent"},
+    "wormfs.metadata.state.convert": {"extent_bytes": "wormfs.rpc.extents:extent_bytes"},
     "wormfs.metadata.state.enrollment": {"Enrollment": "SqliteEnrollment"},
     "wormfs.metadata.state.entries": {"Entry": "LogEntry"},
     "wormfs.metadata.state.garbage": {"Garbage": "SqliteGarbage"},

@@ -29,6 +29,11 @@ def test_old_names_are_the_current_objects():
             assert attrgetter(old)(module) is attrgetter(current)(import_module(home or name))
 
 
+def test_a_function_that_moved_to_the_wire_layer_keeps_its_old_name():
+    old, new = map(import_module, ("wormfs.metadata.state.convert", "wormfs.rpc.extents"))
+    assert old.extent_bytes is new.extent_bytes
+
+
 def test_a_module_that_never_existed_is_not_found():
     with pytest.raises(ModuleNotFoundError, match=r"wormfs\.admin\.nothing"):
         import_module("wormfs.admin.nothing")
