@@ -3,13 +3,11 @@
 import logging
 from collections import defaultdict
 
-import trio
-
-from wormfs.core.errors import WormError
 from wormfs.core.timings import Timing
 from wormfs.node.visitors import OwnNode
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.s3_gateways_pb2 import S3Counts
+from wormfs.system.worker import NodeWorker
 
 _REPORT_EVERY_S = 1.0
 log = logging.getLogger(__name__)
@@ -56,11 +54,18 @@ class Meter:
     async def keep_reporting(self, node: OwnNode) -> None:
         """Report until cancelled. A failed report is not repeated, because it might then count twice."""
         is_known = False  # the first report tells the node that this process serves
-        while True:
+
+        async def report() -> None:
+            nonlocal is_known
             if self._counts or not is_known:
-                try:
-                    await node.call(m.S3GATEWAYS_ADD_S3_COUNTS, self.take())
-                    is_known = True
-                except WormError as error:
-                    log.debug("some requests are missing from the metrics: %s", error.message)
-            await trio.sleep(_REPORT_EVERY_S)
+                await node.call(m.S3GATEWAYS_ADD_S3_COUNTS, self.take())
+                is_known = True
+
+        worker = NodeWorker(
+            "s3-counts",
+            "reports the counts of requests to the node",
+            log,
+            level=logging.DEBUG,
+            failing="some requests are missing from the metrics",
+        )
+        await worker.run(report, _REPORT_EVERY_S, at_once=True)

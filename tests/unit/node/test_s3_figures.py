@@ -1,5 +1,7 @@
 """The sums of a node's S3 processes, and when they are a problem."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 import trio
 
@@ -8,6 +10,7 @@ from wormfs.node.children.s3_figures import S3Figures
 from wormfs.s3.meter import Meter
 from wormfs.settings.node import NodeConfig
 from wormfs.settings.s3 import S3Config
+from wormfs.system.worker import Worker
 
 CONFIG = NodeConfig(disks=(), s3=S3Config("127.0.0.1:7480"))
 
@@ -19,6 +22,14 @@ def _figures(counts):
             meter.record("PutObject", status, 0.25, 100, 7)
         figures.add(meter.take())
     return figures
+
+
+async def test_reporting_goes_on_after_a_bug(autojump_clock, monkeypatch):
+    monkeypatch.setattr(Worker, "contains_bugs", True)
+    node = AsyncMock(**{"call.side_effect": [KeyError(7), None]})
+    with trio.move_on_after(9):
+        await Meter().keep_reporting(node)
+    assert node.call.await_count == 2
 
 
 async def test_reports_add_up():
