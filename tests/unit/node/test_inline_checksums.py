@@ -1,17 +1,21 @@
 """Inline data that has changed anywhere between its writer and its reader is never served or stored."""
 
+import io
 import os
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from tests.unit.rescue.catalogued import catalogued
 from tests.waiting import until
+from wormfs.client.calls import Target
 from wormfs.core.errors import DataLossError, UnavailableError, WormError
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.objects import inline_extents
+from wormfs.fs.replication.sender import SnapshotSender
+from wormfs.fs.replication.stream import spool_message
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata import database
 from wormfs.metadata.database import corruption
@@ -19,7 +23,10 @@ from wormfs.metadata.operations import content, delegated, replies
 from wormfs.metadata.state.kept_entry import UnusableEntryError, read_kept
 from wormfs.rpc.extents import extent_checksum, new_extent
 from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
+from wormfs.rpc.v1.snapshots_pb2 import PathChange
 from wormfs.workers import old_inline
+from wormfs.workers.compaction import compact_stripes
 
 pytestmark = pytest.mark.timeout(120)
 DATA = bytes(range(200)) * 50
@@ -54,6 +61,23 @@ async def clone(world, inode):
     world.files[copy] = DATA
 
 
+async def compact(world, inode):
+    await compact_stripes(world.other, world.node.master, inode, world.row(inode).change, [0])
+    assert world.stripe(inode).length_bytes == len(DATA)
+
+
+async def send(world, inode, output=None):
+    """Send a snapshot with only this file."""
+    await SnapshotKeeper(world.node.machine, world.node.master).take("sent")
+    change, spool, output = PathChange(path=b"file"), io.BytesIO(), output or io.BytesIO()
+    change.new.inode = Shown(inode, slot_of(1)).number
+    change.new.mode, change.new.size_bytes = world.row(inode).mode, len(DATA)
+    spool_message(spool, change)
+    sender = SnapshotSender(Mock(), StreamHead(), {}, output, Mock())
+    await sender.run(Target(tuple(world.addresses), 10), spool, {})
+    assert DATA in output.getvalue()
+
+
 MOVES = {
     "read": lambda world, inode: world.read(inode),
     "split": lambda world, inode: world.write(inode, 100, b"between"),
@@ -62,6 +86,8 @@ MOVES = {
     "pack": lambda world, _: world.pack(),
     "punch": punch,
     "clone": clone,
+    "compact": compact,
+    "send": send,
 }
 
 
@@ -112,6 +138,21 @@ async def test_a_reader_refuses_what_has_changed_on_its_way(tmp_path, monkeypatc
             with pytest.raises(DataLossError, match="checksum"):
                 await world.read(inode)
         assert await world.read(inode) == DATA
+
+
+@pytest.mark.parametrize("move", ["compact", "send"])
+async def test_nothing_is_copied_that_has_changed_on_its_way(tmp_path, monkeypatch, move):
+    async with space_world(tmp_path) as world:
+        inode, output = await world.make(DATA), io.BytesIO()
+        await world.closed()
+        with monkeypatch.context() as faulty:
+            sound = replies.extent_messages
+            faulty.setattr(replies, "extent_messages", lambda each: flip_messages(sound(each)))
+            with pytest.raises(DataLossError, match="checksum"):
+                await (compact(world, inode) if move == "compact" else send(world, inode, output))
+        assert not world.node.stripes(inode)
+        assert flipped(DATA) not in output.getvalue()
+        await world.check()
 
 
 async def test_the_master_refuses_what_has_changed_on_its_way(tmp_path, monkeypatch):
