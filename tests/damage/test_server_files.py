@@ -18,6 +18,8 @@ from wormfs.rpc import methods as m
 NOT_STORED_DATA = r"^(log|pid|node\.yaml)$|etcd\.log|/tmp/|\.new$"
 STOPPED_EVERY = 20
 """So often the node is down during a fault. A start costs as much as many faults."""
+FIRST_STOPPED = 3
+"""The last round of a short run."""
 LAYOUTS = {"embedded": {"nodes": 1, "disks": 3}, "etcd": {"nodes": 3, "disks": 1}}
 
 
@@ -127,7 +129,7 @@ def test_random_faults_leave_the_cluster_whole(watched):
             node = cluster.master()
             watched.take_checkpoint(node)
         watched.write(f"file-{random.randrange(8)}", random.randbytes(random.choice((200, 9000, 100_000))))
-        is_stopped = number % STOPPED_EVERY == STOPPED_EVERY - 1
+        is_stopped = number % STOPPED_EVERY == FIRST_STOPPED
         if is_stopped:
             cluster.stop(node, kill=random.random() < 0.5)
         # The index of a write-ahead log is locked in memory while it is used.
