@@ -253,6 +253,31 @@ async def test_an_append_that_a_late_process_cannot_finish_is_reported(tmp_path)
                 await fs.flush(handle)
 
 
+@pytest.mark.parametrize("ended_by", ["fsync", "flush", "known flush", "release", "write-back"])
+async def test_an_append_that_has_ended_at_a_page_border_costs_no_later_one(tmp_path, monkeypatch, ended_by):
+    memory, flags = Memory(), os.O_WRONLY | os.O_APPEND
+    if ended_by == "write-back":
+        monkeypatch.setattr(append_rest, "REST_WAIT_S", 0)
+    async with masters(tmp_path) as made:
+        async with memory.process(made) as (fs, _):
+            kept = await memory.create(fs, b"log", flags)
+            handle = await fs.open(kept.inode, flags | os.O_SYNC)
+            await fs.write(handle, 0, bytes(4093))
+            await fs.write(handle, 4093, b"end")
+            if ended_by == "known flush":
+                assert fs.known_flush(handle)
+            elif ended_by == "write-back":
+                await fs.leases.ready_to_flush(handle.state)
+            else:
+                await getattr(fs, ended_by)(handle)
+        await memory.expire(made, fs)
+        await _append_elsewhere(made, kept.inode)
+        async with memory.process(made) as (fs, (handle,)):
+            await fs.write(handle, 4096, b"line")
+            await fs.flush(handle)
+            assert bytes(await fs.read(await fs.open(kept.inode, os.O_RDONLY), 4093, 100)) == b"endOTHERline"
+
+
 async def test_beyond_its_limit_the_journal_gives_up_the_largest_file(tmp_path, monkeypatch):
     monkeypatch.setattr(kept_writes, "KEPT_MAX_BYTES", 10_000)
     memory = Memory()

@@ -95,11 +95,16 @@ class AppendRest:
             self._offset_bytes = offset_bytes + length_bytes
             self._until_s = trio.current_time() + REST_WAIT_S
 
-    def end(self, handle: object = None) -> None:
-        """No more pieces follow. With `handle`: only if the piece was expected through this handle."""
-        if handle is None or self._handle is handle:
-            self._handle = None
-            self._wake()
+    def end(self, handle: object = None) -> bool:
+        """No more pieces follow. Does nothing, and returns False, unless `handle` is None or the piece's.
+
+        Other modules call InodeState.end_append, which also tells the journal.
+        """
+        if handle is not None and self._handle is not handle:
+            return False
+        self._handle = None
+        self._wake()
+        return True
 
     def _wake(self) -> None:
         self._changed.set()

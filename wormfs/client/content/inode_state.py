@@ -227,6 +227,11 @@ class InodeState:
             self.kept_lease.rest_offset_bytes = offset_bytes
             self.keep_lease()
 
+    def end_append(self, handle: object = None) -> None:
+        """As AppendRest.end, also for the mount's next process."""
+        if self.gate.append_rest.end(handle):
+            self.keep_rest(0)
+
     def pages_recalled(self) -> None:
         """The read lease no longer covers the kernel's pages."""
         if self.kernel_pages is not None:

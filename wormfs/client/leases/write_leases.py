@@ -167,6 +167,8 @@ class WriteLeases:
 
     async def ready_to_flush(self, state: InodeState) -> None:
         """Acquire the write lease, if needed, to write back in the background. The lock is held."""
+        if not state.gate.append_rest.expected:
+            state.end_append()
         if any(isinstance(storing.error, StaleError) for storing in state.storing.values()):
             state.write_lease_ended()  # the write lease was lost before the commit
         self._writer.take_back_failed(state)
@@ -259,7 +261,7 @@ class WriteLeases:
 
     async def _end(self, state: InodeState) -> None:
         """Flush all bytes and end the write lease. The caller holds the lock."""
-        state.gate.append_rest.end()
+        state.end_append()
         try:
             if state.leases.in_doubt and state.has_dirty:  # claimed by a resume, not checked yet
                 await self.ensure(state)
@@ -268,7 +270,6 @@ class WriteLeases:
         except WormError as error:
             log.error("inode %d: dirty data cannot be flushed before a recall: %s", state.inode, error)
         self._inodes.give_back_placements(state.inode)
-        state.keep_rest(0)
         state.write_lease_ended()
         state.leases.read_ended()
         self._inodes.doubted(state)

@@ -49,7 +49,7 @@ class FlushRequests:
     async def flush(self, handle: Handle) -> None:
         """Commit what was written: every other mount sees it afterwards."""
         state = handle.state
-        state.gate.append_rest.end(handle)
+        state.end_append(handle)
         failure = state.failure
         lately = trio.current_time() - state.failed_s < self._options.suspect_s
         if failure is not None and state.has_dirty and lately:
@@ -103,7 +103,7 @@ class FlushRequests:
 
     async def fsync(self, handle: Handle, data_only: bool = False) -> None:
         """Make written bytes durable. After an error they are kept, and the next attempt may succeed."""
-        handle.state.gate.append_rest.end(handle)
+        handle.state.end_append(handle)
         if not await self._commit_dirty(handle.state, sync=True):
             await self._session.sync()
         if not self._is_heard():

@@ -202,7 +202,7 @@ class KnownAnswers:
             return False
         if state.inode in self._locks.damaged.writers:
             return False
-        state.gate.append_rest.end(handle)
+        state.end_append(handle)
         return True
 
     def known_release(self, handle: Handle) -> bool:
@@ -212,7 +212,7 @@ class KnownAnswers:
             return False
         handle.open = False
         self._locks.released(handle)
-        state.gate.append_rest.end(handle)
+        state.end_append(handle)
         self._inodes.closed(state)
         return True
 

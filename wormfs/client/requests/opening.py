@@ -168,7 +168,7 @@ class OpenRequests:
         handle.open = False
         self._locks.released(handle)
         state = handle.state
-        state.gate.append_rest.end(handle)
+        state.end_append(handle)
         try:
             await self._close(state)
         except trio.Cancelled:

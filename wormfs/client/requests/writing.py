@@ -180,8 +180,7 @@ class WriteRequests:
                     # the old size.
                     await self._kernel.invalidate_written(state.inode)
             except BaseException:
-                state.gate.append_rest.end()
-                state.keep_rest(0)
+                state.end_append()
                 raise
             is_writing = self._kernel.watch_writer() if has_rest else bool
             state.gate.append_rest.taken(handle, kernel_offset_bytes, len(data), is_writing)
