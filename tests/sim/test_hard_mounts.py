@@ -3,6 +3,7 @@
 import os
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from random import Random
 
 import pytest
@@ -309,6 +310,27 @@ def test_a_second_writer_waits_while_the_first_has_no_disks_to_flush_to():
             await site.start()
         await fs.fsync(handle)
         assert await site.contents(b"log") == [PART + b"more"]
+
+    simulate(story)
+
+
+@pytest.mark.unsampled
+def test_only_a_store_that_stalls_suspends_the_limit_of_recalls(monkeypatch):
+    logged = []
+    monkeypatch.setattr("wormfs.client.master.outage.log.warning", lambda _, why: logged.append(why))
+    monkeypatch.setattr("wormfs.master.service.lacks_disks", lambda *_: True)
+
+    async def story(site, fs):
+        outage = fs.session.outage
+        for _ in range(10):
+            await outage.store(partial(trio.sleep, 2))
+            assert not outage.needs_disks
+        assert not logged
+        with trio.move_on_after(12):
+            await outage.store(trio.sleep_forever)
+        assert logged == ["too many disks are offline"]
+        await trio.sleep(3)
+        assert not outage.needs_disks
 
     simulate(story)
 

@@ -37,6 +37,8 @@ LONG_PAUSE_S = 10.0
 MAP_LAG_S = 8.0
 """A disk may fail so long before the cluster map shows it offline."""
 LATELY_S = 15.0
+STALLED_S = 5.0
+"""A store that lasts so long has stalled. It may fail only after the time limit of a recall."""
 
 
 class Outage:
@@ -51,8 +53,9 @@ class Outage:
         self._no_quorum_s = inf if is_hard else no_quorum_s
         self._no_answer_s = inf if is_hard else no_answer_s
         self._waiting = trio.lowlevel.ParkingLot()
-        self._storing = 0
-        self._paused_s = -inf  # when a call last waited for disks
+        self._stores: list[float] = []  # when each that is under way began, oldest first
+        self._logged_s = -inf  # when a wait for disks was last noted for the log
+        self._paused_s = -inf  # when a store or read last failed for lack of disks
         self._since_s: float | None = None
         self._no_quorum_since_s: float | None = None
         self._last: UnavailableError | None = None
@@ -80,36 +83,39 @@ class Outage:
 
     @property
     def needs_disks(self) -> bool:
-        """Whether a hard mount may be unable to answer recalls while too many disks are offline."""
-        return bool(self._storing) or trio.current_time() < self._paused_s + LATELY_S
+        """Whether a hard mount's store has stalled, or a store or read has failed lately."""
+        now_s = trio.current_time()
+        return now_s < self._paused_s + LATELY_S or now_s >= next(iter(self._stores), inf) + STALLED_S
 
     @property
     def is_waited_out(self) -> bool:
         """Whether calls of a hard mount are waiting for the master or for disks."""
-        return self._is_hard and (
-            self._since_s is not None or trio.current_time() < self._paused_s + LATELY_S
-        )
+        return self._is_hard and (self._since_s is not None or self.needs_disks)
 
-    def disks_are_missing(self, why: str) -> None:
-        """A hard mount waits for disks."""
-        if trio.current_time() >= self._paused_s + 4 * LATELY_S:
+    def log_waiting(self, why: str) -> None:
+        """Log that calls wait for disks, once for each outage."""
+        if trio.current_time() >= self._logged_s + 4 * LATELY_S:
             log.warning("calls wait for the cluster: %s", why)
+        self._logged_s = trio.current_time()
+
+    def _failed(self, error: WormError) -> None:
+        self.log_waiting(error.message)
         self._paused_s = trio.current_time()
 
     async def store(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Store a stripe. A hard mount tries until enough disks are back."""
         if not self._is_hard:
             return await attempt()
-        self._storing += 1
+        self._stores.append(began_s := trio.current_time())
         try:
             return await retry(
                 attempt,
                 on=(UnavailableError, TooFewDisksError),
                 pause_s=HARD_PAUSE_S,
-                failed=lambda error: self.disks_are_missing(error.message),
+                failed=self._failed,
             )
         finally:
-            self._storing -= 1
+            self._stores.remove(began_s)
 
     async def pause_for_disks(
         self, error: BaseException | None = None, failures: list[float] | None = None
@@ -120,7 +126,7 @@ class Outage:
         """
         if self._is_hard and failures is not None:
             if isinstance(error, ChunksOfflineError):
-                self.disks_are_missing(error.message)
+                self._failed(error)
                 failures.clear()
             failures.append(trio.current_time())
             if failures[-1] < failures[0] + MAP_LAG_S:

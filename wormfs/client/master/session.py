@@ -676,7 +676,7 @@ class Session:
         if reply.message.known:
             self.clock.synchronize(reply.message.time_ns)
             if reply.message.recalls_extended:
-                self.outage.disks_are_missing("too many disks are offline")
+                self.outage.log_waiting("too many disks are offline")
                 self.lease.recalls_extended(sent_s)
             self.lease.renewed(sent_s, link.connection)
             if self._record is not None:
