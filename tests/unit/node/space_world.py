@@ -2,13 +2,13 @@
 
 import os
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from tests.unit.node.one_node import OneNode, one_node
+from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.unit.node.serving import POLICY
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
@@ -175,9 +175,9 @@ class World:
 
 
 @asynccontextmanager
-async def space_world(folder: Path) -> AsyncIterator[World]:
-    """A world with four disks and the policy 2+1."""
-    async with one_node(folder) as node:
+async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncIterator[World]:
+    """A world with the policy 2+1, whose servers have so many disks each."""
+    async with one_node(folder, [ROOMY] * sum(servers), servers) as node:
         addresses = [f"unix:{folder}/master"]
 
         async def cluster_map(*_: object) -> cluster_pb2.ClusterMap:
@@ -185,7 +185,7 @@ async def space_world(folder: Path) -> AsyncIterator[World]:
             found.CopyFrom(node.nodes.map())
             found.nodes[0].master = False
             found.nodes.add(number=9, addresses=addresses, machine_id=found.nodes[0].machine_id)
-            found.nodes[1].master = found.nodes[1].online = True
+            found.nodes[-1].master = found.nodes[-1].online = True
             return found
 
         registry = Registry()
