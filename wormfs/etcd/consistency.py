@@ -7,12 +7,13 @@ by it. etcd's own check is not used: its CORRUPT alarm stops all members, also t
 from collections import Counter
 from collections.abc import Hashable, Mapping
 
-from wormfs.core.errors import WormError
+from wormfs.core.errors import StaleError, WormError
 from wormfs.etcd.client import EtcdClient
 
 _STATUS_S = 1.0
 _HASH_S = 30.0
 _ANY_KEY = b"wormfs/"
+_ALL_KEYS = (b"\0", b"\0")
 
 
 def outvoted(answers: Mapping[str, Hashable], needed: int) -> set[str]:
@@ -53,4 +54,20 @@ async def _compare(client: EtcdClient) -> set[str]:
     hashes = {each: await client.hash_at(each, revision, timeout_s=_HASH_S) for each in endpoints}
     if len({each.compact_revision for each in hashes.values()}) > 1:
         return set()
-    return outvoted(hashes, needed)
+    found = outvoted(hashes, needed)
+    return found if found and await _is_comparable(client, revision) else set()
+
+
+async def _is_comparable(client: EtcdClient, revision: int) -> bool:
+    """Whether sound members have the same hash at this revision, however far their compactions are.
+
+    They do, also with different versions (etcd's pull request 18274), except in two cases:
+    - At the revision of a compaction, etcd 3.5 gives the hash that it computed while it compacted. In early
+      releases that is wrong if a restart came in between (etcd's issue 15919).
+    - If no key exists, the hash includes the history that a compaction has yet to delete (mvcc/hash.go).
+    """
+    try:
+        await client.range(_ANY_KEY, revision=revision - 1)
+        return bool((await client.range(*_ALL_KEYS, limit=1, revision=revision)).kvs)
+    except StaleError:
+        return False
