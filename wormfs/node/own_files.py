@@ -12,6 +12,7 @@ import trio
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import UnavailableError
 from wormfs.metadata import page_checksums
+from wormfs.metadata.history.scrub import scrub_parts, scrub_segments
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -110,7 +111,15 @@ class OwnFiles:
             try:
                 if self._keeper is not None:
                     await self._keeper().scrub()
+                    await self._scrub_history(self._keeper())
             except UnavailableError:
                 if not damage.found_since(began_s):
                     raise
         return ScrubMetadataReply(damage=damage.found_since(began_s))
+
+    async def _scrub_history(self, keeper: StateKeeper) -> None:
+        if keeper.is_about_to_step_down:  # its report must get out first, and fsck is run again
+            return
+        await scrub_segments(keeper.log)
+        if self._config.audit_folder is not None:
+            await scrub_parts(self._config.audit_folder / "changes")

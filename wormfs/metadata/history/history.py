@@ -101,7 +101,10 @@ class History:
         """The sessions that were open before an entry, as far as they are known."""
         for span in past.spans(self._folder):
             if span.last == first - 1:
-                part = past.load(self._folder, span)
+                try:
+                    part = past.load(self._folder, span)
+                except (DataLossError, FileNotFoundError):  # a scrub reports it, and sets it aside
+                    continue
                 closed = {
                     event.session_closed.session_id
                     for entry in part.entries
@@ -211,7 +214,7 @@ class History:
         for span in sorted(past.spans(self._folder), key=lambda span: span.last, reverse=True):
             try:
                 yield past.load(self._folder, span)
-            except FileNotFoundError:  # removed meanwhile: it was the oldest one
-                return
+            except FileNotFoundError:  # removed meanwhile, as the oldest one or by a scrub
+                continue
             except DataLossError as error:
                 yield error
