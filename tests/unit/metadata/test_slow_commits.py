@@ -5,9 +5,9 @@ from math import inf
 import pytest
 import trio
 
-from wormfs.core.errors import NotMasterError, UncertainError
+from wormfs.core.errors import DeadlineError, NotMasterError, UncertainError
 from wormfs.etcd.types import EtcdTxn
-from wormfs.metadata.log.election import Mastership
+from wormfs.metadata.log.election import LEASE_TTL_S, Mastership
 from wormfs.metadata.log.etcd import STUCK_S, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
@@ -22,6 +22,14 @@ class SlowEtcd:
         if timeout_s < self._commit_s:
             raise UncertainError("no answer")
         return EtcdTxn(True, 1, ())
+
+    async def renew_lease(self, _, *, timeout_s):
+        """It waits for commits under way. EtcdClient gives each of three members a third of the time."""
+        is_late = timeout_s / 3 < self._commit_s
+        await trio.sleep(timeout_s if is_late else self._commit_s)
+        if is_late:
+            raise DeadlineError("no answer")
+        return LEASE_TTL_S
 
 
 async def commit_one(folder, nursery, commit_s):
@@ -43,3 +51,11 @@ async def test_commits_that_take_two_seconds_succeed(tmp_path, nursery, autojump
 async def test_a_master_with_a_lease_but_without_commits_resigns(tmp_path, nursery, autojump_clock):
     with pytest.raises(NotMasterError, match="etcd has taken no entry for 20 s"):
         await commit_one(tmp_path, nursery, inf)
+
+
+@pytest.mark.parametrize(("renewal_s", "is_kept"), [(0.5, True), (0.9, True), (1.4, True), (inf, False)])
+async def test_a_master_keeps_its_lease_while_all_members_are_slow(autojump_clock, renewal_s, is_kept):
+    mastership = Mastership(SlowEtcd(renewal_s), 1, 1, trio.current_time() + LEASE_TTL_S, trio.current_time)
+    with trio.move_on_after(60 if is_kept else 5):
+        await mastership.keep()
+    assert bool(mastership.ended) != is_kept

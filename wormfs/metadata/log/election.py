@@ -26,6 +26,8 @@ GIVE_UP_S = 1.5
 """A master that gets no answer from etcd gives up this long after its lease may have ended: another node may
 be master, and requests to this one would wait. An election among etcd's members takes less time."""
 RESIGN_TIMEOUT_S = 1.0
+_PATIENT_S = 3 * LEASE_TTL_S  # EtcdClient divides it among three members
+_PAUSE_S = 0.05
 log = logging.getLogger(__name__)
 
 
@@ -71,23 +73,39 @@ class Mastership:
 
     async def keep(self) -> None:
         """Renew the lease until it is lost, or cannot be renewed, or the mastership ended otherwise."""
-        while not self.ended:
-            sent_s = self._clock_s()
-            try:
-                left_s = await self._client.renew_lease(self.lease_id, timeout_s=LEASE_TTL_S / 2)
-            except WormError as error:
-                log.debug("the mastership's lease was not renewed: %s", error.message)
-                if self._clock_s() > self._valid_until_s + GIVE_UP_S:
-                    self.end(f"its lease in etcd cannot be renewed: {error.message}", is_cut_off=True)
-                    return
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._renew_patiently)
+            while not self.ended:
+                problem = await self._renew(LEASE_TTL_S / 2)
+                if problem and self._clock_s() > self._valid_until_s + GIVE_UP_S:
+                    self.end(f"its lease in etcd cannot be renewed: {problem}", is_cut_off=True)
+                with trio.move_on_after(RENEW_S):
+                    await self._wait_ended()
+            nursery.cancel_scope.cancel()
+
+    async def _renew_patiently(self) -> None:
+        """A renewal waits for the commits under way. If all disks are slow, no member answers a quick try."""
+        while True:
+            if (early_s := self._valid_until_s - LEASE_TTL_S / 2 - self._clock_s()) > 0:
+                await trio.sleep(max(early_s, _PAUSE_S))
             else:
-                if left_s <= 0:
-                    self.end("its lease in etcd has expired")
-                    return
-                self._valid_until_s = sent_s + left_s * (1 - MARGIN_SHARE)
-                self._notify()
-            with trio.move_on_after(RENEW_S):
-                await self._wait_ended()
+                await self._renew(_PATIENT_S)
+                await trio.sleep(_PAUSE_S)
+
+    async def _renew(self, timeout_s: float) -> str:
+        """Returns why etcd has not answered; empty if it has."""
+        sent_s = self._clock_s()
+        try:
+            left_s = await self._client.renew_lease(self.lease_id, timeout_s=timeout_s)
+        except WormError as error:
+            log.debug("the mastership's lease was not renewed: %s", error.message)
+            return error.message
+        if left_s <= 0:
+            self.end("its lease in etcd has expired")
+        else:
+            self._valid_until_s = max(self._valid_until_s, sent_s + left_s * (1 - MARGIN_SHARE))
+            self._notify()
+        return ""
 
     async def _wait_ended(self) -> None:
         while not self.ended:
