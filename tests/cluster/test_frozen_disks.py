@@ -14,6 +14,7 @@ from tests.storm.disks import LoopDisk, tool
 from tests.unit.metadata.test_metadata_copies import formed, make, names_on
 from tests.waiting import until
 from wormfs.core.errors import UnavailableError
+from wormfs.metadata.log import disk_guard
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.files import state_path
 from wormfs.node.registration import disk_info
@@ -139,6 +140,25 @@ async def test_the_metadata_leave_a_slow_disk_but_never_the_last_one(machine, di
 async def test_disks_that_pause_together_are_waited_for(machine, disks) -> None:
     with during(*(disk.frozen() for disk in disks), limit_s=2):
         await work(machine, b"during")
+    assert len(machine.keeper.copy_disks()) == 2
+
+
+async def test_disks_that_pause_shortly_after_each_other_are_waited_for(machine, disks, monkeypatch) -> None:
+    """As behind one controller. The second disk answers one test, and no more."""
+    test, is_over, tested = disk_guard._test, threading.Event(), set()
+
+    def test_once(disk: Path) -> None:
+        if disk in tested:
+            is_over.wait()
+        tested.add(disk)
+        test(disk)
+
+    monkeypatch.setattr(disk_guard, "_test", test_once)
+    try:
+        with during(disks[0].frozen(), limit_s=2):
+            await work(machine, b"during")
+    finally:
+        is_over.set()
     assert len(machine.keeper.copy_disks()) == 2
 
 

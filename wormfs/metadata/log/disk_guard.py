@@ -2,7 +2,8 @@
 
 A thread cannot leave a system call on a frozen disk. So a helper thread makes the call, and the caller waits
 for it. When the call is late, test syncs decide: the disk hangs if its device completes no write for HANG_S,
-while another copy's disk has answered. A busy disk completes writes, and a loaded machine delays both tests.
+while another copy's disk answers at the beginning and at the end of that time. A busy disk completes writes,
+and a loaded machine or a stalled controller delays both tests.
 
 With all copies on one device there is no disk to go on with, and calls are made directly.
 """
@@ -122,10 +123,15 @@ class _Trial:
 
     def __init__(self, helpers: _Helpers, disk: Path, device: int, others: Sequence[Path]) -> None:
         self.test = helpers.start(partial(_test, disk))
-        self._others = {other: helpers.start(partial(_test, other)) for other in others}
+        self._helpers = helpers
+        self._others = self._start_tests(others)
+        self._again: dict[Path, _Job] = {}  # of the others, shortly before the verdict
         self._device = device
         self._writes = self._count_writes()
         self._looks = self._unanswered_looks = self._still_looks = 0
+
+    def _start_tests(self, disks: Sequence[Path]) -> dict[Path, _Job]:
+        return {disk: self._helpers.start(partial(_test, disk)) for disk in disks}
 
     def _count_writes(self) -> int | None:
         found = block_devices.completed(self._device)
@@ -140,12 +146,18 @@ class _Trial:
         """One look. `others`: the disks that could be gone on with now."""
         self._looks += 1
         before, self._writes = self._writes, self._count_writes()
-        is_answered = any(job.results == [None] for disk, job in self._others.items() if disk in others)
+        is_answered = _has_answer(self._others, others)
         self._unanswered_looks += not is_answered
         self._still_looks = self._still_looks + 1 if is_answered and before == self._writes else 0
         limit_s = HANG_WITHOUT_COUNTERS_S if self._writes is None else HANG_S
         looks = max(round(limit_s / LOOK_S), 2 * self._unanswered_looks)
-        return not self.test.has_ended and self._still_looks >= looks
+        if self._still_looks == looks - 1 and not self.test.has_ended:
+            self._again = self._start_tests(others)
+        return not self.test.has_ended and self._still_looks >= looks and _has_answer(self._again, others)
+
+
+def _has_answer(tests: Mapping[Path, _Job], disks: Sequence[Path]) -> bool:
+    return any(job.results == [None] for disk, job in tests.items() if disk in disks)
 
 
 class DiskGuard:
