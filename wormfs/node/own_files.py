@@ -121,5 +121,5 @@ class OwnFiles:
         if keeper.is_about_to_step_down:  # its report must get out first, and fsck is run again
             return
         await scrub_segments(keeper.log)
-        if self._config.audit_folder is not None:
-            await scrub_parts(self._config.audit_folder / "changes")
+        if self._config.history_folder is not None:
+            await scrub_parts(self._config.history_folder)

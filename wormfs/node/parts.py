@@ -113,9 +113,9 @@ class NodeParts:
 
     def keep_past(self, nursery: trio.Nursery, keeper: Callable[[], StateKeeper]) -> None:
         """Keep who changed which files, from the log of this node's replica."""
-        folder, keep_bytes = self.config.audit_folder, self.config.audit.keep_changes_bytes
+        folder, keep_bytes = self.config.history_folder, self.config.audit.keep_changes_bytes
         if folder is not None and keep_bytes:
-            self.past = PastKeeper(keeper, folder / "changes", keep_bytes)
+            self.past = PastKeeper(keeper, folder, keep_bytes)
             nursery.start_soon(self.past.run)
 
     async def start_store(self, nursery: trio.Nursery, cluster_id: str) -> None:

@@ -385,6 +385,11 @@ class NodeConfig:
         return self.home / f"audit-{quote(self.name, safe='')}"  # several nodes may share a home
 
     @property
+    def history_folder(self) -> Path | None:
+        """The part of the audit trail that has old log entries."""
+        return self.audit_folder and self.audit_folder / "changes"
+
+    @property
     def s3_endpoint(self) -> str:
         """The URL at which clients reach this node's S3 gateway; empty: it has none."""
         if not self.s3.listen:
