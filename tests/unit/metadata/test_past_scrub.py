@@ -35,6 +35,7 @@ async def retire(owner, first=0):
 
 async def scrub(owner):
     config = SimpleNamespace(
+        audit_folder=owner.folder.parent,
         history_folder=owner.folder,
         security_folder=None,
         home=None,
