@@ -55,10 +55,11 @@ def harm(path, random):
 
 def flip_in_state(folder, text):
     """Flip a bit wherever a node's state files have this text. False if they do not have it yet."""
-    is_found = False
-    for path in folder.glob("*/metadata/state/state.db*"):
-        with path.open("rb+") as file:
-            data, at = file.read(), -1
-            while (at := data.find(text, at + 1)) >= 0:
-                is_found = os.pwrite(file.fileno(), bytes([text[0] ^ 1]), at)
-    return is_found
+    return sum(flip_text(path, text) for path in folder.glob("*/metadata/state/state.db*")) > 0
+
+
+def flip_text(path, text):
+    """Flip a bit wherever a file has this text. Returns how often."""
+    with path.open("rb+") as file:
+        found = re.finditer(re.escape(text), file.read())
+        return sum(os.pwrite(file.fileno(), bytes([text[0] ^ 1]), each.start()) for each in found)

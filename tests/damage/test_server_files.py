@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 import wormfs
-from tests.damage.faults import SEED, flip_in_state, harm_any
+from tests.damage.faults import SEED, flip_in_state, flip_text, harm_any
 from tests.harness import wait_until
 from tests.sampling import rounds
 from wormfs.client.calls import Target, call_any_node
@@ -121,11 +121,31 @@ def test_a_damaged_checkpoint_is_not_offered(watched):
     assert offered.file_bytes > 5000
 
 
+@pytest.mark.unsampled
+@pytest.mark.timeout(300)
+def test_fsck_does_not_overlook_a_wrong_value_in_etcd(watched):
+    folder = watched.cluster.folder / "node-1"
+    if not (database := folder / "etcd/data/member/snap/db").exists():
+        pytest.skip("the embedded engine has no etcd")
+    watched.write("valuable", b"content")
+    watched.write("later", b"content")
+    wait_until(lambda: flip_text(database, b"valuable"), "the member has stored the entry")
+    watched.problems()
+    assert f"damaged metadata: {folder}/etcd/data" in (folder / "log").read_text()
+    watched.wait_whole()
+    watched.check_answers()
+
+
 @pytest.mark.timeout(7200)
 def test_random_faults_leave_the_cluster_whole(watched):
     cluster, random, counts = watched.cluster, Random(SEED), Counter()
+    node = 0
     for number in range(rounds(4, 1000)):
         if number % 25 == 0:  # a damaged master steps down, and stays a follower
+            if node:  # etcd reads its WAL only at a start, and only one server may be damaged at a time
+                cluster.stop(node)
+                cluster.start(node)
+                watched.wait_whole()
             node = cluster.master()
             watched.take_checkpoint(node)
         watched.write(f"file-{random.randrange(8)}", random.randbytes(random.choice((200, 9000, 100_000))))

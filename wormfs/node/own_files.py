@@ -11,6 +11,7 @@ import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import UnavailableError
+from wormfs.etcd.member.managed import ManagedMember
 from wormfs.metadata import page_checksums
 from wormfs.metadata.history.scrub import scrub_parts, scrub_segments
 from wormfs.metadata.keeper import StateKeeper
@@ -55,12 +56,13 @@ class OwnFiles:
         self._config = config
         self._disks = disks
         self._keeper: Callable[[], StateKeeper] | None = None
+        self._member: ManagedMember | None = None
         self._scrubbing = trio.Lock()
         self._keeping: dict[Path | None, threading.Lock] = {}  # by disk
 
-    def add_replica(self, keeper: Callable[[], StateKeeper]) -> None:
-        """Have scrubs read this node's copy of the metadata, too."""
-        self._keeper = keeper
+    def add_replica(self, keeper: Callable[[], StateKeeper], member: ManagedMember | None = None) -> None:
+        """Have scrubs read this node's copy of the metadata, too, and the keys of its etcd member."""
+        self._keeper, self._member = keeper, member
         if page_checksums.VFS is None:
             log.warning(
                 "the metadata state has no page checksums, so damage to it may go unnoticed: install WormFS "
@@ -108,6 +110,8 @@ class OwnFiles:
         began_s = time.monotonic()
         async with self._scrubbing:
             await self._keep_spares()
+            if self._member is not None:
+                await self._member.check()
             try:
                 if self._keeper is not None:
                     await self._keeper().scrub()

@@ -105,7 +105,7 @@ class ReplicaRole:
                 if member is not None:
                     await self._nursery.start(member.run)
                 await self._nursery.start(self._replica.run)
-                parts.own_files.add_replica(lambda: self._replica.keeper)
+                parts.own_files.add_replica(lambda: self._replica.keeper, member)
                 parts.keep_past(self._nursery, lambda: self._replica.keeper)
                 self._nursery.start_soon(reserve_for_metadata, lambda: self._replica.keeper, parts.disks)
                 ReplicaService(lambda: self._replica).register(parts.registry)

@@ -175,6 +175,11 @@ class ManagedMember:
         """Compare its keys with those of the other members now, and replace it if they differ."""
         self._checker.wake()
 
+    async def check(self) -> None:
+        """As `check_soon`, but return when the comparison is done. Damage goes to `system.damage`."""
+        with self._checker.round():
+            await self._compare()
+
     @property
     def is_plain(self) -> bool:
         """Whether it talks without TLS."""
@@ -315,8 +320,7 @@ class ManagedMember:
         with trio.move_on_after(self._start_wait_s) as waited:
             await self._wait_healthy()
             if self._has_run:  # before the node reads from it
-                with self._checker.round():
-                    await self._compare()
+                await self.check()
                 await self._wait_healthy()
         if waited.cancelled_caught:
             log.warning(
@@ -341,7 +345,7 @@ class ManagedMember:
             return
         async with EtcdClient(options_of(self._metadata)) as client:
             is_wrong = self._metadata.member in await diverged(client)
-        if is_wrong and process is self._process:
+        if is_wrong and process is self._process and not self._replacement.is_pending:
             try:
                 await self._replacement.begin(OUTVOTED)
             except WormError as error:
