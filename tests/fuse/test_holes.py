@@ -34,6 +34,7 @@ def outcome(folder: Path, mode: int, offset: int, length: int) -> tuple[object, 
         os.fsync(descriptor)
         os.utime(path, ns=(0, 0))
         before = os.fstat(descriptor)
+        time.sleep(0.025)  # before Linux 6.13, local times advance only with the timer tick
         failed: int | None = None
         try:
             fallocate(descriptor, mode, offset, length)
