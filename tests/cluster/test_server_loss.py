@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from tests.harness import wait_until
 from tests.net_cluster import NetCluster, net_cluster
 
 pytestmark = [
@@ -60,4 +61,21 @@ def test_files_written_during_a_restart_survive_the_next_one(short_folder: Calla
         net.stop(first)
         files = write_files(net.mount(1))
         net.start(first)
+        check_without(net, second, files)
+
+
+@pytest.mark.unsampled
+def test_the_next_restart_waits_until_a_lost_disk_is_rebuilt(short_folder: Callable[[], Path]) -> None:
+    with net_cluster(short_folder() / "c", nodes=3, policy=(4, 2), disks=(2, 2, 2)) as net:
+        first, second = set(net.nodes) - {net.up().master()}
+        files = write_files(net.mount(1))
+        (net.folder / f"node-{first}" / "disk1").rename(net.folder / "lost")
+
+        def is_held_up() -> bool:
+            return (
+                "is offline, and without it" in net.wormfs("node", "ready", "--cluster", net.addresses).stdout
+            )
+
+        wait_until(is_held_up, "node ready names the disk", 60)
+        assert net.wormfs("repair", "now", "--cluster", net.addresses).returncode == 0
         check_without(net, second, files)

@@ -52,6 +52,12 @@ def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> li
     reasons += [
         f"{name} serves no disk" for name, node in nodes.items() if node.online and node.number not in serving
     ]
+    for name, node in nodes.items():
+        if node.online and node.number in serving:
+            reasons += [
+                f"disk {disk} of {name} is offline, and without it files do not survive another server's stop"
+                for disk in _missed_disks(status, node)
+            ]
     reasons += [
         f"{replica.name} does not have the newest metadata"
         for replica in status.replicas
@@ -74,6 +80,15 @@ def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> li
         why = f" ({spread.failure})" if spread.failure else ""
         reasons.append(f"{counted(count, 'stripe')} must still be spread over more servers{why}")
     return reasons
+
+
+def _missed_disks(status: cluster_pb2.StatusReply, node: cluster_pb2.NodeInfo) -> list[int]:
+    """The node's offline disks that have chunks, if some file needs another server now."""
+    if not any(each.stripe_count and each.node != node.number for each in status.weak_points):
+        return []
+    offline = [disk for disk in status.map.disks if disk.state != cluster_pb2.DISK_STATE_ONLINE]
+    own = [disk.number for disk in offline if disk.node == node.number]
+    return [number for number in own if number not in status.repair.empty_disks]
 
 
 def _hosts(nodes: Sequence[cluster_pb2.NodeInfo]) -> set[str]:

@@ -40,6 +40,19 @@ def test_a_node_that_has_just_said_goodbye_is_not_ready(status: StatusReply) -> 
     assert reasons_to_wait(status, []) == ["c serves no disk"]
 
 
+def test_an_offline_disk_holds_up_an_upgrade_while_files_need_the_next_server(status: StatusReply) -> None:
+    status.map.disks.add(number=7, node=2, state=DISK_STATE_OFFLINE)
+    status.weak_points.add(node=2, stripe_count=5)
+    status.weak_points.add(node=1, text="the cluster would stop, because no other server has the metadata")
+    assert reasons_to_wait(status, []) == []
+    status.weak_points.add(node=3, stripe_count=5)
+    reasons = ["disk 7 of b is offline, and without it files do not survive another server's stop"]
+    assert reasons_to_wait(status, []) == reasons_to_wait(status, ["b"]) == reasons
+    assert reasons_to_wait(status, ["a"]) == []
+    status.repair.empty_disks.append(7)
+    assert reasons_to_wait(status, []) == []
+
+
 def test_no_node_is_ready_until_the_stripes_are_spread(status: StatusReply) -> None:
     spread, reasons = status.repair.spread, ["2 stripes must still be spread over more servers"]
     spread.crowded_stripes = 2

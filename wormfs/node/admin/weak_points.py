@@ -20,13 +20,14 @@ def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iter
         if node.online and (
             text := _of_metadata(reply, node) or _of_files(reply, stripe_count, len(disks), spare)
         ):
-            yield pb.WeakPoint(node=node.number, text=text)
+            yield pb.WeakPoint(node=node.number, text=text, stripe_count=stripe_count)
         for disk in disks:
-            text = _of_files(reply, danger.needed_disks[disk.number], 1, spare)
+            stripe_count = danger.needed_disks[disk.number]
+            text = _of_files(reply, stripe_count, 1, spare)
             if node.master and not reply.replicas and list(reply.metadata_disks) == [disk.path]:
                 text = "the only copy of the metadata would be lost"
             if text:
-                yield pb.WeakPoint(node=node.number, disk=disk.number, text=text)
+                yield pb.WeakPoint(node=node.number, disk=disk.number, text=text, stripe_count=stripe_count)
 
 
 def _of_metadata(reply: pb.StatusReply, node: pb.NodeInfo) -> str:

@@ -362,14 +362,16 @@ class Survival(_message.Message):
     def __init__(self, disks: _Optional[int] = ..., servers: _Optional[int] = ..., writable_disks: _Optional[int] = ..., writable_servers: _Optional[int] = ..., disks_reason: _Optional[str] = ..., servers_reason: _Optional[str] = ...) -> None: ...
 
 class WeakPoint(_message.Message):
-    __slots__ = ("node", "disk", "text")
+    __slots__ = ("node", "disk", "text", "stripe_count")
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISK_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
+    STRIPE_COUNT_FIELD_NUMBER: _ClassVar[int]
     node: int
     disk: int
     text: str
-    def __init__(self, node: _Optional[int] = ..., disk: _Optional[int] = ..., text: _Optional[str] = ...) -> None: ...
+    stripe_count: int
+    def __init__(self, node: _Optional[int] = ..., disk: _Optional[int] = ..., text: _Optional[str] = ..., stripe_count: _Optional[int] = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ("text", "remedy", "severity", "alert", "subject")

@@ -900,6 +900,7 @@ COMMENTS = {
     'WeakPoint.node': "number of the server's node",
     'WeakPoint.disk': 'number of the disk; 0: the whole server',
     'WeakPoint.text': 'what the loss would do',
+    'WeakPoint.stripe_count': 'of files that could not be read then',
     'Problem': 'A problem of the cluster.',
     'Problem.text': 'what is wrong, and where',
     'Problem.remedy': 'what to do; empty if the cluster repairs itself',
