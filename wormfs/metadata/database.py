@@ -21,7 +21,7 @@ def corruption(connection: sqlite3.Connection) -> str:
     found = connection.execute("PRAGMA quick_check(1)").fetchone()[0]
     if found == "ok" and (damage := next(inline_damage(connection), None)):
         raise damage
-    return "" if found == "ok" else f"corrupt: {found}"
+    return "" if found == "ok" else f"corrupt: {found.splitlines()[-1]}"  # after a heading
 
 
 def is_damage(error: object) -> bool:

@@ -158,7 +158,7 @@ def opened(reply: pb.StatusReply) -> None:
             one_copy,
             "degraded",
             "node-1 keeps the metadata on 1 disk, and 2 are wanted",
-            "give node-1 more disks",
+            "bring its other disks back or free space on them, or give node-1 more disks",
         ),
         (repairs, "degraded", "files are being repaired: 1,000 stripes (3.0 GiB) left", ""),
         (
@@ -210,3 +210,12 @@ def test_a_full_metadata_disk_stops_writing() -> None:
     found = find_problems(well(), disk_count=2, metadata_full=reason, replication=None)
     assert judge(found) == "failed"
     assert found[0].remedy == "free some space"
+
+
+def test_a_node_whose_etcd_member_is_replaced_need_not_be_started() -> None:
+    reply = well()
+    offline_node(reply)
+    reply.log_members.joining.append(reply.log_members.members.pop())
+    problems = find_problems(reply, disk_count=2, metadata_full="", replication=None)
+    remedies = [each.remedy for each in problems if each.alert == "NodeOffline"]
+    assert remedies == ["it starts after its etcd member; if this lasts, see its log on 10.0.0.3"]

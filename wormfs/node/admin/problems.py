@@ -187,6 +187,8 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
     lossy = {
         each.address.rpartition(":")[0] for each in reply.log_members.members if each.problem == LOSES_LARGE
     }
+    joining = {each.address.rpartition(":")[0] for each in reply.log_members.joining}
+    joining -= {host_of(node) for node in reply.map.nodes if node.online}
     for node in reply.map.nodes:
         member = "" if node.online else _dead_member(reply, node)
         if not node.online and (node.number in needed or member):
@@ -196,6 +198,8 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
             if node.owner:
                 owner = "its owner" if node.owner == node.name else node.owner
                 remedy = f"ask {owner} to start its wormfs-node"
+            if host_of(node) in joining:
+                remedy = f"it starts after its etcd member; if this lasts, see its log on {host_of(node)}"
             if host_of(node) in lossy:
                 remedy = f"check the MTU of {host_of(node)} and of its network"
             if member:
@@ -230,6 +234,8 @@ def _copies(reply: pb.StatusReply, disk_count: int) -> Iterator[Problem]:
         text = f"{reply.master} keeps the metadata on {counted(copies, 'disk')}, and {wanted} are wanted"
         grade = Grade.DEGRADED if copies < min(wanted, disk_count) else Grade.NOTE
         remedy = f"give {reply.master} more disks"
+        if grade is Grade.DEGRADED:
+            remedy = f"bring its other disks back or free space on them, or {remedy}"
         yield Problem(grade, text, remedy, "FewMetadataCopies" if grade is Grade.DEGRADED else "")
 
 
