@@ -90,6 +90,8 @@ def system_call(thread: int) -> list[int] | None:
 def locks_no_directory(thread: int) -> bool:
     """True if a thread is certainly in a system call that does not lock a directory for a change."""
     call = system_call(thread)
+    if call == []:
+        note_hidden("in a busy directory it may briefly find a name that another mount has removed")
     if not call:
         return False
     return call[0] in _READING_CALLS or (call[0] == _OPENAT and not call[3] & os.O_CREAT)

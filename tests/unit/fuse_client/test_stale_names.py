@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from fuse_client import interrupts
-from fuse_client.threads import is_blocked
+from fuse_client.threads import hidden_callers, is_blocked, locks_no_directory
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.core.errors import UnavailableError
 from wormfs.core.limits import ROOT_INODE
@@ -116,6 +116,12 @@ async def test_a_program_that_gets_the_lock_before_the_invalidation_goes_on(moun
             filesystem.go_on.set()
         assert not await mounted.call(os.path.exists, mounted.point / "f")
         assert sorted(await mounted.call(os.listdir, mounted.point)) == ["queued", "slow"]
+
+
+def test_a_hidden_caller_may_hold_the_lock_and_is_counted():
+    before = hidden_callers.total()
+    assert not locks_no_directory(0)
+    assert hidden_callers.total() == before + 1
 
 
 async def test_a_new_name_is_not_invalidated_unless_this_mount_has_just_removed_it(mounting):
