@@ -26,6 +26,8 @@ AGAIN_S = 0.2
 """A node that names a master which does not answer is asked again: an election may be under way."""
 RELAY_AFTER_S = 0.4
 """The direct way to the master has this head start."""
+RELAYS_AT_ONCE = 2
+"""Each costs the master a TLS handshake, and it may be silent because it is overloaded."""
 _FAR_FACTOR = 2
 """A node has so many times longer to answer as its connection took: a far one may need a packet again."""
 log = logging.getLogger(__name__)
@@ -67,6 +69,7 @@ class MasterSearch:
         self._under_way: set[str] = set()  # addresses of nodes that are being asked
         self._relays = relays
         self._relayed: set[tuple[str, str]] = set()  # the relays that were tried, each with its master
+        self._relaying_count = 0
         self._connected: set[str] = set()  # addresses that need no relay
         self._go_on = trio.Event()  # a node was of no help: ask the next one now
         self._tried: dict[str, str] = {}
@@ -192,7 +195,10 @@ class MasterSearch:
         await trio.sleep(RELAY_AFTER_S)
         if master in self._connected or (relay.address, master) in self._relayed:
             return
+        if self._relaying_count >= RELAYS_AT_ONCE:  # this node is asked again soon
+            return
         self._relayed.add((relay.address, master))
+        self._relaying_count += 1
         connection: StreamConnection | None = None
         try:
             ticket = await relay.call(
@@ -205,5 +211,6 @@ class MasterSearch:
         except (OSError, WormError) as error:
             log.debug("%s does not relay to the master %s: %s", relay.address, master, error)
         finally:
+            self._relaying_count -= 1
             if connection is not None and connection is not self.connection:
                 connection.close()
