@@ -161,7 +161,7 @@ test-deb: deb
 
 test-release: setup
 	@packaging/install_releases.sh
-	@$(python) scripts/run_tests.py --limit 600 -- -n 3 --dist loadgroup -rfEsPR tests/release/test_*.py
+	@$(python) scripts/run_tests.py --limit 1200 -- -n 3 --dist loadgroup -rfEsPR tests/release/test_*.py
 
 test-python: setup
 	@packaging/install_newest_python.sh

@@ -18,7 +18,7 @@ from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
 from tests.release.load import Load
 
 pytestmark = [
-    pytest.mark.timeout(400),
+    pytest.mark.timeout(800),  # six restarts or more, on two shared cores; each step has its own limit
     pytest.mark.skipif(
         not OLD.folder.exists(), reason="the last release is missing: `git fetch --unshallow`"
     ),
