@@ -156,8 +156,12 @@ class Cluster:
         return run_well(*command.split(), "--cluster", self.addresses, *arguments)
 
     def master(self) -> int:
-        """The number in the master's name."""
-        found = json.loads(self.wormfs("status", "--json"))["master"]
+        """The number in the master's name. Waits for an election, which a single `status` may not."""
+        until_s = time.monotonic() + 60
+        while (done := run("status", "--cluster", self.addresses, "--json")).returncode not in STATUS_CODES:
+            assert time.monotonic() < until_s, f"status exited {done.returncode}:\n{done.stdout}{done.stderr}"
+            time.sleep(0.2)
+        found = json.loads(done.stdout)["master"]
         return int(str(found).removeprefix("node-"))
 
     def stop(self, node: int, *, kill: bool = False) -> None:
