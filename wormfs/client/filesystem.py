@@ -19,6 +19,7 @@ from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.local_blocks import LocalBlocks
+from wormfs.client.content.pack_builder import PackBuilder
 from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_content import StripeContent
@@ -116,9 +117,8 @@ class FileSystem:
         self.pages = pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.patience_s)
         recalls = RecallHandler(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Reservations(session, inodes, nursery)
-        session.own.packs = packs = PackStore(
-            self.stripe_writer, keys, pool, wanted=options.packs and options.overlays
-        )
+        self.pack_builder = PackBuilder(self.stripe_writer, keys, pool)
+        session.own.packs = packs = PackStore(self.pack_builder, wanted=options.packs and options.overlays)
         self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
         self.own = DelegatedOperations(
             session, grants, caches, inodes.states, writer, keys, packs, losses, credits

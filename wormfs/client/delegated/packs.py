@@ -9,11 +9,8 @@ from math import inf
 
 import trio
 
-from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.keyring import Keyring
-from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
+from wormfs.client.content.pack_builder import PackBuilder
 from wormfs.client.master.pack_files import PackFile
-from wormfs.core.content.packs import lay_out
 from wormfs.core.errors import WormError
 from wormfs.core.limits import PACK_WAIT_S
 from wormfs.core.wording import counted
@@ -29,10 +26,8 @@ PAUSE_S = 30.0
 class PackStore:
     """Implements PackWriter of client/master/delegated_commands.py."""
 
-    def __init__(self, stripes: StripeWriter, keys: Keyring, pool: BytesPool, *, wanted: bool) -> None:
-        self._stripes = stripes
-        self._keys = keys
-        self._pool = pool
+    def __init__(self, builder: PackBuilder, *, wanted: bool) -> None:
+        self._builder = builder
         self._from_s = -inf if wanted else inf
 
     @property
@@ -62,25 +57,15 @@ class PackStore:
             )
 
     async def _write(self, files: Sequence[PackFile]) -> None:
-        kind = files[0].kind
-        offsets, length_bytes = lay_out([len(file.data) for file in files], kind.k, kind.stripe_size_bytes)
-        key = await self._keys.for_writing(kind.share)
-        buffer = self._pool.acquire(kind.stripe_size_bytes + STRIPE_SLACK_BYTES)
-        view, end = memoryview(buffer), 0
-        for offset, file in sorted(zip(offsets, files, strict=True), key=lambda each: each[0]):
-            view[end:offset] = bytes(offset - end)  # the buffer has bytes of other files
-            end = offset + len(file.data)
-            view[offset:end] = file.data
-        view[end:length_bytes] = bytes(length_bytes - end)
-        stripe = await self._stripes.store_pack(kind, files[0].inode, buffer, length_bytes, key)
-        self._pool.release(buffer)
+        first = files[0]
+        stripe, offsets = await self._builder.write(first.kind, first.inode, [file.data for file in files])
         for offset, file in zip(offsets, files, strict=True):
             file.stripe, file.offset_bytes = stripe, offset
 
     def give_up(self, stripe: types_pb2.Stripe) -> None:
         """No command needs this pack any more: it is garbage unless files use it."""
-        self._stripes.give_up(stripe)
+        self._builder.give_up(stripe)
 
     def rest(self) -> None:
         """The mount is idle: give back the placements for packs, which get out of date."""
-        self._stripes.done_with_packs()
+        self._builder.rest()
