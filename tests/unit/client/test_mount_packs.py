@@ -173,12 +173,18 @@ async def test_a_long_file_is_whole_if_its_pack_comes_after_its_first_parts(tmp_
 
 @pytest.mark.parametrize(
     ("how", "size_bytes", "packed"),
-    [({}, 30_000, 11), ({"encrypted": True}, 30_000, 11), ({}, 16_000, 0), ({"m": 0}, 30_000, 0)],
+    [
+        ({}, 30_000, 31),
+        ({"encrypted": True}, 30_000, 31),
+        ({}, 600, 7),
+        ({}, 500, 0),
+        ({"m": 0}, 30_000, 0),
+    ],
     ids=str,
 )
 async def test_a_burst_of_small_files_goes_into_packs_until_a_sync(tmp_path, how, size_bytes, packed):
     async with mounted(tmp_path, **how) as world:
-        made = await photos(world, 20, size_bytes)
+        made = await photos(world, 40, size_bytes)
         for _ in range(10):
             await world.one.sync()
             await photos(world, 1, size_bytes)

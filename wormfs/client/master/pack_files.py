@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from math import exp
 from typing import NamedTuple
 
-from wormfs.core.content.packs import FILES_MAX, has_space
+from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MAX, has_space
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15
 """A pack that is not full is written when its first file has waited so long."""
-BURST_FILE_MIN_BYTES = 16 << 10
-"""A shorter file costs less in the metadata log than its place in a pack does."""
+FILE_WEIGHT_MIN_BYTES = 8 << 10
+"""A shorter file counts as so much: in the metadata it must be drained later, which costs for each file."""
 BURST_BYTES = 256 << 10
 """A pack costs about as much as so many bytes in the log, which every etcd member and replica stores."""
 
@@ -26,10 +26,10 @@ class Burst:
 
     def takes(self, size_bytes: int, now_s: float) -> bool:
         """Count a closed file. True: it is a part of a burst."""
-        if size_bytes < BURST_FILE_MIN_BYTES:
+        if size_bytes < FILE_MIN_BYTES:
             return False
         before = self._recent_bytes * exp(min(0.0, self._last_s - now_s) / LINGER_S)
-        self._recent_bytes, self._last_s = before + size_bytes, now_s
+        self._recent_bytes, self._last_s = before + max(size_bytes, FILE_WEIGHT_MIN_BYTES), now_s
         return before >= BURST_BYTES
 
     def end(self) -> None:
