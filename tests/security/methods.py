@@ -7,7 +7,7 @@ FOR_ALL = {
 FOR_BOUND_MACHINES = {
     **FOR_ALL,
     # Nodes ask for a capability, which the master gives out with the stripes of a file.
-    "Chunks": "Echo GetChunk PutChunk",
+    "Chunks": "Echo FlushChunks GetChunk PutChunk",
     # Addresses, disks and free space: clients need them to reach the chunks.
     "Cluster": "GetClusterMap",
     # A link to a hosted node, which asks for capabilities as every node does.

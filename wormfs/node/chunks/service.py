@@ -121,6 +121,7 @@ class ChunkService:
             allocate=self._pool.acquire,
         )
         registry.add(m.CHUNKS_GET_CHUNK, self._get, permission=Permission.MOUNT | Permission.READ)
+        registry.add(m.CHUNKS_FLUSH_CHUNKS, self._flush, permission=Permission.MOUNT | Permission.WRITE)
         registry.add(m.CHUNKS_DELETE_CHUNKS, self._delete)
         registry.add(m.CHUNKS_LIST_CHUNKS, self._list)
         registry.add(m.CHUNKS_CHECK_CHUNKS, self._check)
@@ -182,6 +183,15 @@ class ChunkService:
             return chunk_pb2.PutChunkReply(users_bytes_s=self._users.bytes_s())
         self._users.note(header.chunk_length_bytes)
         return chunk_pb2.PutChunkReply()
+
+    async def _flush(
+        self, _: RequestContext, request: chunk_pb2.FlushChunksRequest, __: DataBuffer | None
+    ) -> chunk_pb2.FlushChunksReply:
+        if not self._store().serves(request.disk):
+            raise NotFoundError(f"this node has no disk {request.disk}")
+        if request.tickets:
+            raise StaleError(f"disk {request.disk} gave out no such tickets: write the chunks again")
+        return chunk_pb2.FlushChunksReply()
 
     def _buffer(self, request: chunk_pb2.PutChunkRequest, data: DataBuffer | None) -> ChunkBuffer:
         if isinstance(data, ChunkBuffer):

@@ -24,7 +24,7 @@ class ChunkId(_message.Message):
     def __init__(self, file: _Optional[int] = ..., stripe_id: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class PutChunkRequest(_message.Message):
-    __slots__ = ("cluster_id", "disk", "chunk", "k", "m", "codec", "stripe_index", "stripe_size_bytes", "stripe_length_bytes", "checksums", "data", "upkeep", "capability", "compressed")
+    __slots__ = ("cluster_id", "disk", "chunk", "k", "m", "codec", "stripe_index", "stripe_size_bytes", "stripe_length_bytes", "checksums", "data", "upkeep", "capability", "defer_flush", "compressed")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     DISK_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,7 @@ class PutChunkRequest(_message.Message):
     DATA_FIELD_NUMBER: _ClassVar[int]
     UPKEEP_FIELD_NUMBER: _ClassVar[int]
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
+    DEFER_FLUSH_FIELD_NUMBER: _ClassVar[int]
     COMPRESSED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     disk: int
@@ -52,14 +53,29 @@ class PutChunkRequest(_message.Message):
     data: bytes
     upkeep: bool
     capability: bytes
+    defer_flush: bool
     compressed: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., disk: _Optional[int] = ..., chunk: _Optional[_Union[ChunkId, _Mapping]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., codec: _Optional[_Union[_types_pb2.Codec, str]] = ..., stripe_index: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., stripe_length_bytes: _Optional[int] = ..., checksums: _Optional[bytes] = ..., data: _Optional[bytes] = ..., upkeep: _Optional[bool] = ..., capability: _Optional[bytes] = ..., compressed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., disk: _Optional[int] = ..., chunk: _Optional[_Union[ChunkId, _Mapping]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., codec: _Optional[_Union[_types_pb2.Codec, str]] = ..., stripe_index: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., stripe_length_bytes: _Optional[int] = ..., checksums: _Optional[bytes] = ..., data: _Optional[bytes] = ..., upkeep: _Optional[bool] = ..., capability: _Optional[bytes] = ..., defer_flush: _Optional[bool] = ..., compressed: _Optional[bool] = ...) -> None: ...
 
 class PutChunkReply(_message.Message):
-    __slots__ = ("users_bytes_s",)
+    __slots__ = ("users_bytes_s", "ticket")
     USERS_BYTES_S_FIELD_NUMBER: _ClassVar[int]
+    TICKET_FIELD_NUMBER: _ClassVar[int]
     users_bytes_s: int
-    def __init__(self, users_bytes_s: _Optional[int] = ...) -> None: ...
+    ticket: int
+    def __init__(self, users_bytes_s: _Optional[int] = ..., ticket: _Optional[int] = ...) -> None: ...
+
+class FlushChunksRequest(_message.Message):
+    __slots__ = ("disk", "tickets")
+    DISK_FIELD_NUMBER: _ClassVar[int]
+    TICKETS_FIELD_NUMBER: _ClassVar[int]
+    disk: int
+    tickets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, disk: _Optional[int] = ..., tickets: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class FlushChunksReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class GetChunkRequest(_message.Message):
     __slots__ = ("disk", "chunk", "offset_bytes", "length_bytes", "upkeep", "capability")

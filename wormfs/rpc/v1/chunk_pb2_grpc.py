@@ -65,6 +65,11 @@ class ChunksStub:
                 request_serializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.FromString,
                 _registered_method=True)
+        self.FlushChunks = channel.unary_unary(
+                '/wormfs.v1.Chunks/FlushChunks',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksReply.FromString,
+                _registered_method=True)
 
 
 class ChunksServicer:
@@ -72,7 +77,7 @@ class ChunksServicer:
     """
 
     def PutChunk(self, request, context):
-        """answers when the chunk is durable
+        """answers when the chunk is durable, or with a ticket
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -113,6 +118,13 @@ class ChunksServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FlushChunks(self, request, context):
+        """makes deferred puts durable
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ChunksServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -145,6 +157,11 @@ def add_ChunksServicer_to_server(servicer, server):
                     servicer.Echo,
                     request_deserializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.FromString,
                     response_serializer=wormfs_dot_v1_dot_chunk__pb2.EchoMessage.SerializeToString,
+            ),
+            'FlushChunks': grpc.unary_unary_rpc_method_handler(
+                    servicer.FlushChunks,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -310,6 +327,33 @@ class Chunks:
             '/wormfs.v1.Chunks/Echo',
             wormfs_dot_v1_dot_chunk__pb2.EchoMessage.SerializeToString,
             wormfs_dot_v1_dot_chunk__pb2.EchoMessage.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FlushChunks(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/FlushChunks',
+            wormfs_dot_v1_dot_chunk__pb2.FlushChunksRequest.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.FlushChunksReply.FromString,
             options,
             channel_credentials,
             insecure,

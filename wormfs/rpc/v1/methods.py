@@ -35,6 +35,7 @@ CHUNKS_DELETE_CHUNKS = Method("wormfs.v1.Chunks/DeleteChunks", chunk_pb2.DeleteC
 CHUNKS_LIST_CHUNKS = Method("wormfs.v1.Chunks/ListChunks", chunk_pb2.ListChunksRequest, chunk_pb2.ListChunksReply)
 CHUNKS_CHECK_CHUNKS = Method("wormfs.v1.Chunks/CheckChunks", chunk_pb2.CheckChunksRequest, chunk_pb2.CheckChunksReply)
 CHUNKS_ECHO = Method("wormfs.v1.Chunks/Echo", chunk_pb2.EchoMessage, chunk_pb2.EchoMessage)
+CHUNKS_FLUSH_CHUNKS = Method("wormfs.v1.Chunks/FlushChunks", chunk_pb2.FlushChunksRequest, chunk_pb2.FlushChunksReply)
 PROOFS_PROVE = Method("wormfs.v1.Proofs/Prove", hosts_pb2.ProveRequest, hosts_pb2.ProveReply)
 HOSTS_LIST_HOSTS = Method("wormfs.v1.Hosts/ListHosts", hosts_pb2.ListHostsRequest, hosts_pb2.ListHostsReply)
 HOSTS_PARDON = Method("wormfs.v1.Hosts/Pardon", hosts_pb2.PardonRequest, types_pb2.Empty)
