@@ -82,7 +82,7 @@ class NodeParts:
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
         )
         chunks.register(self.registry)
-        CatalogService(self.disks, self.pool).register(self.registry)
+        CatalogService(lambda: self.store, self.pool).register(self.registry)
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
         self.own_files = OwnFiles(config, self.disks)

@@ -3,13 +3,14 @@
 Files are written by the real code. What is faked is above them, at the calls of
 wormfs.metadata.log.disks that touch a log segment and at SQLite's commit: a sync notes how much of a
 segment survives a loss of power, and a full disk takes nothing that needs new space, chunks included. The
-live SQLite file is a cache; a loss of power may keep, cut, spoil or lose it.
+live SQLite file is a cache; a loss of power may keep, cut, spoil or lose it. A chunk may be lost until its
+folder is synced, and torn until it is synced itself.
 """
 
 import errno
 import shutil
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from random import Random
@@ -20,7 +21,10 @@ from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.sim.seams import replaced
+from wormfs.store import chunk_writer
+from wormfs.store.chunk_writer import ChunkWriter, Put
 from wormfs.store.disk import Disk
+from wormfs.system.durable import fsync_folder
 
 SECTOR_BYTES = 512
 AMPLE_BYTES = 1 << 40
@@ -36,6 +40,8 @@ class SimDisk:
         self._random = random
         self._durable_bytes: dict[Path, int] = {}  # of segments synced in this life, from their beginning
         self._fresh: set[Path] = set()  # segments made in this life whose folder entry may be lost
+        self.unsynced_names: set[Path] = set()  # of chunks
+        self.unsynced_chunks: set[Path] = set()
         folder.mkdir(parents=True)
         self.folders = (folder, folder.resolve())  # SQLite reports the real path
 
@@ -62,6 +68,8 @@ class SimDisk:
         self.was_full = self.is_full
         self._durable_bytes.clear()
         self._fresh.clear()
+        self.unsynced_names.clear()
+        self.unsynced_chunks.clear()
 
     def image(self) -> Path:
         """Copy all files as a killed process leaves them. Returns the folder of the copy."""
@@ -80,7 +88,22 @@ class SimDisk:
         for path in sorted((image / "metadata" / "log").glob("*.log")):
             done.append(self._tear(path, self.folder / path.relative_to(image)))
         done.append(self._spoil_state(state_path(image)))
+        for original in sorted(self.unsynced_names | self.unsynced_chunks):
+            if (path := image / original.relative_to(self.folder.absolute())).exists():
+                done.append(self._tear_chunk(path, original))
         return " ".join(done)
+
+    def _tear_chunk(self, path: Path, original: Path) -> str:
+        fates = ["chunk-kept"]
+        fates += ["chunk-gone"] * (original in self.unsynced_names)
+        fates += ["chunk-cut", "chunk-torn"] * (original in self.unsynced_chunks)
+        fate, data = self._random.choice(fates), path.read_bytes()
+        kept = data[: self._random.randrange(0, len(data) or 1, SECTOR_BYTES)]
+        if fate == "chunk-gone":
+            path.unlink()
+        elif fate != "chunk-kept":
+            path.write_bytes(kept if fate == "chunk-cut" else kept.ljust(len(data), b"\0"))
+        return fate
 
     def _tear(self, path: Path, original: Path) -> str:
         """Lose some of the bytes that were written after the last sync."""
@@ -118,6 +141,36 @@ class SimDisk:
 
 def _no_space(path: Path) -> OSError:
     return OSError(errno.ENOSPC, "No space left on device", path.name)
+
+
+def _chunk_fakes(holding: Callable[[Path], SimDisk | None]) -> tuple[tuple[Any, str, Any], ...]:
+    """Note which chunks a loss of power may harm."""
+    place, sync = ChunkWriter._place, ChunkWriter._sync
+
+    def place_noted(writer: ChunkWriter, put: Put) -> None:
+        place(writer, put)
+        if disk := holding(path := Path(put.path)):
+            if put.has_replaced:  # it was synced before, and the name has the old or the new chunk
+                disk.unsynced_chunks.discard(path)
+            else:
+                disk.unsynced_names.add(path)
+                disk.unsynced_chunks.add(path)
+
+    def sync_noted(writer: ChunkWriter, put: Put) -> None:
+        sync(writer, put)
+        if disk := holding(Path(put.path)):
+            disk.unsynced_chunks.discard(Path(put.path))
+
+    def sync_folder_noted(folder: str) -> None:
+        fsync_folder(folder)
+        if disk := holding(Path(folder)):
+            disk.unsynced_names -= {path for path in disk.unsynced_names if path.parent == Path(folder)}
+
+    return (
+        (ChunkWriter, "_place", place_noted),
+        (ChunkWriter, "_sync", sync_noted),
+        (chunk_writer, "fsync_folder", sync_folder_noted),
+    )
 
 
 @contextmanager
@@ -177,6 +230,6 @@ def faked_disks(disks: list[SimDisk]) -> Iterator[None]:
         (Disk, "_measure_space", measure_space),
     )
     with ExitStack() as stack:
-        for owner, name, value in fakes:
+        for owner, name, value in (*fakes, *_chunk_fakes(holding)):
             stack.enter_context(replaced(owner, name, value))
         yield

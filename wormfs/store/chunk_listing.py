@@ -40,7 +40,7 @@ def list_page(disk: Disk, after: bytes, limit: int, verify: bool, pool: BufferPo
     disk.require_online()
     chunks: list[ChunkInfo] = []
     for key, path in _walk(disk, after):
-        info = _inspect(disk, key, path, verify, pool)
+        info = inspect(disk, key, path, verify, pool)
         if info is not None:
             chunks.append(info)
             if len(chunks) >= limit:
@@ -56,7 +56,7 @@ def scan(disk: Disk, *, verify: bool = False) -> Iterator[ChunkInfo]:
     pool = BufferPool()
     disk.require_online()
     for key, path in _walk(disk, b""):
-        info = _inspect(disk, key, path, verify, pool)
+        info = inspect(disk, key, path, verify, pool)
         if info is not None:
             yield info
 
@@ -70,7 +70,7 @@ def check_chunks(disk: Disk, keys: Sequence[ChunkKey], verify: bool, pool: Buffe
     damaged = []
     for key in keys:
         path = f"{disk.chunks_path}/{layout.chunk_path(key)}"
-        info = _inspect(disk, key, path, verify, pool)
+        info = inspect(disk, key, path, verify, pool)
         if info is None:
             damaged.append(ChunkInfo(key, 0, path, f"{path}: is missing", None))
         elif info.problem:
@@ -110,7 +110,8 @@ def _names(disk: Disk, path: str) -> list[str]:
         raise disk.failure(error, "listing chunks") from error
 
 
-def _inspect(disk: Disk, key: ChunkKey, path: str, verify: bool, pool: BufferPool) -> ChunkInfo | None:
+def inspect(disk: Disk, key: ChunkKey, path: str, verify: bool, pool: BufferPool) -> ChunkInfo | None:
+    """What the file at `path` is worth as this chunk; None if there is none. Raises DiskError."""
     header: ChunkHeader | None = None
     problem = ""
     try:

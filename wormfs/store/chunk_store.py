@@ -1,16 +1,14 @@
 """All chunks on a node's disks: the store's interface for trio.
 
-Puts that arrive while a disk syncs share its next round (chunk_writer.py), so one thread hop and one set of
+Puts that arrive while a disk syncs share its next round (write_lane.py), so one thread hop and one set of
 syncs serve many chunks. There is no index: a chunk's path follows from its key, and its header says which
 chunk it is. The cache (open descriptors with parsed headers) can be dropped at any time.
 """
 
 import logging
 import resource
-import threading
-from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from time import perf_counter
 from typing import Final
@@ -21,7 +19,6 @@ from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.core.backoff import Backoff
 from wormfs.core.errors import (
     ChunkSizeError,
-    DiskError,
     InvalidError,
     NotFoundError,
     UnavailableError,
@@ -33,19 +30,18 @@ from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
 from wormfs.store import chunk_listing, chunk_reader, chunk_writer, layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
+from wormfs.store.catalog_folder import trim_catalog
 from wormfs.store.chunk_listing import ChunkInfo, ChunkPage
 from wormfs.store.chunk_reader import PATIENCE_S, ChunkData, OpenChunk
-from wormfs.store.chunk_writer import ChunkWriter, Put
+from wormfs.store.chunk_writer import Put
 from wormfs.store.disk import Disk, DiskStatus
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.speed_watch import SpeedWatch
-from wormfs.store.write_burst import WriteBurst
+from wormfs.store.write_lane import WriteLane
 from wormfs.system.worker import NodeWorker
 
 logger = logging.getLogger(__name__)
 
-_ROUND_CHUNKS_MAX: Final = 64
-_ROUND_MAX_BYTES: Final = 16 << 20
 _AMPLE_BYTES: Final = 16 << 30  # more than a burst writes
 _DESCRIPTOR_SHARE: Final = 4
 """The cache has at most one chunk (two descriptors) for this many descriptors that the process may open."""
@@ -64,31 +60,19 @@ class StoreOptions:
     readers_per_disk: int = 4  # threads; a hanging disk can hold no more
 
 
-@dataclass(slots=True, eq=False)
-class _QueuedPut:
-    put: Put
-    done: trio.Event = field(default_factory=trio.Event)
-
-
 class _Lane:
-    """One disk's queue of puts and its threads."""
+    """One disk's queues and threads."""
 
     def __init__(self, disk: Disk, options: StoreOptions) -> None:
         self.disk = disk
-        self.writer = ChunkWriter(disk)
-        self.waiting: deque[_QueuedPut] = deque()
-        self.lock = threading.Lock()  # held to take from `waiting`
-        self.round: list[_QueuedPut] | None = None  # the puts of the only round that may take more
-        self.writing: Sequence[_QueuedPut] = ()  # those that the thread has, even if they were given up
-        self.wake = trio.Event()
-        self.committers = DiskThreads(1)  # rounds of one disk never overlap
+        self.writes = WriteLane(disk, options.disk_timeout_s)
         # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
         # reference count instead of going back to the pool.
         self.readers = DiskThreads(options.readers_per_disk)
         self.others = trio.CapacityLimiter(2)  # deletes and lists, which must not wait for reads
         self.checks = trio.CapacityLimiter(1)  # health checks: a busy disk must not look like a hanging one
+        self.catalog = trio.CapacityLimiter(1)  # its trims, which must not wait for lists
         self.deletes = 0  # count of delete calls: shows a read that its chunk may be gone
-        self.burst = WriteBurst()
         self._patient = Backoff()
 
     def read_soon(self, chunk: OpenChunk, offset: int, length: int) -> ChunkData | None:
@@ -102,39 +86,9 @@ class _Lane:
             self._patient.failed()
         return found
 
-    def write_round(self, taken: list[_QueuedPut]) -> None:
-        self.writing = taken
-        try:
-            self.writer.write_round(self._take_puts(taken))
-        finally:
-            self.writing = ()
-
-    def unfinished(self) -> set[ChunkKey]:
-        """Chunks that may still appear on the disk."""
-        with self.lock:
-            return {each.put.header.key for each in (*self.waiting, *self.writing)}
-
-    def _take_puts(self, taken: list[_QueuedPut]) -> Iterator[Put]:
-        """For the round's thread: move puts into the round, also those that arrive while it writes."""
-        size_bytes = 0
-        while len(taken) < _ROUND_CHUNKS_MAX and size_bytes < _ROUND_MAX_BYTES:
-            with self.lock:
-                if not self.waiting or not self.disk.online or taken is not self.round:
-                    return
-                taken.append(self.waiting.popleft())
-            size_bytes += taken[-1].put.header.chunk_length_bytes
-            yield taken[-1].put
-
-    def fail_waiting(self, error: WormError) -> None:
-        with self.lock:
-            waiting, self.waiting = self.waiting, deque()
-        for each in waiting:
-            each.put.error = error
-            each.done.set()
-
 
 class ChunkStore:
-    """Chunks of one cluster on the disks given, by disk number. Puts need run() to be running."""
+    """Chunks of one cluster on the disks given, by disk number. Puts and deletes need run()."""
 
     def __init__(
         self,
@@ -168,24 +122,24 @@ class ChunkStore:
             raise InvalidError(f"{disk.path}: disk number {disk.number} is not free")
         lane = self._lanes[disk.number] = _Lane(disk, self._options)
         if self._nursery is not None:
-            self._nursery.start_soon(self._commit_rounds, lane)
+            self._nursery.start_soon(lane.writes.run)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Write rounds and watch the disks until cancelled; puts still waiting then fail."""
+        """Write and watch disks until cancelled. Then waiting puts fail, and deferred ones are flushed."""
         if self._nursery is not None:
             raise InvalidError("the chunk store is running already")
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 for lane in self._lanes.values():
-                    nursery.start_soon(self._commit_rounds, lane)
+                    nursery.start_soon(lane.writes.run)
                 nursery.start_soon(self._watch_disks, nursery)
                 nursery.start_soon(SpeedWatch(lambda: [lane.disk for lane in self._lanes.values()]).run)
                 task_status.started()
         finally:
             self._nursery = None
             for lane in self._lanes.values():
-                lane.fail_waiting(UnavailableError("the node is stopping"))
+                lane.writes.fail_waiting(UnavailableError("the node is stopping"))
             self._opened.clear()
 
     def close(self) -> None:
@@ -216,10 +170,22 @@ class ChunkStore:
 
     # --- chunks
 
-    async def put(self, disk: int, header: ChunkHeader, buffer: ChunkBuffer, *, replace: bool = True) -> None:
+    async def put(
+        self,
+        disk: int,
+        header: ChunkHeader,
+        buffer: ChunkBuffer,
+        *,
+        replace: bool = True,
+        defer: bool = False,
+        upkeep: bool = False,
+        catalog: bool = False,
+    ) -> int:
         """Store a chunk; it is durable on return. A repeated put of the same chunk is harmless.
 
         `replace=False`: raises ExistsError if the disk has this chunk already, with other bytes.
+        `defer`: return once the file system has it, with a ticket for flush(); else the ticket is 0.
+        `upkeep`: users' puts go first. `catalog`: the same, and the chunk is one of the catalog.
 
         The buffer still belongs to the caller, who must not change it meanwhile. After a cancellation the
         chunk may be stored, or not.
@@ -236,21 +202,17 @@ class ChunkStore:
             raise ChunkSizeError(f"{buffer.length_bytes} bytes for a chunk of {header.chunk_length_bytes}")
         if self._nursery is None:
             raise UnavailableError("the chunk store is not running")
-        waiting = _QueuedPut(Put(header, buffer, replace))
-        lane.waiting.append(waiting)
-        lane.wake.set()
         try:
-            await waiting.done.wait()
-        except trio.Cancelled:
-            with lane.lock:
-                if waiting in lane.waiting:
-                    lane.waiting.remove(waiting)
-                elif not waiting.done.is_set():
-                    buffer.disown()  # the round's thread may still write from it
-            raise
-        self.forget(disk, header.key)
-        if waiting.put.error is not None:
-            raise waiting.put.error
+            return await lane.writes.put(Put(header, buffer, replace, defer, upkeep, catalog))
+        finally:
+            self.forget(disk, header.key)
+
+    async def flush(self, disk: int, tickets: Sequence[int] = ()) -> None:
+        """Make deferred puts durable: those with these tickets, or all.
+
+        Raises StaleError if some may be lost, NotFoundError (no such disk).
+        """
+        await self._lane(disk).writes.flush(tickets)
 
     async def get(
         self, disk: int, chunk: ChunkKey, offset_bytes: int = 0, length_bytes: int = 0
@@ -292,7 +254,7 @@ class ChunkStore:
         """Wait some seconds at most for a burst of writes, unless space is short. Raises NotFoundError."""
         lane = self._lane(disk)
         if lane.disk.usable_bytes > _AMPLE_BYTES:
-            await lane.burst.wait()
+            await lane.writes.burst.wait()
 
     async def delete(self, disk: int, chunks: Sequence[ChunkKey]) -> list[ChunkKey]:
         """Delete chunks durably; return those that failed (all of them when the disk is offline).
@@ -304,9 +266,9 @@ class ChunkStore:
         for key in chunks:
             self.forget(disk, key)
         lane.deletes += 1
-        unfinished = lane.unfinished()
+        unfinished = lane.writes.unfinished()
         try:
-            return [key for key in chunks if key in unfinished] + await trio.to_thread.run_sync(
+            removal = await trio.to_thread.run_sync(
                 chunk_writer.delete_chunks,
                 lane.disk,
                 [key for key in chunks if key not in unfinished],
@@ -315,6 +277,16 @@ class ChunkStore:
             )
         finally:
             lane.deletes += 1
+        if removal.folders:
+            await lane.writes.sync_removal(removal)
+        return [key for key in chunks if removal.error is not None or key in unfinished]
+
+    async def trim_catalog(self, disk: int, series: int, number: int) -> int:
+        """As catalog_folder.trim_catalog(). Raises NotFoundError, too."""
+        lane = self._lane(disk)
+        return await trio.to_thread.run_sync(
+            trim_catalog, lane.disk, series, number, limiter=lane.catalog, abandon_on_cancel=True
+        )
 
     async def list(self, disk: int, after: bytes = b"", limit: int = 0, verify: bool = False) -> ChunkPage:
         """Return a page of the disk's chunks in path order, after the cursor `after`; limit 0: 1,000.
@@ -375,36 +347,6 @@ class ChunkStore:
     def _forget_disk(self, disk: int) -> None:
         for name in [name for name in self._opened if name[0] == disk]:
             del self._opened[name]
-
-    async def _commit_rounds(self, lane: _Lane) -> None:
-        while True:
-            if not lane.disk.online:
-                lane.fail_waiting(DiskError(f"{lane.disk.path}: offline: {lane.disk.problem}"))
-            if not lane.waiting:
-                lane.wake = trio.Event()
-                await lane.wake.wait()
-                continue
-            await trio.lowlevel.checkpoint_if_cancelled()
-            await self._commit_round(lane)
-
-    async def _commit_round(self, lane: _Lane) -> None:
-        taken: list[_QueuedPut] = []
-        lane.round = taken
-        # A round that has begun is finished even when the node stops, but with a time limit.
-        with trio.move_on_after(self._options.disk_timeout_s, shield=True) as patience:
-            await lane.committers.run(lane.write_round, taken)
-        if patience.cancelled_caught:
-            with lane.lock:  # from now on the thread takes no put, even if the disk comes back
-                lane.round = None
-                lane.disk.fail(
-                    f"no answer to a write within {self._options.disk_timeout_s:g} s", may_return=True
-                )
-            for each in taken:
-                each.put.buffer.disown()
-                each.put.error = DiskError(f"{lane.disk.path}: offline: {lane.disk.problem}")
-        lane.burst.wrote(sum(each.put.header.chunk_length_bytes for each in taken))
-        for each in taken:
-            each.done.set()
 
     async def _watch_disks(self, nursery: trio.Nursery) -> None:
         def check() -> None:

@@ -1,14 +1,17 @@
-"""Writing and deleting chunks durably. Synchronous: one call is one thread hop for many chunks.
+"""Writing and deleting chunks. Synchronous: one call is one thread hop for many chunks.
 
-A round of puts on one disk (only one runs at a time):
-  1. write each chunk to a temp file (long ones with O_DIRECT, where it works),
-  2. fdatasync each, 3. rename each to its place, making folders,
-  4. fsync each folder whose entries changed, once.
+A round on one disk (only one runs at a time):
+  1. write each new chunk to a temp file (long ones with O_DIRECT, where it works),
+  2. send the data of all chunks to the disk, and wait for it,
+  3. rename each new chunk to its place, making folders,
+  4. fsync each folder whose entries changed, 5. fdatasync each chunk.
 
-The puts of a round are answered only after all steps. This order is right on any file system. Others (rename
-before sync, direct creation without O_TMPFILE, syncfs) were within 10 % of its speed on ext4 with six disks.
-After a crash at any step there is a temp file, which the next start removes, or a complete chunk whose put
-was not answered, which is garbage by its stripe id. A torn chunk is never in place.
+Steps 4 and 5 make it right on any file system. Steps 2 and 3 leave nothing to write but the journal, so on
+XFS and ext4 the first fsync commits all, and the other syncs find nothing to do. Folders come first because
+later puts change them again.
+
+A deferred put does steps 1 and 3 at once, and the others in a later round. So a power cut may tear a chunk
+that was never reported as durable. A chunk that replaces another is synced before its rename.
 """
 
 import contextlib
@@ -17,6 +20,7 @@ import fcntl
 import filecmp
 import itertools
 import os
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -31,20 +35,23 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.model.patches import is_pack
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
-from wormfs.store.buffer_pool import PAGE_BYTES, ChunkBuffer, round_up
+from wormfs.store.buffer_pool import PAGE_BYTES, BufferPool, ChunkBuffer, round_up
+from wormfs.store.chunk_listing import inspect
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
 from wormfs.store.disk import Disk
+from wormfs.store.turns import Rank
+from wormfs.system import linux
 from wormfs.system.durable import fsync_folder, sync_file_system
 
 _MKDIR_TRIES: Final = 100
 _FEW_INODES: Final = 100_000
 """On a file system with fewer inodes, the up to 1,000 top folders count, and empty ones are removed."""
-_FOLDERS_SYNCED_SINGLY_MAX: Final = 16
-"""More changed folders than this are made durable by one syncfs instead."""
+_FOLDERS_SYNCED_SINGLY_MAX: Final = 64
+"""A delete that changes more folders makes them durable by one syncfs instead."""
 
 
 @dataclass(slots=True, eq=False)
@@ -53,47 +60,121 @@ class Put:
 
     header: ChunkHeader
     buffer: ChunkBuffer
-    replace: bool = True  # False: fail if the chunk is there already
+    replace: bool = True  # False: fail if another chunk is there already
+    is_deferred: bool = False
+    is_upkeep: bool = False
+    is_catalog: bool = False
     error: WormError | None = None
     descriptor: int = -1
     temporary: str = ""
+    path: str = ""  # once it is in place
+    is_direct: bool = False
+    has_replaced: bool = False
+
+    def __del__(self) -> None:
+        self.close()  # the disk hung or failed before the chunk's round
+
+    def close(self) -> None:
+        """Close the chunk's file."""
+        descriptor, self.descriptor = self.descriptor, -1
+        if descriptor >= 0:
+            with contextlib.suppress(OSError):  # its sync has reported the error, or nobody relies on it
+                os.close(descriptor)
+
+    @property
+    def length_bytes(self) -> int:
+        """Of the chunk's data."""
+        return self.header.chunk_length_bytes
+
+    @property
+    def is_long(self) -> bool:
+        """False for packs and short chunks. They stay cached: other machines often read them soon."""
+        return self.length_bytes >= DIRECT_READ_MIN_BYTES and not is_pack(self.header.stripe_index)
+
+    @property
+    def continues_a_file(self) -> bool:
+        """Whether it is a long chunk behind the first stripe of a file."""
+        return self.is_long and 0 < self.header.stripe_index < OVERLAY_FIRST_INDEX
+
+    @property
+    def rank(self) -> Rank:
+        """How urgent it is."""
+        if self.is_upkeep or self.is_catalog:
+            return Rank.BACKGROUND
+        return Rank.STREAM if self.is_long else Rank.SMALL
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
+class Removal:
+    """Deleted chunks: the folders that a round has yet to sync, and the result."""
+
+    folders: list[str] = field(default_factory=list)
+    error: WormError | None = None
+
+
 class ChunkWriter:
-    """Writes rounds on one disk."""
+    """Writes on one disk. One thread may call `place_unflushed` while another calls `write_round`."""
 
-    disk: Disk
-    unsynced: set[str] = field(default_factory=set)  # folders whose new entries are not durable yet
-    _names: "itertools.count[int]" = field(default_factory=itertools.count)
+    def __init__(self, disk: Disk) -> None:
+        self.disk = disk
+        self._names = itertools.count()
+        self._placing = threading.Lock()  # held to add a name below `chunks`, and for `_parents`
+        self._parents: dict[str, None] = {}  # folders with new folders in them that are not durable yet
 
-    def write_round(self, arriving: Iterable[Put]) -> None:
-        """Make the puts durable. Each put's `error` has the result. Never raises WormError."""
-        puts = []
+    def place_unflushed(self, arriving: Iterable[Put]) -> None:
+        """Put chunks under their names, for a later round. Each put's `error` has the result."""
         for put in arriving:
-            puts.append(put)
-            self._attempt(put, self._write, "writing a chunk", put.buffer.length_bytes)
-        for put in puts:
-            if put.error is None:
-                self._attempt(put, self._sync, "syncing a chunk")
-        for put in puts:
-            if put.error is None:
-                self._attempt(put, self._place, "placing a chunk")
+            self._attempt(put, self._write, "writing a chunk", put.length_bytes)
+            self._attempt(put, self._place, "placing a chunk")
+            if put.error is not None:
+                self._clean_up(put)
+
+    def write_round(
+        self, arriving: Iterable[Put], placed: Sequence[Put] = (), removals: Sequence[Removal] = ()
+    ) -> None:
+        """Make new puts, deferred ones and deletes durable. Each `error` has the result."""
+        new = []
+        for put in arriving:
+            new.append(put)
+            self._attempt(put, self._write, "writing a chunk", put.length_bytes)
+        puts = [*placed, *(put for put in new if put.error is None)]
+        cached_bytes = sum(put.length_bytes for put in puts if not put.is_direct)
         error: WormError | None = None
         try:
             self.disk.require_online()
-            if any(put.error is None for put in puts):
-                self._sync_folders()
+            with self.disk.writes.timing(expected_s(2 + len(new), cached_bytes)):
+                self._commit(puts, [folder for removal in removals for folder in removal.folders])
+            self.disk.require_online()
         except OSError as failed:
-            error = self.disk.failure(failed, "syncing a folder")
+            self.disk.lapses += 1
+            error = self.disk.failure(failed, "syncing chunks")
         except WormError as failed:
             error = failed
-        for put in puts:
+        for put in (*placed, *new):
             self._clean_up(put)
-            # If the disk has failed, all puts of the round fail, even those that had worked.
-            put.error = put.error or error
+            put.error = put.error or error  # after a failed sync nothing of the round can be trusted
+        for removal in removals:
+            removal.error = error
+
+    def _commit(self, puts: Sequence[Put], folders: Sequence[str]) -> None:
+        for wait in (False, True):  # a file system allocates blocks in the order of the first pass
+            for put in puts:
+                linux.write_out(put.descriptor, wait=wait)
+        for put in puts:
+            if not put.path:
+                self._attempt(put, self._place, "placing a chunk")
+        puts = [put for put in puts if put.error is None]
+        if puts or folders:
+            self._sync_folders([*(os.path.dirname(put.path) for put in puts), *folders])
+        for put in puts:
+            if not put.has_replaced:
+                self._sync(put)
+            if put.is_long and not put.is_direct:
+                os.posix_fadvise(put.descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def _attempt(self, put: Put, step: Callable[[Put], None], doing: str, length_bytes: int = 0) -> None:
+        if put.error is not None:
+            return
         try:
             self.disk.require_online()
             with self.disk.writes.timing(expected_s(1, length_bytes)):
@@ -119,9 +200,9 @@ class ChunkWriter:
         region[: len(packed)] = packed
         put.temporary = f"{self.disk.temporary_path}/{next(self._names):x}"
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        # Packs and short chunks stay in the page cache: other machines often read new small files soon.
-        is_long = header.chunk_length_bytes >= DIRECT_READ_MIN_BYTES and not is_pack(header.stripe_index)
-        direct_bytes = length - length % PAGE_BYTES if self.disk.direct and is_long else 0
+        # In the page cache, chunks get their blocks only in their round, which sorts them by file.
+        put.is_direct = self.disk.direct and put.is_long and not (put.is_deferred and self.disk.spins)
+        direct_bytes = length - length % PAGE_BYTES if put.is_direct else 0
         put.descriptor = os.open(put.temporary, flags | (os.O_DIRECT if direct_bytes else 0), 0o600)
         self._write_all(put.descriptor, region[:direct_bytes], 0)
         if 0 < direct_bytes < length:  # to pad and truncate would make the kernel read the last block back
@@ -140,112 +221,121 @@ class ChunkWriter:
                 fcntl.fcntl(descriptor, fcntl.F_SETFL, flags & ~os.O_DIRECT)
 
     def _sync(self, put: Put) -> None:
-        os.fdatasync(put.descriptor)
+        try:
+            os.fdatasync(put.descriptor)
+        except OSError:
+            self.disk.lapses += 1
+            raise
 
     def _place(self, put: Put) -> None:
-        chunks = self.disk.chunks_path
-        folder = layout.file_folder(put.header.file)
-        target = f"{chunks}/{folder}/{layout.chunk_name(put.header.key)}"
-        is_taken = not put.replace and os.path.lexists(target)  # nobody else places chunks on this disk now
-        if is_taken and not filecmp.cmp(put.temporary, target, shallow=False):
-            raise ExistsError(f"the disk has chunk {put.header.chunk_index} of this stripe already")
+        with self._placing:
+            key = put.header.key
+            if put.is_catalog:
+                target = f"{self.disk.path}/{layout.CATALOG_NAME}/{layout.catalog_name(key)}"
+            else:
+                target = f"{self.disk.chunks_path}/{layout.chunk_path(key)}"
+            if os.path.lexists(target):
+                if not put.replace and not self._may_repeat(put, target):
+                    raise ExistsError(f"the disk has chunk {key.index} of this stripe already")
+                self._sync(put)
+                put.has_replaced = True
+            self._rename(put.temporary, target)
+            put.temporary, put.path = "", target
+
+    def _may_repeat(self, put: Put, target: str) -> bool:
+        """Whether the file is this chunk, or what a power cut may have left of it."""
+        if filecmp.cmp(put.temporary, target, shallow=False):
+            return True
+        found = inspect(self.disk, put.header.key, target, True, BufferPool())
+        return found is None or (bool(found.problem) and found.header in (None, put.header))
+
+    def _rename(self, source: str, target: str) -> None:
         for _ in range(_MKDIR_TRIES):
             try:
-                os.rename(put.temporary, target)
+                os.rename(source, target)
             except FileNotFoundError:
                 if not self.disk.is_there():
                     raise
-                # First chunk of the file here; or a delete removed the empty folder just now.
-                self._make_folder(folder)
+                # The folder's first chunk; or a delete removed the empty folder just now.
+                self._make_folders(os.path.dirname(target))
             else:
-                put.temporary = ""
-                self.unsynced.add(f"{chunks}/{folder}")
                 return
         raise UnavailableError(f"{target}: its folder vanished {_MKDIR_TRIES} times while placing the chunk")
 
-    def _make_folder(self, folder: str) -> None:
-        chunks = self.disk.chunks_path
-        top = f"{chunks}/{folder[:3]}"
-        with contextlib.suppress(FileExistsError):
-            os.mkdir(top, 0o700)
-            self.unsynced.add(chunks)
+    def _make_folders(self, folder: str) -> None:
+        top = os.path.dirname(folder)
+        if os.path.dirname(top) == self.disk.chunks_path:
+            with contextlib.suppress(FileExistsError):
+                os.mkdir(top, 0o700)
+                self._parents[self.disk.chunks_path] = None
         with contextlib.suppress(FileExistsError, FileNotFoundError):  # a delete may remove `top` again
-            os.mkdir(f"{chunks}/{folder}", 0o700)
-            self.unsynced.add(top)
+            os.mkdir(folder, 0o700)
+            self._parents[top] = None
 
-    def _sync_folders(self) -> None:
-        for folder in list(self.unsynced):
-            try:
-                with self.disk.writes.timing(expected_s(1)):
-                    fsync_folder(folder)
-            except FileNotFoundError:
-                if not self.disk.is_there():
-                    raise
-                # All chunks of that file were deleted meanwhile.
-            self.unsynced.discard(folder)
+    def _sync_folders(self, folders: Sequence[str]) -> None:
+        with self._placing:
+            changed = dict.fromkeys([*folders, *self._parents])
+            if len(changed) > 1 or self._parents:
+                # Deferred puts wait meanwhile: else each folder that they change costs another commit.
+                for folder in changed:
+                    self._sync_nearest(folder)
+                self._parents.clear()
+                return
+        self._sync_nearest(folders[0])
+
+    def _sync_nearest(self, folder: str) -> None:
+        """Sync a folder. If a delete has removed it, that changed the folder above: sync this one."""
+        try:
+            fsync_folder(folder)
+        except FileNotFoundError:
+            if folder == self.disk.chunks_path or not self.disk.is_there():
+                raise
+            self._sync_nearest(os.path.dirname(folder))
 
     def _clean_up(self, put: Put) -> None:
-        if put.descriptor >= 0:
-            os.close(put.descriptor)
-            put.descriptor = -1
+        put.close()
         if put.temporary and self.disk.online:
             with contextlib.suppress(OSError):
                 os.unlink(put.temporary)
 
 
-def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> list[ChunkKey]:
-    """Delete chunks durably and return those that could not be; absent ones count as deleted.
+def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> Removal:
+    """Delete chunks, and folders that they leave empty; absent chunks count as deleted.
 
-    File folders left empty go too. Never raises WormError.
+    Never raises WormError.
     """
-    wanted = list(keys)
-    failed: list[ChunkKey] = []
     try:
         disk.require_online()
         changed: dict[str, None] = {}
-        for key in wanted:
-            folder = f"{disk.chunks_path}/{layout.file_folder(key.file)}"
+        for key in keys:
+            path = f"{disk.chunks_path}/{layout.chunk_path(key)}"
             with contextlib.suppress(FileNotFoundError):
-                os.unlink(f"{folder}/{layout.chunk_name(key)}")
-                changed[folder] = None
+                os.unlink(path)
+                changed[os.path.dirname(path)] = None
         if not changed and not disk.is_there():
             raise FileNotFoundError(errno.ENOENT, "the folder is gone")
-        _sync_deleted(disk, list(changed))
-    except OSError as error:
-        disk.failure(error, "deleting chunks")
-        failed = wanted
-    except DiskError:
-        failed = wanted
-    return failed
-
-
-def _sync_deleted(disk: Disk, folders: Sequence[str]) -> None:
-    to_sync: dict[str, None] = {}
-    for folder in folders:
-        try:
-            os.rmdir(folder)
-        except OSError as error:
-            if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.ENOENT):
-                raise
-            to_sync[folder] = None
-        else:
-            top = os.path.dirname(folder)
-            if 0 < disk.total_inodes < _FEW_INODES:
-                with contextlib.suppress(OSError):  # mostly it is not empty
-                    os.rmdir(top)
-            to_sync[top] = None
-    if len(to_sync) > _FOLDERS_SYNCED_SINGLY_MAX:
+        folders = list(dict.fromkeys(_remove_if_empty(disk, folder) for folder in changed))
+        if len(folders) <= _FOLDERS_SYNCED_SINGLY_MAX:
+            return Removal(folders)
         sync_file_system(disk.path)
-        return
-    for folder in to_sync:
-        _sync_nearest(folder, disk.chunks_path)
+    except OSError as error:
+        disk.lapses += 1
+        return Removal(error=disk.failure(error, "deleting chunks"))
+    except DiskError as error:
+        return Removal(error=error)
+    return Removal()
 
 
-def _sync_nearest(folder: str, root: str) -> None:
-    """Sync a folder. If a delete has removed it, that changed an entry of the folder above: sync this one."""
+def _remove_if_empty(disk: Disk, folder: str) -> str:
+    """Returns the folder to sync."""
     try:
-        fsync_folder(folder)
-    except FileNotFoundError:
-        if folder == root:
+        os.rmdir(folder)
+    except OSError as error:
+        if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.ENOENT):
             raise
-        _sync_nearest(os.path.dirname(folder), root)
+        return folder
+    top = os.path.dirname(folder)
+    if 0 < disk.total_inodes < _FEW_INODES:
+        with contextlib.suppress(OSError):  # mostly it is not empty
+            os.rmdir(top)
+    return top

@@ -21,7 +21,7 @@ from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.store import layout
 from wormfs.store.io_meter import IoMeter
-from wormfs.system import spares
+from wormfs.system import block_devices, spares
 from wormfs.system.durable import NO_SPACE, new_name, spare_name, sync_file_system, write_file
 
 logger = logging.getLogger(__name__)
@@ -34,6 +34,9 @@ _CHUNK_INODES: Final = 3  # the chunk, and at most two folders
 _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 """So much of the metadata's need is covered by the space that placement keeps free on every disk."""
 _PROBE_NAME: Final = "probe"
+_FIRST_PROBES: Final = 3
+_SPINNING_SYNC_MIN_S: Final = 0.002
+"""Half a turn of the fastest drives. Many virtual and USB disks say that they rotate, and sync sooner."""
 _TEST_SYNCS: Final = 2
 _TEST_BYTES: Final = 1 << 20  # for each sync
 _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
@@ -83,6 +86,8 @@ class Disk:
         self.may_return = False
         self.direct = False  # O_DIRECT works here
         self.io_errors = 0  # each took the disk offline
+        self.lapses = 0  # how often it went offline or a sync failed: unflushed chunks may be lost
+        self.spins = False  # seeks are slow here
         self.probes_s: deque[float] = deque(maxlen=8)  # how long test writes took; the node takes them out
         self.reads, self.writes = IoMeter(), IoMeter()
         self.slowness = 0.0  # speed_watch.py sets this and the next
@@ -247,6 +252,7 @@ class Disk:
     def fail(self, problem: str, *, may_return: bool = False) -> None:
         """Take the disk offline; the first problem is kept."""
         if self.online:
+            self.lapses += 1
             self.online = False
             self.problem = problem
             self.may_return = may_return
@@ -337,8 +343,12 @@ class Disk:
         for name in os.listdir(self.temporary_path):
             with suppress(FileNotFoundError):  # a write that hung may be ending just now
                 os.unlink(f"{self.temporary_path}/{name}")
+        self.spins = block_devices.rotates(os.stat(self.path).st_dev)
         try:
             self._probe()  # a disk that cannot be written is not opened, unless it is only full
+            for _ in range(_FIRST_PROBES):
+                if self.spins:
+                    self._probe()
         except OSError as error:
             if error.errno not in NO_SPACE:
                 raise
@@ -370,7 +380,9 @@ class Disk:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         try:
             os.write(descriptor, b"probe")
+            began_s = perf_counter()
             os.fsync(descriptor)
+            self.spins &= perf_counter() - began_s >= _SPINNING_SYNC_MIN_S
         finally:
             os.close(descriptor)
             os.unlink(path)

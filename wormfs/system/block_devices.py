@@ -1,6 +1,7 @@
 """The kernel's counters of a block device. They tell a busy disk from one that hangs."""
 
 import os
+from pathlib import Path
 from typing import NamedTuple
 
 _SECTOR_BYTES = 512
@@ -22,3 +23,14 @@ def completed(device: int) -> Completed | None:
     except (OSError, ValueError):
         return None
     return Completed(reads, writes, (read_sectors + written_sectors) * _SECTOR_BYTES)
+
+
+def rotates(device: int) -> bool:
+    """Whether the kernel takes the device for a spinning disk. `device`: st_dev. False if that is unknown."""
+    node = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve()
+    if (node / "partition").exists():
+        node = node.parent
+    try:  # virtio disks say 1, whatever is behind them
+        return not node.name.startswith("vd") and (node / "queue/rotational").read_bytes().strip() == b"1"
+    except OSError:
+        return False

@@ -4,6 +4,7 @@ A Python has only what the headers had where it was built, and conda-forge build
 """
 
 import ctypes
+import errno
 import os
 from pathlib import Path
 
@@ -12,6 +13,7 @@ P_PIDFD = 3
 TCP_NOTSENT_LOWAT = 25
 """For setsockopt (linux/tcp.h)."""
 _RWF_NOWAIT = 8  # linux/fs.h
+_SYNC_FILE_RANGE_WRITE, _SYNC_FILE_RANGE_WRITE_AND_WAIT = 2, 7  # linux/fs.h
 _MFD_CLOEXEC = 1  # linux/memfd.h
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on every architecture but Alpha and MIPS
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
@@ -42,6 +44,17 @@ def pread_nowait(descriptor: int, into: bytearray, position: int) -> int:
     target = (ctypes.c_char * len(into)).from_buffer(into)
     vector = (ctypes.c_size_t * 2)(ctypes.addressof(target), len(into))  # struct iovec
     return _checked(_libc.preadv64v2(descriptor, vector, 1, ctypes.c_int64(position), _RWF_NOWAIT))
+
+
+def write_out(descriptor: int, *, wait: bool) -> None:
+    """Send a file's dirty pages to the disk (sync_file_range). This makes nothing durable.
+
+    Raises OSError; a later fsync does not report this error again.
+    """
+    flags = _SYNC_FILE_RANGE_WRITE_AND_WAIT if wait else _SYNC_FILE_RANGE_WRITE
+    result = _libc.sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), flags)
+    if result and ctypes.get_errno() not in (errno.ENOSYS, errno.EOPNOTSUPP):
+        _checked(result)
 
 
 def bind_mount(source: Path, target: Path, *, read_only: bool) -> None:

@@ -197,7 +197,9 @@ class Fsck:
                     yield self._problem("damaged-chunk", line)
                     continue
                 rows.append((key.stripe_id, disk, key.index, key.file, bool(info.problem)))
-                if info.problem:
+                if info.problem and not self._is_in_transit(
+                    disk, key.stripe_id
+                ):  # a power cut may tear those
                     self._found_damaged(disk, key)
                     await trio.lowlevel.checkpoint()  # that may have read the whole map of a long file
                     yield self._problem("damaged-chunk", f"disk {disk}: {info.problem}")
@@ -453,12 +455,14 @@ class Fsck:
                     f"{self._called(inode)}: not readable until disks are back: {counted(waiting, 'stripe')}",
                 )
 
+    def _is_in_transit(self, disk: int, stripe_id: int) -> bool:
+        """Whether a chunk is not committed yet, or is to be collected."""
+        return self._machine.content.is_allocated(stripe_id) or self._machine.garbage.has(disk, stripe_id)
+
     def _has_use(self, place: _Place) -> bool:
         """Whether the chunk may be there: being written, to be collected, or committed meanwhile."""
         stripe_id = place.key.stripe_id
-        if self._machine.content.is_allocated(stripe_id):
-            return True
-        if self._machine.garbage.has(place.disk, stripe_id):
+        if self._is_in_transit(place.disk, stripe_id):
             return True
         stripe = self._machine.content.stripe_by_id(place.key.file, stripe_id)
         return stripe is not None and stripe.disks[place.key.index : place.key.index + 1] == (place.disk,)

@@ -190,7 +190,7 @@ async def one_node(
     ChunkService(lambda: store, store.pool, Drain(), lambda disk, key: damaged.append((disk, key))).register(
         registry
     )
-    CatalogService(disks, store.pool).register(registry)
+    CatalogService(lambda: store, store.pool).register(registry)
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(machine.keeper.run)

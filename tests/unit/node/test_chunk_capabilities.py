@@ -13,7 +13,7 @@ from wormfs.codec.checksums import block_checksums
 from wormfs.core.auth.access import EVERYTHING, Principal
 from wormfs.core.auth.capabilities import issue
 from wormfs.core.auth.rights import CapabilityKey, ShareGrant
-from wormfs.core.errors import CapabilityError, ExistsError
+from wormfs.core.errors import CapabilityError, ExistsError, InvalidError, StaleError
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
 from wormfs.rpc import methods as m
@@ -36,7 +36,9 @@ class Node:
         buffer = HeapBuffer(bytearray(data)) if data else None
         return await handler(RequestContext(None, "stream", who), request, buffer)
 
-    async def put(self, who: Principal, data: bytes, capability: bytes = b"", index: int = 0) -> None:
+    async def put(
+        self, who: Principal, data: bytes, capability: bytes = b"", index: int = 0, **more: Any
+    ) -> Any:
         request = chunk_pb2.PutChunkRequest(
             cluster_id=CLUSTER,
             disk=1,
@@ -48,8 +50,9 @@ class Node:
             stripe_length_bytes=len(data),
             checksums=block_checksums(data),
             capability=capability,
+            **more,
         )
-        await self.call(m.CHUNKS_PUT_CHUNK, request, who, data)
+        return await self.call(m.CHUNKS_PUT_CHUNK, request, who, data)
 
     async def get(self, who: Principal, capability: bytes = b"") -> bytes:
         chunk = chunk_pb2.ChunkId(file=FILE, stripe_id=STRIPE, index=0)
@@ -80,6 +83,19 @@ BOUND = Principal("10.0.0.2:1", f"wormfs://c/{LAPTOP}", grants={SHARE: ShareGran
 async def test_who_may_use_all_files_needs_no_capability(node: Node) -> None:
     await node.put(WHOLE, OLD)
     assert await node.get(WHOLE) == OLD
+
+
+async def test_only_a_deferred_put_gets_a_ticket(node: Node) -> None:
+    async def flush(*tickets: int) -> None:
+        await node.call(m.CHUNKS_FLUSH_CHUNKS, chunk_pb2.FlushChunksRequest(disk=1, tickets=tickets), BOUND)
+
+    assert (await node.put(WHOLE, OLD, index=1)).ticket == 0
+    ticket = (await node.put(WHOLE, OLD, defer_flush=True)).ticket
+    await flush(ticket)
+    with pytest.raises(StaleError):
+        await flush(ticket + 1)
+    with pytest.raises(InvalidError):
+        await flush(*[ticket] * 1001)
 
 
 async def test_only_nodes_replace_a_chunk_with_other_bytes(node: Node) -> None:

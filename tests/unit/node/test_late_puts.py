@@ -85,3 +85,17 @@ async def test_what_a_node_takes_that_was_restarted_since_is_named_and_collected
         assert await world.fsck(collect_unknown=True) == ["collected"]
         assert await world.fsck() == []
         assert await world.read(inode) == CONTENT
+
+
+async def test_fsck_passes_over_a_torn_chunk_that_was_never_committed(tmp_path: Path) -> None:
+    async with one_node(tmp_path) as world:
+        inode = await world.write_file(CONTENT, DISKS)
+        request = metadata_pb2.AllocateStripesRequest(inode=inode, count=1)
+        request.caller.session_id = world.machine.sessions.open(SESSION_LABEL)
+        place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=2, m=1, disks=DISKS)
+        reply: Any = world.machine.allocate(request, [place]).reply
+        torn = world.store.chunk_path(1, ChunkKey(inode, reply.stripes[0].stripe_id, 0))
+        torn.write_bytes(bytes(100))
+        assert await world.fsck() == []
+        world.machine.sessions.close_labelled(SESSION_LABEL)
+        assert await world.fsck() == []

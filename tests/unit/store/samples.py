@@ -43,13 +43,18 @@ def open_disk(path: Path, number: int = 1, *, reserve_bytes: int | None = None) 
 async def put(store: ChunkStore, key: ChunkKey, length: int, disk: int = 1) -> bytes:
     """Store the key's data and return it."""
     data = content_of(key, length)
-    buffer = store.pool.acquire(length)
+    await put_as(store, header_of(key, data), data, disk)
+    return data
+
+
+async def put_as(store: ChunkStore, header: ChunkHeader, data: bytes, disk: int = 1, **how: bool) -> int:
+    """Store a chunk and return its ticket."""
+    buffer = store.pool.acquire(len(data))
     try:
         buffer.data[:] = data
-        await store.put(disk, header_of(key, data), buffer)
+        return await store.put(disk, header, buffer, **how)
     finally:
         buffer.release()
-    return data
 
 
 async def get(store: ChunkStore, key: ChunkKey, offset: int = 0, length: int = 0, disk: int = 1) -> bytes:

@@ -1,11 +1,8 @@
 """The Chunks service: this node's disks, over streams and gRPC."""
 
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
-
-import trio
 
 from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.core.auth import capabilities
@@ -21,7 +18,6 @@ from wormfs.core.errors import (
     WrongClusterError,
 )
 from wormfs.core.lru import LruDict
-from wormfs.core.pacing import BUSY_BYTES_S
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.meter import Meter
@@ -35,7 +31,7 @@ from wormfs.store.chunk_listing import ChunkInfo
 from wormfs.store.chunk_store import ChunkStore
 
 _REMEMBERED_DELETES = 200_000
-_REBUILT_BESIDE_USERS = 4
+_TICKETS_MAX = 1000
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
 _ECHO_MAX_BYTES = 64 << 10
@@ -58,6 +54,13 @@ def header_from(request: chunk_pb2.PutChunkRequest, length_bytes: int) -> ChunkH
         checksums=request.checksums,
         compressed=request.compressed,
     )
+
+
+def joined(store: ChunkStore | None) -> ChunkStore:
+    """A node's store. Raises UnavailableError while it has none."""
+    if store is None:
+        raise UnavailableError("this node has not joined its cluster yet; its log says why")
+    return store
 
 
 def _info_message(info: ChunkInfo) -> chunk_pb2.ChunkInfo:
@@ -108,12 +111,16 @@ class ChunkService:
         self._found_damaged = found_damaged  # called with chunks that should be there and cannot be read
         self._keys = keys  # of capabilities, as this node knows them now
         self._users = Meter()
-        self._beside_users = trio.CapacityLimiter(_REBUILT_BESIDE_USERS)
+        self._defers = True
         self.counts = ChunkCounts()
         self._deleted = LruDict[tuple[int, ChunkKey], None](_REMEMBERED_DELETES)
 
     def register(self, registry: Registry, *, rebuilds: bool = True) -> None:
-        """Add the handlers. `rebuilds=False`: for a hosted node, which may not read from other nodes."""
+        """Add the handlers. `rebuilds=False`: for a hosted node, which may not read from other nodes.
+
+        Such a node also flushes each put: nobody sends FlushChunks to it (rpc/hosted_rules.py).
+        """
+        self._defers = rebuilds
         registry.add(
             m.CHUNKS_PUT_CHUNK,
             self._put,
@@ -131,10 +138,7 @@ class ChunkService:
             registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
 
     def _store(self) -> ChunkStore:
-        store = self._get_store()
-        if store is None:
-            raise UnavailableError("this node has not joined its cluster yet; its log says why")
-        return store
+        return joined(self._get_store())
 
     def _check_capability(
         self,
@@ -166,12 +170,15 @@ class ChunkService:
                     f"the chunk is for cluster {request.cluster_id}, this node belongs to {store.cluster_id}"
                 )
             header = header_from(request, buffer.length_bytes)
-            name = (request.disk, header.key)
+            name, ticket = (request.disk, header.key), 0
             if name not in self._deleted:
                 with self._drain.work():
                     # A client that could replace chunks could change sealed files and snapshots.
                     replace = Permission.SERVE in context.principal.permissions
-                    await store.put(request.disk, header, buffer, replace=replace)
+                    defer = request.defer_flush and self._defers
+                    ticket = await store.put(
+                        request.disk, header, buffer, replace=replace, defer=defer, upkeep=request.upkeep
+                    )
             if name in self._deleted:  # before, or while it was written
                 await store.delete(request.disk, [header.key])
                 raise StaleError(f"stripe {header.stripe_id} was given up before its chunk arrived")
@@ -180,17 +187,16 @@ class ChunkService:
         self.counts.written += 1
         self.counts.written_bytes[request.upkeep] += header.chunk_length_bytes
         if request.upkeep:
-            return chunk_pb2.PutChunkReply(users_bytes_s=self._users.bytes_s())
+            return chunk_pb2.PutChunkReply(users_bytes_s=self._users.bytes_s(), ticket=ticket)
         self._users.note(header.chunk_length_bytes)
-        return chunk_pb2.PutChunkReply()
+        return chunk_pb2.PutChunkReply(ticket=ticket)
 
     async def _flush(
         self, _: RequestContext, request: chunk_pb2.FlushChunksRequest, __: DataBuffer | None
     ) -> chunk_pb2.FlushChunksReply:
-        if not self._store().serves(request.disk):
-            raise NotFoundError(f"this node has no disk {request.disk}")
-        if request.tickets:
-            raise StaleError(f"disk {request.disk} gave out no such tickets: write the chunks again")
+        if len(request.tickets) > _TICKETS_MAX:
+            raise InvalidError(f"at most {_TICKETS_MAX} tickets can be flushed at once")
+        await self._store().flush(request.disk, request.tickets)
         return chunk_pb2.FlushChunksReply()
 
     def _buffer(self, request: chunk_pb2.PutChunkRequest, data: DataBuffer | None) -> ChunkBuffer:
@@ -231,17 +237,7 @@ class ChunkService:
     async def _rebuild(
         self, context: RequestContext, request: rebuild_pb2.RebuildChunksRequest, _: DataBuffer | None
     ) -> rebuild_pb2.RebuildChunksReply:
-        return await ChunkRebuilder(request, self._pool, partial(self._put_rebuilt, context)).run()
-
-    async def _put_rebuilt(
-        self, context: RequestContext, request: chunk_pb2.PutChunkRequest, buffer: ChunkBuffer
-    ) -> None:
-        """A put waits for all puts of its round. So while users work, few rebuilt chunks join a round."""
-        try:
-            async with self._beside_users if self._users.bytes_s() >= BUSY_BYTES_S else nullcontext():
-                await self._put(context, request, buffer)
-        finally:
-            buffer.release()
+        return await ChunkRebuilder(request, self._pool, partial(self._put, context)).run()
 
     async def _read_whole(
         self, _: RequestContext, request: rebuild_pb2.ReadChunksRequest, __: DataBuffer | None

@@ -1,0 +1,269 @@
+"""Deferred puts and their tickets, and the order in which a disk's writes get their rounds."""
+
+import errno
+import os
+import threading
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+import pytest
+import trio
+import trio.testing
+
+from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, header_of, open_disk, put, put_as
+from tests.waiting import until
+from wormfs.core.errors import ExistsError, NoSpaceError, StaleError
+from wormfs.core.types import ChunkKey
+from wormfs.sim.disk import SimDisk, faked_disks
+from wormfs.store import chunk_writer, unflushed
+from wormfs.store.chunk_store import ChunkStore, StoreOptions
+from wormfs.store.turns import Rank, Turns
+from wormfs.system import linux
+
+KEY, LONG = ChunkKey(12, 34, 5), 256 << 10
+QUIET = StoreOptions(health_interval_s=3600)
+
+
+class Syncs:
+    """Records the store's calls, with the stripe id or the folder that each is for."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.calls: list[tuple[str, int]] = []
+        self.error = 0
+        self.began, self.allowed = threading.Event(), threading.Event()
+        self.allowed.set()
+        monkeypatch.setattr(os, "fdatasync", self._sync)
+        monkeypatch.setattr(chunk_writer, "fsync_folder", lambda _: self.calls.append(("folder", 0)))
+        monkeypatch.setattr(linux, "write_out", lambda file, wait: wait or self._note("data", file))
+
+    def _note(self, what: str, descriptor: int) -> None:
+        with open(f"/proc/self/fd/{descriptor}", "rb") as file:
+            self.calls.append((what, int.from_bytes(file.read(73)[65:])))
+
+    def _sync(self, descriptor: int) -> None:
+        self.began.set()
+        self.allowed.wait(30)
+        if self.error:
+            raise OSError(self.error, os.strerror(self.error))
+        self._note("chunk", descriptor)
+
+    def of(self, what: str) -> list[int]:
+        return [stripe for kind, stripe in self.calls if kind == what]
+
+    async def hold(self, store: ChunkStore, nursery: trio.Nursery) -> None:
+        """Keep the disk in the round of stripe 0, until `allowed` is set."""
+        self.began.clear()
+        self.allowed.clear()
+        nursery.start_soon(put, store, ChunkKey(KEY.file, 0, 0), 64)
+        await until(self.began.is_set, "a round syncs")
+
+
+@pytest.fixture
+def syncs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Syncs]:
+    monkeypatch.setattr(unflushed, "AGE_MAX_S", 3600)
+    made = Syncs(monkeypatch)
+    yield made
+    made.allowed.set()
+
+
+async def defer(store: ChunkStore, stripe: int, length: int = 64, file: int = KEY.file) -> int:
+    data = content_of(key := ChunkKey(file, stripe, KEY.index), length)
+    return await put_as(store, replace(header_of(key, data), stripe_index=stripe), data, defer=True)
+
+
+async def test_deferred_puts_can_be_read_and_share_one_flush(store: ChunkStore, syncs: Syncs) -> None:
+    await put(store, ChunkKey(KEY.file, 0, 0), 64)
+    syncs.calls.clear()
+    tickets = [await defer(store, stripe, LONG) for stripe in (34, 35, 36)]
+    assert await get(store, KEY) == content_of(KEY, LONG)
+    assert syncs.calls == []
+    async with trio.open_nursery() as nursery:
+        for ticket in tickets[:2]:
+            nursery.start_soon(store.flush, 1, [ticket])
+    data, chunks = ([(what, stripe) for stripe in (34, 35, 36)] for what in ("data", "chunk"))
+    assert syncs.calls == [*data, ("folder", 0), *chunks]
+    syncs.calls.clear()
+    await defer(store, 37)
+    await store.flush(1, tickets)
+    assert syncs.calls == []
+    await store.flush(1)
+    assert syncs.of("chunk") == [37]
+
+
+async def test_a_deferred_put_does_not_wait_for_a_round(store: ChunkStore, syncs: Syncs) -> None:
+    async with trio.open_nursery() as nursery:
+        await syncs.hold(store, nursery)
+        with trio.fail_after(20):
+            assert await defer(store, 1)
+        syncs.allowed.set()
+
+
+async def test_the_node_flushes_by_itself(store: ChunkStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    syncs = Syncs(monkeypatch)
+    await defer(store, 7)
+    await until(lambda: syncs.of("chunk") == [7], "the chunk is synced")
+
+
+async def test_unflushed_chunks_are_bounded(
+    folder: Path, syncs: Syncs, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unflushed, "CHUNKS_MAX", 4)
+    store = ChunkStore([open_disk(folder)], cluster_id=CLUSTER, options=QUIET)
+    await nursery.start(store.run)
+    for stripe in range(1, 21):
+        await defer(store, stripe)
+        assert len(syncs.of("chunk")) >= stripe - 4
+    store.close()
+
+
+async def test_a_stop_flushes_and_the_next_process_knows_no_ticket(folder: Path, syncs: Syncs) -> None:
+    tickets: list[int] = []
+    for stripe in (1, 2):
+        store = ChunkStore([open_disk(folder)], cluster_id=CLUSTER, options=QUIET)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(store.run)
+            tickets.append(await defer(store, stripe))
+            with pytest.raises(StaleError):
+                await store.flush(1, [tickets[0] + 1] if stripe == 1 else tickets)
+            nursery.cancel_scope.cancel()
+        store.close()
+    assert syncs.of("chunk") == [1, 2]
+
+
+async def test_tickets_from_before_the_disk_was_offline_are_stale(
+    store: ChunkStore, folder: Path, syncs: Syncs
+) -> None:
+    ticket = await defer(store, 1)
+    os.rename(folder, away := folder.with_name("away"))
+    await store.check_disks()
+    with pytest.raises(StaleError, match="offline"):
+        await store.flush(1, [ticket])
+    os.rename(away, folder)
+    await store.check_disks()
+    with pytest.raises(StaleError):
+        await store.flush(1, [ticket])
+    await store.flush(1, [await defer(store, 2)])
+
+
+@pytest.mark.parametrize("is_own", [True, False], ids=["its flush", "another put"])
+async def test_tickets_from_before_a_failed_sync_are_stale(
+    store: ChunkStore, syncs: Syncs, is_own: bool
+) -> None:
+    """A second fsync would report no error, although the kernel has dropped the pages."""
+    ticket = await defer(store, 1)
+    syncs.error = errno.ENOSPC
+    with pytest.raises(StaleError if is_own else NoSpaceError):
+        await (store.flush(1, [ticket]) if is_own else put(store, KEY, 64))
+    syncs.error = 0
+    later = await defer(store, 2)
+    with pytest.raises(StaleError):
+        await store.flush(1, [later, ticket])
+    await store.flush(1, [later])
+
+
+async def test_a_chunk_is_synced_before_it_replaces_another(store: ChunkStore, syncs: Syncs) -> None:
+    old = await put(store, KEY, 128)
+    syncs.error = errno.ENOSPC
+    with pytest.raises(NoSpaceError):
+        await defer(store, KEY.stripe_id, 64)
+    assert await get(store, KEY) == old
+
+
+@pytest.mark.parametrize("kept", [0, 100, 4096, 4200])
+async def test_a_torn_chunk_can_be_put_again_and_deleted(store: ChunkStore, folder: Path, kept: int) -> None:
+    data, path = await put(store, KEY, 8192), store.chunk_path(1, KEY)
+    torn = path.read_bytes()[:kept].ljust(4096 + 8192 if kept else 0, b"\0")
+    path.write_bytes(torn)
+    if kept >= 4096:
+        with pytest.raises(ExistsError):
+            await put_as(store, header_of(KEY, data[::-1]), data[::-1], replace=False)
+    await put_as(store, header_of(KEY, data), data, replace=False, defer=True)
+    assert await get(store, KEY) == data
+    path.write_bytes(torn)
+    assert await store.delete(1, [KEY]) == []
+    assert chunk_files(folder) == []
+
+
+async def test_a_simulated_power_cut_harms_only_unflushed_chunks(
+    tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unflushed, "AGE_MAX_S", 3600)
+    disk = SimDisk(tmp_path / "disk", Random(1))
+    with faked_disks([disk]):
+        store = ChunkStore([open_disk(disk.folder)], cluster_id=CLUSTER, options=QUIET)
+        await nursery.start(store.run)
+        await store.flush(1, [await defer(store, stripe) for stripe in range(10)])
+        await put(store, KEY, 64)
+        durable = {path.relative_to(disk.folder): path.read_bytes() for path in chunk_files(disk.folder)}
+        for stripe in range(10, 30):
+            await defer(store, stripe)
+        fates = disk.lose_power(image := disk.image()).split()
+        await store.flush(1)
+    assert {"chunk-gone", "chunk-cut", "chunk-torn", "chunk-kept"} <= set(fates)
+    assert {path: (image / path).read_bytes() for path in durable} == durable
+    store.close()
+
+
+async def test_files_that_arrive_together_are_written_one_after_the_other(
+    folder: Path, syncs: Syncs, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(unflushed, "_ARRIVING_S", 3600)
+    disk = open_disk(folder)
+    disk.spins = True
+    store = ChunkStore([disk], cluster_id=CLUSTER, options=QUIET)
+    await nursery.start(store.run)
+    tickets = {stripe: await defer(store, stripe, LONG, stripe // 10) for stripe in (12, 21, 31, 11, 22, 32)}
+    await store.flush(1, [tickets[12], tickets[21]])
+    assert syncs.of("data") == [11, 12, 21, 22]
+    store.close()
+
+
+async def test_small_puts_go_first_and_background_work_last(
+    folder: Path, syncs: Syncs, nursery: trio.Nursery, mock_clock: trio.testing.MockClock
+) -> None:
+    async def write(stripe: int, length: int, upkeep: bool) -> None:
+        data = content_of(key := ChunkKey(1, stripe, 0), length)
+        await put_as(store, header_of(key, data), data, upkeep=upkeep)
+
+    store = ChunkStore([open_disk(folder)], cluster_id=CLUSTER, options=QUIET)
+    await nursery.start(store.run)
+    syncs.allowed.clear()
+    async with trio.open_nursery() as writers:
+        writers.start_soon(write, 0, 64, False)
+        await trio.to_thread.run_sync(syncs.began.wait)
+        for each in ((3, 64, True), (2, LONG, False), (1, 64, False)):
+            writers.start_soon(write, *each)
+            await trio.testing.wait_all_tasks_blocked()
+        syncs.allowed.set()
+    order = [call for call in syncs.calls if call[0] != "folder"]
+    assert order == [(what, stripe) for stripe in range(4) for what in ("data", "chunk")]
+    store.close()
+
+
+def test_no_rank_starves() -> None:
+    turns, chosen = Turns(), []
+    for step in range(1000):
+        chosen.append(turns.choose(dict.fromkeys(Rank, 0.0), step / 100))
+        turns.ended(chosen[-1], (step + 1) / 100)
+    assert chosen.count(Rank.SMALL) > 4 * chosen.count(Rank.STREAM) > 12 * chosen.count(Rank.BACKGROUND) > 400
+
+
+async def test_a_delete_shares_the_next_flush(
+    folder: Path, syncs: Syncs, nursery: trio.Nursery, mock_clock: trio.testing.MockClock
+) -> None:
+    store = ChunkStore([open_disk(folder)], cluster_id=CLUSTER, options=QUIET)
+    await nursery.start(store.run)
+    await put(store, KEY, 64)
+    ticket = await defer(store, 35, LONG)
+    syncs.calls.clear()
+    async with trio.open_nursery() as deleting:
+        deleting.start_soon(store.delete, 1, [KEY])
+        await trio.testing.wait_all_tasks_blocked()
+        while store.chunk_path(1, KEY).exists():
+            await trio.lowlevel.checkpoint()
+        assert syncs.calls == []
+        await store.flush(1, [ticket])
+    assert syncs.calls[:3] == [("data", 35), ("folder", 0), ("chunk", 35)]
+    store.close()

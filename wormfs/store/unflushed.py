@@ -1,0 +1,135 @@
+"""The deferred puts of one disk that are not durable yet, and their tickets. No I/O.
+
+Tickets count up from a random number, which is drawn anew after every lapse of the disk (`Disk.lapses`) and
+in every process. So a ticket of the current series that is no longer listed here is durable.
+"""
+
+import secrets
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+import trio
+
+from wormfs.core.errors import StaleError
+from wormfs.store.chunk_writer import Put
+from wormfs.store.disk import Disk
+from wormfs.store.turns import Rank
+from wormfs.system import descriptors
+
+AGE_MAX_S: Final = 0.8
+"""Then a chunk is flushed although nobody has asked for it."""
+CHUNKS_MAX: Final = 256
+MAX_BYTES: Final = 64 << 20
+"""At either limit deferred puts wait. At half of it a flush begins."""
+_DESCRIPTOR_SHARE: Final = 16  # each chunk keeps its descriptor, because write errors are reported to it
+_ARRIVING_S: Final = 0.2
+"""A long file that got a chunk so recently will get more."""
+
+
+@dataclass(slots=True, eq=False)
+class Deferred:
+    """One chunk. `rank`: of the flush that waits for it, since `since_s`; else that is when it arrived."""
+
+    put: Put
+    ticket: int
+    since_s: float
+    rank: Rank | None = None
+    done: trio.Event = field(default_factory=trio.Event)
+
+
+class Unflushed:
+    """A chunk is listed from its answer until the end of the round that flushes it."""
+
+    def __init__(self, disk: Disk) -> None:
+        self._disk = disk
+        self._chunks: dict[int, Deferred] = {}  # by ticket, oldest first
+        self._chunks_max = max(2, min(CHUNKS_MAX, descriptors.limit() // _DESCRIPTOR_SHARE))
+        self._lapses = -1
+        self._series = range(0)  # the tickets given out since that lapse
+
+    def __len__(self) -> int:
+        return len(self._chunks)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether further deferred puts must wait."""
+        return self._fill(list(self._chunks.values())) >= 1
+
+    def _fill(self, chunks: Sequence[Deferred]) -> float:
+        return max(len(chunks) / self._chunks_max, sum(each.put.length_bytes for each in chunks) / MAX_BYTES)
+
+    def add(self, put: Put, lapses: int, now_s: float) -> int:
+        """List a chunk, and return its ticket. `lapses`: the disk's count from before it was written."""
+        if self._lapses != lapses:
+            first = 1 + secrets.randbits(62)
+            self._lapses, self._series = lapses, range(first, first)
+        ticket = self._series.stop
+        self._series = range(self._series.start, ticket + 1)
+        self._chunks[ticket] = Deferred(put, ticket, now_s)
+        return ticket
+
+    def check(self, tickets: Iterable[int]) -> None:
+        """Raise StaleError unless all tickets were given out since the disk's last lapse."""
+        disk = self._disk
+        if not disk.online:
+            raise StaleError(f"disk {disk.number} is offline ({disk.problem}): write the chunks again")
+        if any(self._lapses != disk.lapses or ticket not in self._series for ticket in tickets):
+            raise StaleError(
+                f"disk {disk.number} may have lost chunks in a restart or a failed sync: write them again"
+            )
+
+    def ask(self, tickets: Sequence[int], now_s: float) -> list[Deferred]:
+        """Ask for a flush of these tickets, or of all. Returns the chunks to wait for."""
+        chunks = [self._chunks[each] for each in tickets or self._chunks if each in self._chunks]
+        rank = Rank.SMALL if all(each.put.rank is Rank.SMALL for each in chunks) else Rank.STREAM
+        for each in chunks:
+            if each.rank is None or rank < each.rank:
+                each.rank, each.since_s = rank, now_s
+        return chunks
+
+    def ask_overdue(self, now_s: float) -> float:
+        """Ask for the chunks that are too old or too many. Returns when the next one is too old."""
+        unasked = [each for each in self._chunks.values() if each.rank is None]
+        is_crowded = self._fill(unasked) >= 0.5
+        for each in unasked:
+            if not is_crowded and now_s < each.since_s + AGE_MAX_S:
+                return each.since_s + AGE_MAX_S
+            each.rank = Rank.STREAM
+        return inf
+
+    def waiting(self) -> list[tuple[Rank, float]]:
+        """Rank and time of all that was asked for."""
+        return [(each.rank, each.since_s) for each in self._chunks.values() if each.rank is not None]
+
+    def choose(self, rank: Rank, limit_bytes: int, now_s: float) -> list[Deferred]:
+        """The chunks for a round of this rank, in the order in which they are to lie on the disk.
+
+        A round for streams also takes chunks that nobody has asked for. But on a spinning disk it leaves out
+        long files that are still arriving: their own flush writes them in a longer run.
+        """
+        chunks = [each for each in self._chunks.values() if each.rank is not None and each.rank <= rank]
+        if rank is Rank.STREAM:
+            unasked = [each for each in self._chunks.values() if each.rank is None]
+            arriving = {
+                each.put.header.file
+                for each in unasked
+                if self._disk.spins and each.put.continues_a_file and now_s < each.since_s + _ARRIVING_S
+            }.difference(each.put.header.file for each in chunks)
+            chunks += [each for each in unasked if each.put.header.file not in arriving]
+        places = {file: at for at, file in enumerate(dict.fromkeys(each.put.header.file for each in chunks))}
+        chunks.sort(key=lambda each: (places[each.put.header.file], each.put.header.stripe_id))
+        for count, each in enumerate(chunks):
+            if limit_bytes <= 0:
+                return chunks[:count]
+            limit_bytes -= each.put.length_bytes
+        return chunks
+
+    def settle(self, chunks: Sequence[Deferred]) -> None:
+        """Their round has ended, well or not."""
+        if any(each.put.error is not None for each in chunks):
+            self._disk.lapses += 1
+        for each in chunks:
+            del self._chunks[each.ticket]
+            each.done.set()

@@ -1,0 +1,285 @@
+"""The writes of one disk: which of them share a round, and which round is next.
+
+Two threads do the work (chunk_writer.py). One runs rounds, which make chunks and deletes durable. The other
+hands deferred puts to the file system, so that they do not wait for a round.
+"""
+
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+import trio
+
+from wormfs.core.errors import DiskError, StaleError, UnavailableError, WormError
+from wormfs.core.types import ChunkKey
+from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
+from wormfs.store.chunk_writer import ChunkWriter, Put, Removal
+from wormfs.store.disk import Disk
+from wormfs.store.disk_threads import DiskThreads
+from wormfs.store.turns import Rank, Turns
+from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Unflushed
+from wormfs.store.write_burst import WriteBurst
+
+_BATCH_CHUNKS_MAX: Final = 64
+_ROUND_MAX_BYTES: Final = 16 << 20
+_SHORT_BATCH_BYTES: Final = 4 << 20
+"""Of deferred puts, which are answered together; and of a background round while users wait."""
+_SHARED_ROUND_BYTES: Final = 8 << 20
+_SHARED_S: Final = 2.0
+"""For so long after a short synced put, a spinning disk has shorter rounds: the next one waits less."""
+_STOPPING: Final = "the node is stopping"
+_RANKS_IN_ROUND: Final = {
+    Rank.SMALL: (Rank.SMALL,),
+    Rank.STREAM: (Rank.SMALL, Rank.STREAM),
+    Rank.BACKGROUND: (Rank.BACKGROUND,),
+}
+
+
+@dataclass(slots=True, eq=False)
+class _QueuedPut:
+    put: Put
+    since_s: float
+    ticket: int = 0
+    done: trio.Event = field(default_factory=trio.Event)
+
+
+@dataclass(slots=True, eq=False)
+class _QueuedRemoval:
+    removal: Removal
+    since_s: float
+    done: trio.Event = field(default_factory=trio.Event)
+
+
+class _PutQueue:
+    """Puts that wait for one thread. The thread also takes those that arrive while it writes."""
+
+    def __init__(self, disk: Disk, timeout_s: float) -> None:
+        self.waiting: dict[Rank, deque[_QueuedPut]] = {rank: deque() for rank in Rank}
+        self.wake = trio.Event()
+        self._disk = disk
+        self._timeout_s = timeout_s
+        self._lock = threading.Lock()  # held to take from `waiting`
+        self._batch: list[_QueuedPut] | None = None  # the puts of the only call that may take more
+        self._writing: Sequence[_QueuedPut] = ()  # those that the thread has, even if they were given up
+        self._thread = DiskThreads(1)
+
+    async def wait_for(self, queued: _QueuedPut) -> None:
+        waiting = self.waiting[queued.put.rank]
+        waiting.append(queued)
+        self.wake.set()
+        try:
+            await queued.done.wait()
+        except trio.Cancelled:
+            with self._lock:
+                if queued in waiting:
+                    waiting.remove(queued)
+                elif not queued.done.is_set():
+                    queued.put.buffer.disown()  # the thread may still write from it
+            raise
+
+    async def sleep(self, until_s: float = inf) -> None:
+        self.wake = trio.Event()
+        with trio.move_on_at(until_s):
+            await self.wake.wait()
+
+    def oldest(self) -> list[tuple[Rank, float]]:
+        with self._lock:
+            return [(rank, waiting[0].since_s) for rank, waiting in self.waiting.items() if waiting]
+
+    def unfinished(self) -> set[ChunkKey]:
+        with self._lock:
+            queues = [*map(list, self.waiting.values()), self._writing]
+            return {each.put.header.key for queue in queues for each in queue}
+
+    def fail_waiting(self, error: WormError) -> None:
+        with self._lock:
+            for waiting in self.waiting.values():
+                while waiting:
+                    each = waiting.popleft()
+                    each.put.error = error
+                    each.done.set()
+
+    async def write(
+        self, work: Callable[[Iterable[Put]], None], ranks: Sequence[Rank], limit_bytes: int
+    ) -> tuple[list[_QueuedPut], DiskError | None]:
+        """Call `work` in the thread. Returns the puts that it took, and an error if the disk hangs."""
+        taken: list[_QueuedPut] = []
+        self._batch = taken
+
+        def call() -> None:
+            self._writing = taken
+            try:
+                work(self._take(taken, ranks, limit_bytes))
+            finally:
+                self._writing = ()
+
+        # A call that has begun is finished even when the node stops, but with a time limit.
+        with trio.move_on_after(self._timeout_s, shield=True):
+            await self._thread.run(call)
+            return taken, None
+        with self._lock:  # from now on the thread takes no put, even if the disk comes back
+            self._batch = None
+            self._disk.fail(f"no answer to a write within {self._timeout_s:g} s", may_return=True)
+        error = _offline(self._disk)
+        for each in taken:
+            each.put.buffer.disown()
+            each.put.error = error
+        return taken, error
+
+    def _take(self, taken: list[_QueuedPut], ranks: Sequence[Rank], limit_bytes: int) -> Iterator[Put]:
+        size_bytes = 0
+        while len(taken) < _BATCH_CHUNKS_MAX and size_bytes < limit_bytes:
+            with self._lock:
+                waiting = next((self.waiting[rank] for rank in ranks if self.waiting[rank]), None)
+                if waiting is None or not self._disk.online or taken is not self._batch:
+                    return
+                if size_bytes >= _SHORT_BATCH_BYTES and any(self.waiting[r] for r in Rank if r < ranks[0]):
+                    return
+                taken.append(waiting.popleft())
+            size_bytes += taken[-1].put.length_bytes
+            yield taken[-1].put
+
+
+class WriteLane:
+    """Puts, flushes and the syncs of deletes. They need run() to be running."""
+
+    def __init__(self, disk: Disk, timeout_s: float) -> None:
+        self.burst = WriteBurst()
+        self._disk = disk
+        self._writer = ChunkWriter(disk)
+        self._synced = _PutQueue(disk, timeout_s)
+        self._deferred = _PutQueue(disk, timeout_s)
+        self._unflushed = Unflushed(disk)
+        self._removals: list[_QueuedRemoval] = []
+        self._turns = Turns()
+        self._shared_until_s = -inf
+        self._has_stopped = False
+
+    async def put(self, put: Put) -> int:
+        """Returns the ticket of a deferred put, else 0. Raises as ChunkStore.put."""
+        queued = _QueuedPut(put, trio.current_time())
+        if not put.is_deferred and put.rank is Rank.SMALL and put.length_bytes < DIRECT_READ_MIN_BYTES:
+            self._shared_until_s = queued.since_s + _SHARED_S
+        await (self._deferred if put.is_deferred else self._synced).wait_for(queued)
+        if put.error is not None and not queued.ticket:  # with a ticket, the error is that of its flush
+            raise put.error
+        return queued.ticket
+
+    async def flush(self, tickets: Sequence[int]) -> None:
+        """Raises StaleError."""
+        self._unflushed.check(tickets)
+        chunks = self._unflushed.ask(tickets, trio.current_time())
+        self._synced.wake.set()
+        for each in chunks:
+            await each.done.wait()
+            if each.put.error is not None:
+                raise StaleError(f"{each.put.error.message}: write the chunks again")
+        self._unflushed.check([*tickets, *(each.ticket for each in chunks)])
+
+    async def sync_removal(self, removal: Removal) -> None:
+        """Wait until deletes are durable, or `removal.error` says why they are not."""
+        if self._has_stopped:
+            removal.error = UnavailableError(_STOPPING)
+            return
+        queued = _QueuedRemoval(removal, trio.current_time())
+        self._removals.append(queued)
+        self._synced.wake.set()
+        await queued.done.wait()
+
+    def unfinished(self) -> set[ChunkKey]:
+        """Chunks that may still appear on the disk."""
+        return self._synced.unfinished() | self._deferred.unfinished()
+
+    async def run(self) -> None:
+        """Work until cancelled. Then flush all deferred puts that were answered."""
+        self._has_stopped = False
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._place_deferred)
+                nursery.start_soon(self._run_rounds)
+        finally:
+            self._has_stopped = True
+            self.fail_waiting(UnavailableError(_STOPPING))
+            while self._unflushed.ask((), trio.current_time()) and self._disk.online:
+                await self._round(Rank.STREAM)
+            self._give_up_unflushed()
+
+    def fail_waiting(self, error: WormError) -> None:
+        """End the puts and deletes that no thread has taken."""
+        self._synced.fail_waiting(error)
+        self._deferred.fail_waiting(error)
+        removals, self._removals = self._removals, []
+        for each in removals:
+            each.removal.error = error
+            each.done.set()
+
+    def _give_up_unflushed(self) -> None:
+        chunks = self._unflushed.ask((), trio.current_time())
+        for each in chunks:
+            each.put.error = _offline(self._disk)
+        self._unflushed.settle(chunks)
+
+    async def _place_deferred(self) -> None:
+        queue = self._deferred
+        while True:
+            if not self._disk.online:
+                queue.fail_waiting(_offline(self._disk))
+            if not queue.oldest() or self._unflushed.is_full:
+                await queue.sleep()
+                continue
+            await trio.lowlevel.checkpoint_if_cancelled()
+            lapses = self._disk.lapses
+            taken, _ = await queue.write(self._writer.place_unflushed, tuple(Rank), _SHORT_BATCH_BYTES)
+            for each in taken:
+                if each.put.error is None:
+                    each.ticket = self._unflushed.add(each.put, lapses, trio.current_time())
+                each.done.set()
+            self._synced.wake.set()
+
+    async def _run_rounds(self) -> None:
+        while True:
+            if not self._disk.online:
+                self.fail_waiting(_offline(self._disk))
+                self._give_up_unflushed()
+            now_s = trio.current_time()
+            next_s = self._unflushed.ask_overdue(now_s)
+            waiting = self._synced.oldest() + self._unflushed.waiting()
+            # Deletes rather share the flush that is about to come.
+            if self._removals and (not self._unflushed or now_s > self._removals[0].since_s + AGE_MAX_S):
+                waiting.append((Rank.BACKGROUND, self._removals[0].since_s))
+            if not waiting:
+                await self._synced.sleep(next_s)
+                continue
+            await trio.lowlevel.checkpoint_if_cancelled()
+            await self._round(self._turns.choose(dict(sorted(waiting, reverse=True)), now_s))
+
+    async def _round(self, rank: Rank) -> None:
+        now_s = trio.current_time()
+        is_shared = self._disk.spins and now_s < self._shared_until_s
+        flushed, removals = [], []
+        if rank is not Rank.BACKGROUND:
+            flushed = self._unflushed.choose(rank, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES, now_s)
+        if rank is not Rank.SMALL:
+            removals, self._removals = self._removals, []
+        placed, removed = [each.put for each in flushed], [each.removal for each in removals]
+        taken, hang = await self._synced.write(
+            lambda arriving: self._writer.write_round(arriving, placed, removed),
+            _RANKS_IN_ROUND[rank],
+            _SHARED_ROUND_BYTES if is_shared else _ROUND_MAX_BYTES,
+        )
+        for put in placed:
+            put.error = put.error or hang
+        for removal in removed:
+            removal.error = removal.error or hang
+        self._unflushed.settle(flushed)
+        self._turns.ended(rank, trio.current_time())
+        self.burst.wrote(sum(put.length_bytes for put in (*placed, *(each.put for each in taken))))
+        for event in (*(each.done for each in taken), *(each.done for each in removals), self._deferred.wake):
+            event.set()
+
+
+def _offline(disk: Disk) -> DiskError:
+    return DiskError(f"{disk.path}: offline: {disk.problem}")
