@@ -20,6 +20,7 @@ mounted_disks: true
 
 # The folder where the node records its disks and their cluster; it must not be on one of these disks. When
 # the recorded disks are missing, the node waits for them, and does not form a new cluster. Empty: no records.
+# If it lies on a faster drive than the disks, it also holds the metadata: see `metadata.fast_disks`.
 # While no disk has space for the metadata's state, it is kept here (docs/operate/running-out.md).
 # If this folder belongs to the user wormfs, as with the Debian package, the node runs as this user.
 home: /var/lib/wormfs
@@ -59,10 +60,15 @@ policy:
   codec: auto            # auto, zfec, isal
 
 metadata:
-  # embedded: log and snapshots on m+1 of the first node's disks.
+  # embedded: log and snapshots on m+1 of the first node's disks, fast ones included.
   # etcd: the log is in etcd, and every node with this engine keeps a replica; any of them can be
   # master. It needs no `join`. cluster-etcd.yaml is an example.
   engine: embedded
+
+  # Where this node keeps its log and state (docs/operate/fast-disks.md). After a change it moves them by itself.
+  # auto: in `home`, or on data disks, that are clearly faster than its other data disks; else as with `none`.
+  # none: on the data disks. Or a list of folders, one for each fast drive, such as [/srv/ssd]; data disks may be among them.
+  fast_disks: auto
 
   # The rest is for etcd. Client addresses of all its members, 3 or 5 of them: half of an even number
   # of members lost stops it. A node need not run one itself: nodes may outnumber members.

@@ -79,7 +79,7 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     say("files", f"{files}, {counted(reply.session_count, 'client')} connected")
     if len(reply.policies) > 1:
         say("policies", "; ".join(map(_policy_text, reply.policies)))
-    say("metadata", _metadata_text(reply))
+    _say_metadata(say, reply)
     if reply.waiting_features:
         say("upgrade", f"waiting for `wormfs upgrade finalize`: {', '.join(reply.waiting_features)}")
     if reply.s3_gateways:
@@ -109,6 +109,12 @@ def _policy_text(found: cluster_pb2.PolicyStatus) -> str:
     return f"{text}, {found.stripes_lost:,} cannot be read" if found.stripes_lost else text
 
 
+def _say_metadata(say: Callable[[str, str], None], reply: cluster_pb2.StatusReply) -> None:
+    say("metadata", _metadata_text(reply))
+    if reply.metadata_places:
+        say("kept on", _places_text(reply))
+
+
 def _metadata_text(reply: cluster_pb2.StatusReply) -> str:
     if reply.replicas:
         current = sum(replica.online and not replica.lags for replica in reply.replicas)
@@ -116,6 +122,14 @@ def _metadata_text(reply: cluster_pb2.StatusReply) -> str:
         return f"{current} of {copies} up to date; {reply.master} is master"
     copies = counted(len(reply.metadata_disks), "copy", "copies")
     return f"{copies} ({reply.metadata_copies_wanted} needed), on {reply.master}"
+
+
+def _places_text(reply: cluster_pb2.StatusReply) -> str:
+    """Such as `the fast disk of a (/var/lib/wormfs/metadata-a); the data disks of b, c`."""
+    places = sorted(reply.metadata_places, key=lambda each: each.node)
+    texts = [f"the fast disk of {each.node} ({each.state_folder})" for each in places if each.is_fast]
+    others = ", ".join(each.node for each in places if not each.is_fast)
+    return "; ".join([*texts, f"the data disks of {others}"] if others else texts)
 
 
 def _backup_text(reply: cluster_pb2.StatusReply) -> str:

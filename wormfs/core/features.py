@@ -73,6 +73,7 @@ class Feature(StrEnum):
     INHERITED_KEYS = "inherited-keys", (0, 6), Needs.FINALIZE, "new shares for the files of encrypted ones"
     S3_RIGHTS = "s3-rights", (0, 6), Needs.FINALIZE, "rights to buckets, key policies and imported keys"
     NOTIFICATIONS = "notifications", (0, 6), Needs.FINALIZE, "bucket notifications"
+    FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
 
 
 ALL_FEATURES = frozenset(Feature)

@@ -124,6 +124,7 @@ class Nodes:
         """By node, what was running out at its last heartbeat."""
         self.failing_workers: dict[int, tuple[cluster_pb2.FailingWorker, ...]] = {}
         self.s3_gateways: dict[int, s3_gateways_pb2.S3Gateway] = {}
+        self.metadata_places: dict[int, cluster_pb2.MetadataPlace] = {}
         self._spaces: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
     def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
@@ -259,6 +260,7 @@ class Nodes:
         self.shortages[request.node] = tuple(request.shortages)
         self.failing_workers[request.node] = tuple(request.failing_workers)
         self.s3_gateways[request.node] = request.s3
+        self.metadata_places[request.node] = request.metadata_place
         missing = {disk.path: disk.problem for disk in request.missing}
         if self._missing.get(request.node, {}) != missing:
             self._missing[request.node] = missing

@@ -92,5 +92,6 @@ def _epoch_of(replica: Replica) -> int:
 
 
 _WHAT_TO_DO = (
-    "if the replica is not needed, move the folder `metadata` of this node's disks away and start it again"
+    "if the replica is not needed, move the folder `metadata` of this node's disks away and start it again; "
+    "do the same with `metadata-NAME` in its `home` or on its fast disks"
 )

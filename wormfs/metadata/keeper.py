@@ -37,6 +37,7 @@ from wormfs.metadata.log.disks import checksums_mark, recover_swap
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
+from wormfs.metadata.mover import Mover
 from wormfs.metadata.page_checksums import found_damage, mark_damaged, wal_path
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
@@ -107,6 +108,7 @@ class StateKeeper:
         self.source: EventLog = log  # the log that the state follows; on a master with etcd, the EtcdLog
         self._spare_disks = SpareDisks(log, disks)
         self.space = SpaceKeeper(self, self._spare_disks, places)
+        self.mover = Mover(self, self.space, self._spare_disks, has_peers=has_peers)
         self.is_copying = False  # a thread copies the state, for a checkpoint or to another place
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._needs_checkpoint = False  # a copy of the last one, or of an increment, is damaged
@@ -357,7 +359,7 @@ class StateKeeper:
             return  # a rebuild would hold up the resignation
         checkpoint = self._log.checkpoint
         needed = self._log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
-        places = chain(self._log.copy_disks(), self.space.spill_folder())
+        places = chain(copies, self.space.spill_folder()) if (copies := self._log.copy_disks()) else ()
         if not any(
             spare_disks.free_bytes(disk) + state_files.stored_bytes(disk) >= needed for disk in places
         ):
@@ -472,7 +474,8 @@ class StateKeeper:
 
     def _successors(self, disk: Path) -> list[Path]:
         """Copies on other devices that have space for what this disk holds; slow ones last."""
-        others = self.space.with_headroom(self._guard.others(disk), for_state=disk == self.disk)
+        copies = [other for other in self._guard.others(disk) if other in self._log.copy_disks()]
+        others = self.space.with_headroom(copies, for_state=disk == self.disk)
         return sorted(others, key=lambda other: other in self._spare_disks.slow)
 
     def _take_staged(self, disk: Path) -> None:
@@ -665,6 +668,7 @@ class StateKeeper:
             await self.mind_space()
             raise
         await self.mind_space()
+        await self.mover.mind()
         if await self.count_totals(COUNTING_S) and not self.space.shortage:  # the index takes space
             await self.index_stripes(COUNTING_S)
             await self._derive(

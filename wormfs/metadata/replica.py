@@ -9,6 +9,8 @@ import shutil
 import sqlite3
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -24,6 +26,7 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import prefix_end
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.batches import DamagedBatchError, read_batch
 from wormfs.metadata.log.checkpoints import read_header
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
@@ -39,7 +42,7 @@ from wormfs.system.clocks import wall_time_ns
 from wormfs.system.durable import fsync_folder
 
 REPLICA_COPIES = 2
-"""How many disks of a node hold its replica; other nodes hold replicas, too."""
+"""How many disks of a node hold its replica; other nodes hold replicas, too. One fast disk may be enough."""
 
 
 class TrimmedError(DataLossError):
@@ -74,15 +77,17 @@ class Replica:
         places: NodeFolders = NO_PLACES,
         has_peers: bool = False,
     ) -> "Replica":
-        """Recover the replica on these disk folders, or begin an empty one.
+        """Recover the replica on these disk folders and on `places.fast`, or begin an empty one.
 
         `has_peers`: give up what is damaged beyond repair here; `catch_up` then gets it from others.
         Raises DataLossError, WrongClusterError, UnavailableError (no disk can be written).
         """
-        for disk in disks:
+        folders = pointers.replica_folders(places.fast, disks)
+        for disk in folders:
             shutil.rmtree(disk / "metadata" / "copy", ignore_errors=True)  # of a verification cut short
-        copies = min(REPLICA_COPIES, len(disks))
-        log = EmbeddedLog.open(disks, copies=copies, segment_bytes=segment_bytes, has_peers=has_peers)
+        wanted = [each.copies for each in pointers.read_all(disks)]
+        copies = min(REPLICA_COPIES, max(wanted, default=len(disks)))
+        log = EmbeddedLog.open(folders, copies=copies, segment_bytes=segment_bytes, has_peers=has_peers)
         try:
             keeper = StateKeeper(log, disks, places, has_peers=has_peers)
         except BaseException:
@@ -201,7 +206,7 @@ class Replica:
                 raise
             if not page.more:
                 if page.kvs:
-                    remove_set_aside(self._disks)
+                    remove_set_aside(self.log.copy_disks())
                 return page.revision
 
     async def _apply_sound_copy(self, client: EtcdClient, key: bytes) -> None:
@@ -239,22 +244,47 @@ class Replica:
             raise DataLossError(
                 f"{file}: the checkpoint is of entry {info.sequence}, this replica has {self.sequence}"
             )
+        reopen = partial(self._reopen, file, info.sequence)
+        await self._replace(reopen, f"{file}: the checkpoint cannot be installed")
+
+    @property
+    def has_lost_its_disk(self) -> bool:
+        """Whether its only copy is gone with its state, and there are data disks for `begin_again`."""
+        return bool(self.log.copies.standby) and not self.log.copy_disks() and self.keeper.is_lost
+
+    async def begin_again(self, disks: Sequence[Path]) -> None:
+        """Replace this replica by a new one on these data disks, which other servers then fill.
+
+        After an error the replica is closed.
+        """
+
+        def reopen() -> tuple[EmbeddedLog, StateKeeper]:
+            self.keeper.close()
+            # The spill folder may lie on the disk that hangs.
+            places = replace(self.keeper.space.places, fast=(), spill=None)
+            made = Replica.open(disks, segment_bytes=self.log.segment_bytes, places=places, has_peers=True)
+            return made.log, made.keeper
+
+        await self._replace(reopen, "no data disk takes the metadata replica")
+
+    async def _replace(self, reopen: Callable[[], tuple[EmbeddedLog, StateKeeper]], failing: str) -> None:
         self._installed = trio.Event()
         with trio.CancelScope(shield=True):  # a cancelled caller must not leave a closed replica
             if self._care is not None:
                 self._care.cancel()
                 await self._resting.wait()
             try:
-                self.log, self.keeper = await trio.to_thread.run_sync(self._reopen, file, info.sequence)
+                self.log, self.keeper = await trio.to_thread.run_sync(reopen)
             except OSError as error:
-                raise DiskError(f"{file}: the checkpoint cannot be installed: {error.strerror}") from error
+                raise DiskError(f"{failing}: {error.strerror}") from error
             except UnavailableError as error:  # waiting does not help: this replica is closed
-                raise DiskError(f"{file}: the checkpoint cannot be installed: {error.message}") from error
+                raise DiskError(f"{failing}: {error.message}") from error
         self._installed.set()
 
     def _reopen(self, file: Path, sequence: int) -> tuple[EmbeddedLog, StateKeeper]:
         """Close the replica, and open the one of the checkpoint. Blocks."""
         disks, copies, segment_bytes = self._disks, self.log.copies_wanted, self.log.segment_bytes
+        folders = self.log.copy_disks() or disks
         self.keeper.close()
         descriptor = os.open(file, os.O_RDONLY)
         try:
@@ -264,11 +294,11 @@ class Replica:
         # Recovery takes the newest sound checkpoint, copies it to the other disks, and drops older entries.
         file.replace(file.with_name(files.checkpoint_path(file.parent, sequence).name))
         fsync_folder(file.parent)
-        for disk in disks:
+        for disk in folders:
             shutil.rmtree(state_path(disk).parent, ignore_errors=True)
-        log = EmbeddedLog.open(disks, copies=copies, create=False, segment_bytes=segment_bytes)
+        log = EmbeddedLog.open(folders, copies=copies, create=False, segment_bytes=segment_bytes)
         log.trim(sequence)
-        remove_set_aside(disks)
+        remove_set_aside(folders)
         return log, StateKeeper(log, disks, self.keeper.space.places, has_peers=self.keeper.has_peers)
 
     # --- roles ------------------------------------------------------------------------------------

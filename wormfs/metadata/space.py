@@ -7,9 +7,9 @@ The *headroom* is the free space beyond those needs. Commands that make the meta
 
 import os
 import shutil
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from wormfs.metadata.log import disks as files
@@ -34,10 +34,13 @@ class NodeFolders:
     """A node's folders apart from its disks.
 
     `spill`: holds the state while no disk has space for it. `etcd`: the folder of the node's etcd member.
+    `fast`: those that had a copy of the log at the start. `reserves`: bytes to leave free for others there.
     """
 
     spill: Path | None = None
     etcd: Path | None = None
+    fast: tuple[Path, ...] = ()
+    reserves: Mapping[Path, int] = field(default_factory=dict)
 
 
 NO_PLACES = NodeFolders()
@@ -78,6 +81,7 @@ class SpaceBudget:
     def __init__(self, log: EmbeddedLog, places: NodeFolders) -> None:
         self._log = log
         self._etcd = places.etcd
+        self._reserves = places.reserves
         self.size = StateSize(0, 0)
         self.spaces: dict[int, FileSystemSpace] = {}  # by device
         self._devices: dict[Path, int] = {}
@@ -102,7 +106,7 @@ class SpaceBudget:
         for disk in self._log.used_disks():
             with _unless_failing():
                 begun_bytes = min(size.used_bytes, self._unfinished_bytes(disk))
-                add(disk, size.used_bytes - begun_bytes, self.reserve_bytes)
+                add(disk, size.used_bytes - begun_bytes + self._reserves.get(disk, 0), self.reserve_bytes)
         with _unless_failing():  # the file grows when the write-ahead log is moved into it
             growth_bytes = max(0, size.total_bytes - state_path(state_disk).stat().st_size)
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)

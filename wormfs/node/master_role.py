@@ -304,6 +304,7 @@ class MasterRole:
                 parts.missing(),
                 parts.access,
                 s3=parts.s3.report(),
+                place=parts.fast_disks.report(),
             )
             known = self.nodes.heartbeat(request)
             if not known or any(disk.online and not disk.number for disk in parts.disks):

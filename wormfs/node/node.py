@@ -15,11 +15,12 @@ from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import DataLossError, WrongClusterError
 from wormfs.discovery.search import note_found
+from wormfs.metadata.log.pointers import refuse_outdated
 from wormfs.metadata.log.salvage import RepairNeedsSpaceError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.children.s3_processes import keep_s3_running
 from wormfs.node.children.supervision import keep_admin_running
-from wormfs.node.chunks.disks import NodeDisks
+from wormfs.node.chunks.disks import FORGET, NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
 from wormfs.node.own_files import restore_small_files
@@ -87,6 +88,8 @@ async def _run_once(config: NodeConfig, hosting: NodeHosting) -> None:
             await hosting.run_hosted(config, disks, credentials.identity.short, trail)
         else:
             config.check_advertised()
+            if config.is_master or config.metadata.engine == "etcd":
+                await disks.fast.open()
             await _Node(config, disks, credentials, trail, hosting).run()
     finally:
         disks.close()
@@ -259,6 +262,7 @@ class _Node:
                 parts.own_files.add_replica(lambda: machine.keeper)
                 parts.keep_past(nursery, lambda: machine.keeper)
                 nursery.start_soon(reserve_for_metadata, lambda: machine.keeper, self.disks)
+                nursery.start_soon(parts.fast_disks.run, lambda: machine.keeper)
                 await parts.start_store(nursery, machine.cluster.id)
                 registry = Registry()
                 await nursery.start(role.run, registry)
@@ -273,13 +277,10 @@ class _Node:
     def _open_machine(self) -> Machine:
         policy = self.config.policy.policy()
         owner = next((disk for disk in self.disks if disk.cluster_id), None)
+        paths, places = [disk.path for disk in self.disks], places_of(self.config, self.watched.fast)
         try:
-            machine = Machine.open(
-                [disk.path for disk in self.disks],
-                copies=policy.m + 1,
-                create=owner is None,
-                places=places_of(self.config),
-            )
+            refuse_outdated(places.fast, paths, FORGET)
+            machine = Machine.open(paths, copies=policy.m + 1, create=owner is None, places=places)
         except DataLossError as error:
             if owner is None or is_of_newer_program(error) or isinstance(error, RepairNeedsSpaceError):
                 raise
@@ -292,6 +293,13 @@ class _Node:
             cluster_id, closed = self.parts.new_cluster_id(), self.parts.credentials is not None
             machine.cluster.form(cluster_id, self.config.cluster.name, policy, enforced=closed)
             log.info("formed cluster %s with policy %s", machine.cluster.id, policy)
+        elif owner is None and places.fast:
+            log.warning(
+                "the data disks are new, and cluster %s goes on with the metadata in %s; to form a new "
+                "cluster instead, move that folder away, and empty the disks again",
+                machine.cluster.id,
+                places.fast[0],
+            )
         elif owner is not None and owner.cluster_id != machine.cluster.id:
             machine.close()
             raise WrongClusterError(

@@ -25,7 +25,8 @@ from wormfs.system import damage, spares
 from wormfs.system.worker import NodeWorker
 
 KEEP_S = 5.0
-_ON_DISKS = (layout.IDENTITY_NAME, layout.HEALTH_NAME, "metadata/members.json")
+_COPY_LIST = "metadata/members.json"
+_ON_DISKS = (layout.IDENTITY_NAME, layout.HEALTH_NAME, _COPY_LIST)
 _CERTIFICATES = ("identity.pem", "trusted.pem", "authority.pem", "web-authority.pem", "web.pem", "s3.pem")
 _OF_SECURITY = (*_CERTIFICATES, "sealing.json", "access", "enrolled", "joined-with", "found-nearby")
 log = logging.getLogger(__name__)
@@ -86,6 +87,12 @@ class OwnFiles:
                 for disk in self._disks:
                     if disk.online:
                         nursery.start_soon(self._keep_on, disk.path, [disk.path / name for name in _ON_DISKS])
+                for folder in self._fast_folders():
+                    nursery.start_soon(self._keep_on, folder, [folder / _COPY_LIST])
+
+    def _fast_folders(self) -> set[Path]:
+        copies = self._keeper().copy_disks() if self._keeper is not None else ()
+        return {*copies} - {disk.path for disk in self._disks}
 
     async def _keep_on(self, disk: Path | None, paths: Iterable[Path]) -> None:
         lock = self._keeping.setdefault(disk, threading.Lock())

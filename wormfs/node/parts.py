@@ -66,6 +66,7 @@ class NodeParts:
         self.seeds = seeds
         self.credentials = credentials
         self.disks = disks.disks
+        self.fast_disks = disks.fast
         self.missing: Callable[[], Mapping[Path, str]] = lambda: disks.missing
         self.pool = BufferPool()
         self.store: ChunkStore | None = None

@@ -100,6 +100,7 @@ def heartbeat_message(
     access: AccessCopy | None = None,
     *,
     s3: S3Gateway | None = None,
+    place: pb.MetadataPlace | None = None,
 ) -> pb.HeartbeatRequest:
     """A node's report on itself and its disks. `missing`: path -> why no disk is in use there."""
     request = pb.HeartbeatRequest(
@@ -110,6 +111,7 @@ def heartbeat_message(
         version=own.version,
         features=list(Feature),
         s3=s3,
+        metadata_place=place,
     )
     if access is not None:
         request.knows_identities = True
@@ -152,6 +154,7 @@ class NodeRegistration:
         cluster_keys: ClusterKeys | None = None,
         access: AccessCopy | None = None,
         s3: Callable[[], S3Gateway | None] = lambda: None,
+        place: Callable[[], pb.MetadataPlace | None] = lambda: None,
     ) -> None:
         """`addresses`: of the master; with `finds_master` of any nodes, because the master may change.
 
@@ -164,6 +167,7 @@ class NodeRegistration:
         self._finds_master = finds_master
         self._own = own
         self._s3 = s3
+        self._place = place
         self._disks = disks
         self._missing = missing
         self.cluster_id = next((disk.cluster_id for disk in disks if disk.cluster_id), "")
@@ -311,7 +315,13 @@ class NodeRegistration:
     async def _heartbeat(self) -> bool:
         assert self._peer is not None
         request = heartbeat_message(
-            self.cluster_id, self._own, self._disks, self._missing(), self._access, s3=self._s3()
+            self.cluster_id,
+            self._own,
+            self._disks,
+            self._missing(),
+            self._access,
+            s3=self._s3(),
+            place=self._place(),
         )
         damaged = list(islice(self._damaged, DAMAGED_AT_ONCE))
         request.damaged.extend(damaged_message(disk, key) for disk, key in damaged)

@@ -17,6 +17,7 @@ from wormfs.client.master.peers import usable_addresses
 from wormfs.core.errors import (
     ConfigError,
     DataLossError,
+    NewerProgramError,
     StaleError,
     UnavailableError,
     WormError,
@@ -29,6 +30,7 @@ from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
 from wormfs.etcd.member.replacement import may_be_replacing
 from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
+from wormfs.master.nodes import Nodes
 from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history
 from wormfs.metadata.etcd_trim import LogTrimmer
@@ -58,11 +60,13 @@ from wormfs.rpc.v1 import cluster_pb2, replication_pb2
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.security.credentials import own
 from wormfs.settings.node import NodeConfig
+from wormfs.system import descriptors
 
 PAUSE_S = 0.3
 _NEW_WAIT_S = 1.0
 _HEAD_START_S = 2.0
 """Nodes that would be worse masters than others run for master so much later."""
+_PEERS_S = 2.0
 LEADER_CHECK_S = 2.0
 """The leader's key is read this often, even if the watch reports no change."""
 NOBODY = "none is known here now: one is elected within seconds when most of etcd's members are up"
@@ -71,7 +75,15 @@ log = logging.getLogger(__name__)
 
 def open_replica(parts: NodeParts) -> Replica:
     """Recover the node's replica. Blocks, and raises as Replica.open."""
-    return Replica.open([disk.path for disk in parts.disks], places=places_of(parts.config), has_peers=True)
+    disks, places = [disk.path for disk in parts.disks], places_of(parts.config, parts.fast_disks)
+    try:
+        return Replica.open(disks, places=places, has_peers=True)
+    except (DataLossError, UnavailableError, OSError) as error:
+        if not places.fast or isinstance(error, NewerProgramError) or descriptors.is_shortage(error):
+            raise
+        for folder in places.fast:
+            parts.fast_disks.fail(folder, str(error))
+    return Replica.open(disks, places=replace(places, fast=()), has_peers=True)
 
 
 class ReplicaRole:
@@ -85,6 +97,8 @@ class ReplicaRole:
         self._told_empty = False
         self._told_silent = False
         self._named = False
+        self._led: Nodes | None = None  # while this node is master
+        self._peers: tuple[int, set[str]] = (0, set())  # the other replicas, as of this version of the map
         self._client: EtcdClient
         self._alarm: AlarmClearer
         self._health: EtcdHealth
@@ -97,7 +111,9 @@ class ReplicaRole:
         self._replica = await trio.to_thread.run_sync(open_replica, parts)
         with suppress(UnavailableError):  # without space for its state it follows the master's table
             refuse_lost_identity(parts.config, self._replica.keeper.identity.access.table)
-        member = etcd_member(parts.config, has_run=self._replica.sequence > 0)
+        # A fast disk may have been lost with both the replica and the member's data.
+        has_run = self._replica.sequence > 0 or bool(parts.fast_disks.pointers)
+        member = etcd_member(parts.config, has_run=has_run)
         try:
             async with (
                 trio.open_nursery() as self._nursery,
@@ -109,6 +125,7 @@ class ReplicaRole:
                 parts.own_files.add_replica(lambda: self._replica.keeper, member)
                 parts.keep_past(self._nursery, lambda: self._replica.keeper)
                 self._nursery.start_soon(reserve_for_metadata, lambda: self._replica.keeper, parts.disks)
+                self._nursery.start_soon(parts.fast_disks.run, lambda: self._replica.keeper, self._online)
                 ReplicaService(lambda: self._replica).register(parts.registry)
                 self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
                 self._alarm.register(parts.registry)
@@ -135,6 +152,7 @@ class ReplicaRole:
     async def _take_turns(self, member: ManagedMember | None) -> NoReturn:
         silent = False
         while True:
+            await self._replace_lost_disk()
             try:
                 # Before the replica is registered in etcd, and other nodes ask for its checkpoint.
                 await refuse_other_history(self._client, self._keys, self._replica)
@@ -165,6 +183,30 @@ class ReplicaRole:
                 log.warning("a damaged etcd member may have caused this: %s", group.exceptions[0])
                 member.check_soon()
             await trio.sleep(PAUSE_S * random.random())
+
+    async def _replace_lost_disk(self) -> None:
+        """If the replica has lost its fast disk, begin it again on the data disks."""
+        if self._replica.has_lost_its_disk:
+            fast = self._parts.fast_disks
+            fast.note_failures(self._replica.keeper)
+            paths = [disk.path for disk in self._parts.disks]
+            await self._replica.begin_again([each for each in paths if not fast.has_failed(each)])
+
+    async def _online(self) -> int:
+        """How many replicas are online; 0 while this node neither leads nor follows. Asks etcd rarely."""
+        if self._led is not None:
+            known = self._led.map()
+        elif self._registration is not None:
+            known = self._registration.map
+        else:
+            return 0
+        online = {node.name for node in known.nodes if node.online}
+        # A node names its replica a moment after it has joined.
+        if (stamp := known.version + int(trio.current_time() / _PEERS_S)) != self._peers[0]:
+            with suppress(UnavailableError):
+                peers = await peers_of(self._client, self._keys, self._parts.config.name)
+                self._peers = stamp, {each.name for each in peers}
+        return 1 + len(online & self._peers[1])
 
     async def _tell_silent(self, level: int, error: UnavailableError) -> None:
         """Log why etcd does not answer.
@@ -208,6 +250,7 @@ class ReplicaRole:
                 cluster_keys=ClusterKeys(parts.config.security_folder),
                 access=parts.access,
                 s3=parts.s3.report,
+                place=parts.fast_disks.report,
             )
             if self._seen is not None:  # the map names the new master even before this node has joined it
                 registration.map = naming(self._seen, leader.name)
@@ -274,7 +317,7 @@ class ReplicaRole:
 
     async def _until_gone(self, leader: replication_pb2.LeaderRecord, revision: int) -> None:
         silent = False
-        while True:
+        while not self._replica.has_lost_its_disk:
             with trio.move_on_after(LEADER_CHECK_S):
                 try:
                     with self._client.watch(self._keys.leader, start_revision=revision + 1) as watch:
@@ -324,7 +367,7 @@ class ReplicaRole:
         except* TrimmedError as group:
             log.warning("%s", group.exceptions[0])  # the next round fetches a checkpoint
         finally:
-            self._health.mastership = None
+            self._health.mastership = self._led = None
             self._refuse_growth("")
             await mastership.resign()
             serve_as_not_master(self._parts, NOBODY, seen=self._seen)
@@ -436,6 +479,7 @@ class ReplicaRole:
             followers.register(registry)
             parts.registry.set_role(registry)
             nursery.start_soon(trimmer.run)
+            self._led = role.nodes
             if parts.config.metadata.managed and not parts.config.metadata.local_leader:
                 nursery.start_soon(
                     keep_leader_away, self._client, parts.config.metadata.member, self._health.complaints

@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.space import NodeFolders
+from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.rpc.v1.cluster_pb2 import Shortage
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
@@ -18,11 +19,12 @@ log = logging.getLogger(__name__)
 LOOK_S = 0.5
 
 
-def places_of(config: NodeConfig) -> NodeFolders:
+def places_of(config: NodeConfig, fast: FastDisks) -> NodeFolders:
     """The folders that matter for the metadata's space, apart from the disks."""
     private = config.home or config.security_folder
     spill = private and private / f"spill-{quote(config.name, safe='')}"  # nodes may share a home
-    return NodeFolders(spill, config.metadata.folder if config.metadata.managed else None)
+    etcd = config.metadata.folder if config.metadata.managed else None
+    return NodeFolders(spill, etcd, fast.with_copies(), fast.reserves)
 
 
 async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> None:

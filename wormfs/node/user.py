@@ -60,7 +60,7 @@ def _give_folders(config: NodeConfig, user: pwd.struct_passwd) -> None:
     own = [
         folder for folder in (config.metadata.folder, config.security.folder, config.audit.folder) if folder
     ]
-    for folder in [*config.disks, *own]:
+    for folder in [*config.disks, *config.metadata.fast_folders, *own]:
         with suppress(OSError):  # the node reports a folder that it cannot use, and serves its other disks
             if _is_out_of_reach(folder, user):
                 if folder in own:

@@ -60,6 +60,8 @@ _LINK_THREADS = min(16, max(0, len(os.sched_getaffinity(0)) - 2))
 """Two cores are left to the event loop, the disks' threads and etcd."""
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 _ETCD_HOST = re.compile(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]")  # what a member's name in etcd may hold
+_AUTO, _NONE = Path("auto"), Path("none")
+_FAST_DISKS_MAX = 16
 _CODECS = {"auto": Codec.UNSPECIFIED, "zfec": Codec.ZFEC, "isal": Codec.ISAL_CAUCHY}
 
 
@@ -114,9 +116,10 @@ def policy_problem(policy: Policy) -> str:
 
 @dataclass(frozen=True, slots=True)
 class MetadataConfig:
-    """`metadata:`. All but `engine` is for the engine etcd."""
+    """`metadata:`. All but `engine` and `fast_disks` is for the engine etcd."""
 
     engine: str = setting(choice("embedded", "etcd"), default="embedded")
+    fast_disks: tuple[Path, ...] = setting(FOLDERS, default=(_AUTO,))
     endpoints: tuple[str, ...] = setting(list_of(address(ETCD_PORT)), default=())
     managed: bool = setting(BOOLEAN, default=False)
     member: str = setting(optional(address(ETCD_PORT)), default="")
@@ -134,15 +137,34 @@ class MetadataConfig:
         for name in ("folder", "binary", "ca_file", "cert_file", "key_file", "password_file"):
             object.__setattr__(self, name, getattr(self, name) or None)
         problem = self._etcd_problem() if self.engine == "etcd" else self._embedded_problem()
-        if problem:
+        if problem := problem or self._fast_disks_problem():
             raise ConfigError(problem)
+
+    @property
+    def uses_fast_disks(self) -> bool:
+        """False: the metadata stays on the data disks."""
+        return self.fast_disks not in ((), (_NONE,))
+
+    @property
+    def fast_folders(self) -> tuple[Path, ...]:
+        """The fast disks that the setting names; none if the node is to find them."""
+        return () if self.fast_disks in ((_AUTO,), (_NONE,)) else self.fast_disks
+
+    def _fast_disks_problem(self) -> str:
+        for folder in self.fast_folders:
+            if not folder.is_absolute():
+                return f"fast_disks is auto, none, or absolute paths of folders, not {folder}"
+            if self.fast_folders.count(folder) > 1:
+                return f"fast_disks: {folder} is named twice"
+        return f"fast_disks: name {_FAST_DISKS_MAX} at most" if len(self.fast_disks) > _FAST_DISKS_MAX else ""
 
     def password(self) -> str:
         """What `password_file` holds, '' without one; never kept here. Raises ConfigError."""
         return read_secret(self.password_file, "metadata.password_file") if self.password_file else ""
 
     def _embedded_problem(self) -> str:
-        given = [item.name for item in fields(self) if item.name != "engine" and getattr(self, item.name)]
+        names = [item.name for item in fields(self) if item.name not in ("engine", "fast_disks")]
+        given = [name for name in names if getattr(self, name)]
         return f"{', '.join(given)}: only for `engine: etcd`, and the engine is embedded" if given else ""
 
     def _etcd_problem(self) -> str:
@@ -326,6 +348,15 @@ class NodeConfig:
             raise ConfigError(
                 f"unix_socket is longer than {_UNIX_PATH_MAX_BYTES} bytes, which unix sockets cannot have"
             )
+        self._check_folders()
+        if self.listen.startswith("unix:") or self.grpc_listen.startswith("unix:"):
+            raise ConfigError("listen and grpc_listen are host:port; a unix socket goes into unix_socket")
+        self._complete_advertised()
+        if self.advertise or self.is_master or self.metadata.engine != "embedded":
+            self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
+        self._check_certificate_folder()
+
+    def _check_folders(self) -> None:
         places = [path.absolute() for path in self.disks]
         for path in places:
             if places.count(path) > 1:
@@ -337,12 +368,11 @@ class NodeConfig:
                         f"metadata.folder {folder} and the disk {path} lie within each other; "
                         "etcd's member needs a folder of its own"
                     )
-        if self.listen.startswith("unix:") or self.grpc_listen.startswith("unix:"):
-            raise ConfigError("listen and grpc_listen are host:port; a unix socket goes into unix_socket")
-        self._complete_advertised()
-        if self.advertise or self.is_master or self.metadata.engine != "embedded":
-            self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
-        self._check_certificate_folder()
+        for folder in self.metadata.fast_folders:
+            if disk := next((path for path in places if path in folder.parents), None):
+                raise ConfigError(
+                    f"metadata.fast_disks: {folder} lies within the disk {disk}; name that disk"
+                )
 
     def _check_certificate_folder(self) -> None:
         if self.s3.listen and self.s3.uses_tls and self.security_folder is None:

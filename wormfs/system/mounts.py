@@ -79,6 +79,18 @@ def all_mount_points() -> list[Path]:
     return [Path(_unescaped(line.split(b" ")[4])) for line in _MOUNT_TABLE.read_bytes().splitlines()]
 
 
+def file_system_of(folder: Path, table: Path = _MOUNT_TABLE) -> tuple[str, str]:
+    """The type and the source of the file system that holds a folder. Raises OSError."""
+    real, depth, found = folder.resolve(), 0, ("", "")
+    for line in table.read_bytes().splitlines():
+        before, _, after = line.partition(b" - ")
+        point = Path(_unescaped(before.split(b" ")[4]))
+        if real.is_relative_to(point) and len(point.parts) >= depth:
+            kind, source = after.split(b" ", 2)[:2]
+            depth, found = len(point.parts), (_unescaped(kind), _unescaped(source))
+    return found
+
+
 def _unescaped(field: bytes) -> str:
     return os.fsdecode(_ESCAPE.sub(lambda match: bytes((int(match[1], 8),)), field))
 

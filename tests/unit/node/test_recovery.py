@@ -42,8 +42,8 @@ async def test_entries_are_durable_here_before_etcd_drops_them(
             last = machine.sequence
         node.replica.close()
 
-        def noted(disks: Any) -> Replica:
-            opened.append(open_replica(disks))
+        def noted(disks: Any, **given: Any) -> Replica:
+            opened.append(open_replica(disks, **given))
             return opened[0]
 
         monkeypatch.setattr(Replica, "open", noted)

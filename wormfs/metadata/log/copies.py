@@ -45,6 +45,10 @@ class LogCopies:
         self._generation = 0
         self._doomed: list[SegmentFile] = []  # of dropped copies, closed when no sync uses them
         self._last_copies: dict[Path, str] = {}  # disks and ids of the last copies, while no copy is left
+        self.failures: dict[
+            Path, str
+        ] = {}  # why disks lost their copy, or took none; the node takes them out
+        self.standby: dict[Path, int] = {}  # see `set_standby`; with their devices
 
     def create(self, disks: Sequence[Path], count: int) -> None:
         """Begin a log on the first `count` of these disks that take it. Raises UnavailableError."""
@@ -102,7 +106,15 @@ class LogCopies:
         self.guard.close()
 
     def _tell_guard(self) -> None:
-        self.guard.set_copies({copy.disk: copy.open_files()[-1].device for copy in self.all if copy.joined})
+        joined = {copy.disk: copy.open_files()[-1].device for copy in self.all if copy.joined}
+        self.guard.set_copies(self.standby | joined)
+
+    def set_standby(self, disks: Sequence[Path]) -> None:
+        """Give up even the last copy if it hangs while these disks answer: other servers have the log."""
+        if list(disks) != list(self.standby):
+            with suppress(OSError):
+                self.standby = {disk: disk.stat().st_dev for disk in disks}
+                self._tell_guard()
 
     def _on_each(self, copies: Sequence[LogCopy], call: Callable[..., object], *arguments: object) -> _Failed:
         """Call `call(copy, *arguments)` for each of these copies."""
@@ -147,6 +159,7 @@ class LogCopies:
             self._last_copies = {copy.disk: copy.id for copy in joined}
         for copy in dropped:
             logger.warning("metadata copy on %s dropped: %s", copy.disk, reason)
+            self.failures[copy.disk] = reason
             self.all.remove(copy)
             self._doomed += copy.open_files()
         self._tell_guard()
@@ -194,6 +207,7 @@ class LogCopies:
             self.all.append(self.guard.call(disk, self._new_copy, disk, first_sequence))
         except (OSError, NoSpaceError) as error:
             logger.warning("disk %s takes no metadata: %s", disk, error)
+            self.failures[disk] = str(error)
             return False
         return True
 

@@ -1,6 +1,6 @@
 """Metadata disks: those that hold a copy of the log and of the checkpoints, and their folders.
 
-Under a disk's folder:
+Under a data disk's folder, or under the node's folder on a fast disk:
   metadata/members.json   who holds copies now, with a generation number; fsynced, replaced by rename
   metadata/log/           segments (segment.py), and the list of those that are increments (increments.py)
   metadata/snapshots/     checkpoints: {sequence:020d}.snapshot (checkpoints.py)
@@ -8,6 +8,7 @@ Under a disk's folder:
   metadata/staged/        a copy that is about to become the live file
   metadata/past/          segments that only the history needs (metadata/history)
   metadata/damaged/       a damaged log, until other replicas have replaced it (salvage.py)
+  metadata/fast-disks.json  on data disks: which fast disks have copies (pointers.py)
 A disk gets a new copy id each time it joins. So a copy that was dropped is recognised when it comes back:
 the newest generation of members.json does not list its id.
 """
@@ -50,8 +51,8 @@ class CopyList:
     copies: dict[str, str]  # copy id -> disk folder when it joined, for people
 
 
-def _checksum(content: dict[str, object]) -> str:
-    """Checksum of the content of members.json; order and layout of the JSON do not matter."""
+def json_checksum(content: dict[str, object]) -> str:
+    """Checksum of the content of a file such as members.json; order and layout of the JSON do not matter."""
     return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
 
 
@@ -62,7 +63,7 @@ def read_copy_list(disk: Path) -> CopyList | None:
     """
     try:
         found = json.loads(spares.read(disk / "metadata" / "members.json"))
-        if found.pop("checksum", "") != _checksum(found):
+        if found.pop("checksum", "") != json_checksum(found):
             raise ValueError("its checksum does not match: it is damaged")  # noqa: TRY301
         copy_list = CopyList(
             str(found["log_id"]), int(found["generation"]), str(found["member"]), dict(found["members"])
@@ -371,5 +372,5 @@ class LogCopy:
             "member": self.id,
             "members": copies,
         }
-        content["checksum"] = _checksum(content)
+        content["checksum"] = json_checksum(content)
         write_file(self.folder / "members.json", json.dumps(content, indent=1).encode())

@@ -26,7 +26,7 @@ def device(disk: Path) -> int:
 
 
 class SpareDisks:
-    """Knows all disks of the node, and which of them failed."""
+    """Knows all data disks of the node, and which of them failed."""
 
     def __init__(self, log: EmbeddedLog, disks: Sequence[Path]) -> None:
         self._log = log
@@ -60,12 +60,20 @@ class SpareDisks:
                 joining.append(disk)
         return joining
 
-    def with_space(self, needed_bytes: int) -> list[Path]:
-        """Working disks without a copy that have so much space."""
+    @property
+    def count(self) -> int:
+        """How many data disks the node has."""
+        return len(self._disks)
+
+    def unused(self) -> list[Path]:
+        """Working disks without a copy."""
         used = self._log.used_disks()
         spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
-        spares = [disk for disk in spares if disk not in self.slow or not used]
-        return [disk for disk in spares if self._space_bytes(disk) >= needed_bytes]
+        return [disk for disk in spares if disk not in self.slow or not used]
+
+    def with_space(self, needed_bytes: int) -> list[Path]:
+        """Working disks without a copy that have so much space."""
+        return [disk for disk in self.unused() if self._space_bytes(disk) >= needed_bytes]
 
     def _space_bytes(self, disk: Path) -> int:
         with suppress(DiskHangError):

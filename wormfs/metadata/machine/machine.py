@@ -121,7 +121,8 @@ class Machine:
         `create=False`: raise DataLossError instead of beginning anew, for a node that had metadata.
         Raises DataLossError, WrongClusterError, UnavailableError (no disk can be written).
         """
-        log = EmbeddedLog.open(directories, copies=copies, create=create, segment_bytes=segment_bytes)
+        folders = [*places.fast, *directories]
+        log = EmbeddedLog.open(folders, copies=copies, create=create, segment_bytes=segment_bytes)
         try:
             keeper = StateKeeper(log, directories, places)
         except BaseException:

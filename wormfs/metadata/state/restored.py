@@ -23,6 +23,7 @@ from typing import NamedTuple
 from wormfs.core.errors import DataLossError, DiskError, ExistsError
 from wormfs.core.leases.ordering import EntryOrigin
 from wormfs.core.model.records import Counts, Restored
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, extract, read_header, take
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.state import checks
@@ -138,7 +139,9 @@ def begin_again(state: SqliteState) -> None:
 def refuse_metadata(disks: Sequence[Path]) -> None:
     """Raise ExistsError when one of these disk folders holds anything of a metadata engine."""
     for disk in disks:
-        if any(not path.is_dir() for path in (disk / "metadata").rglob("*")):
+        if any(
+            not path.is_dir() and pointers.NAME not in path.name for path in (disk / "metadata").rglob("*")
+        ):
             raise ExistsError(
                 f"{disk}/metadata holds metadata already, and a restore would lose it: start the node with "
                 "it; or, if it is of no use, move that folder away"
@@ -200,7 +203,7 @@ def _stage(path: Path, stages: list[Path], copies: int, segment_bytes: int) -> t
 
 
 def _put_in_place(stage: Path) -> None:
-    """Replace the disk's metadata folder, which has only empty folders, by the prepared one."""
+    """Replace the disk's metadata folder, which has no metadata, by the prepared one."""
     folder = stage.parent / "metadata"
     with suppress(FileNotFoundError):
         shutil.rmtree(folder)

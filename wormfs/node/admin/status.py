@@ -19,6 +19,7 @@ from wormfs.node.admin.damaged_metadata import damaged_metadata
 from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
+from wormfs.node.admin.metadata_places import add_metadata_places
 from wormfs.node.admin.notifications import webhook_problems
 from wormfs.node.admin.old_clients import add_old_clients
 from wormfs.node.admin.operations import Cluster, operation
@@ -103,6 +104,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += _narrowed(cluster)
     problems += _without_keys(cluster, reply)
     problems += damaged_metadata(cluster.nodes)
+    problems += add_metadata_places(cluster.nodes, reply)
     problems += gateway_problems(reply.s3_gateways)
     problems += worker_problems(cluster.nodes)
     problems += webhook_problems(reply.webhooks, cluster.machine.now_ns())

@@ -13,8 +13,11 @@ import trio
 
 from wormfs.core.errors import DiskError, WormError, WrongClusterError
 from wormfs.core.repeats import RepeatFilter
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.node.chunks.home import Home, KnownDisk
+from wormfs.node.fast_disks import folders
+from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.settings.node import NodeConfig
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk, DiskIdentity, forget_cluster, read_identity
@@ -44,6 +47,7 @@ class NodeDisks:
         self.missing: dict[Path, str] = {}  # path -> why no disk is in use there
         self._noted: set[str] = set()
         self.disks: list[Disk] = []
+        self.fast = FastDisks(config, self.disks)
 
     async def open(self) -> None:
         """Open the disks that are mounted. A node with recorded disks waits for them.
@@ -138,7 +142,8 @@ class NodeDisks:
         copies = min(self._config.policy.m + 1, len(self._known))
         newest = max((known.generation for known in self._known.values()), default=0)
         logs = {known.log_id for known in missing if known.generation == newest}
-        seen = [copy.generation for path in found if (copy := read_copy_list(path)) and copy.log_id in logs]
+        places = [*found, *(folders.with_copies(self._config) if missing else ())]
+        seen = [copy.generation for path in places if (copy := read_copy_list(path)) and copy.log_id in logs]
         outdated = bool(logs - {""}) and max(seen, default=0) < newest  # only older copies are here
         if missing and (outdated or len(missing) >= copies):
             raise DiskError(
@@ -195,6 +200,7 @@ class NodeDisks:
 
         A new disk that was begun at such a path may then join any cluster.
         """
+        pointers.forget_sequences(self._paths)
         missing = []
         for path, known in self._known.items():
             try:
@@ -210,6 +216,7 @@ class NodeDisks:
 
     def close(self) -> None:
         """Close the disks."""
+        self.fast.close()
         for disk in self.disks:
             disk.close()
 

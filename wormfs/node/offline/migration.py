@@ -1,7 +1,9 @@
 """Moving a stopped node's metadata from the embedded engine to etcd."""
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
 
 import trio
 
@@ -10,8 +12,10 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.etcd_seed import seed
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
+from wormfs.metadata.space import NodeFolders
 from wormfs.metadata.state.restored import refuse_metadata
 from wormfs.node.chunks.home import Home
+from wormfs.node.fast_disks import folders
 from wormfs.node.replica_role import etcd_member, etcd_options
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk, read_identity
@@ -40,7 +44,7 @@ async def start_member(config: NodeConfig) -> None:
     """
     if not config.metadata.managed:
         raise ConfigError(f"{config.name}: metadata.managed is not set: this node looks after no etcd member")
-    refuse_metadata(config.disks)
+    refuse_metadata([*folders.with_copies(config), *config.disks])
 
     async def nothing(_: EtcdClient) -> int:
         return 0
@@ -50,12 +54,18 @@ async def start_member(config: NodeConfig) -> None:
 
 async def seed_from(config: NodeConfig, disks: list[Disk], client: EtcdClient) -> int:
     """Start etcd's log behind the metadata on these disks; returns its last entry. Raises as `seed`."""
-    replica = await trio.to_thread.run_sync(Replica.open, [disk.path for disk in disks])
+    replica = await open_stopped(config, [disk.path for disk in disks])
     try:
         await seed(client, EtcdKeys(config.cluster.name), replica)
         return replica.sequence
     finally:
         replica.close()
+
+
+async def open_stopped(config: NodeConfig, disks: Sequence[Path]) -> Replica:
+    """The metadata of a stopped node, on these data disks and on its fast disks. Raises as Replica.open."""
+    places = NodeFolders(fast=tuple(folders.with_copies(config)))
+    return await trio.to_thread.run_sync(partial(Replica.open, disks, places=places))
 
 
 @contextmanager

@@ -24,8 +24,8 @@ from wormfs.etcd.member.process import find_running
 from wormfs.etcd.types import delete, prefix_end
 from wormfs.metadata.etcd_seed import seed
 from wormfs.metadata.log.etcd_keys import EtcdKeys
-from wormfs.metadata.replica import Replica, TrimmedError
-from wormfs.node.offline.migration import disks_of
+from wormfs.metadata.replica import TrimmedError
+from wormfs.node.offline.migration import disks_of, open_stopped
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.rpc.v1.replication_pb2 import LogHead
 from wormfs.settings.node import NodeConfig
@@ -71,7 +71,7 @@ async def find_loss(config: NodeConfig) -> Loss:
                 f"nothing is lost: with this server's {there} of {len(metadata.endpoints)} etcd members are "
                 f"there, and {needed} must be: start wormfs-node here, then see `wormfs members list`"
             )
-        replica = await trio.to_thread.run_sync(Replica.open, [disk.path for disk in disks])
+        replica = await open_stopped(config, [disk.path for disk in disks])
         try:
             if not replica.cluster_id:
                 raise DataLossError("this server holds no metadata: recover on one that was up last")
@@ -137,7 +137,7 @@ def end_keeping(folder: Path) -> None:
 async def begin_anew(config: NodeConfig, disks: Sequence[Path], client: EtcdClient) -> Recovered:
     """Begin a new log in etcd after the newest metadata. That is durable on `disks` before etcd drops it."""
     keys = EtcdKeys(config.cluster.name)
-    replica = await trio.to_thread.run_sync(Replica.open, disks)
+    replica = await open_stopped(config, disks)
     try:
         lacking = 0
         try:

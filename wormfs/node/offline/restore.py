@@ -12,6 +12,7 @@ from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import REPLICA_COPIES
 from wormfs.metadata.state.restored import Backup, check_backup, install, refuse_metadata
 from wormfs.node.chunks.disks import NodeDisks
+from wormfs.node.fast_disks import folders
 from wormfs.node.offline.migration import disks_of, seed_from, with_etcd
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
@@ -44,7 +45,7 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
                     f"{backup.sequence}, and no file there needs its chunks; keep it, and take it out of "
                     "the configuration"
                 )
-        refuse_metadata([disk.path for disk in disks])
+        refuse_metadata([*folders.with_copies(config), *(disk.path for disk in disks)])
         if config.metadata.engine == "etcd":
             await with_etcd(config, lambda client: _restore_with_etcd(config, file, disks, client))
         else:

@@ -128,7 +128,7 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers", "metadata_place")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +148,7 @@ class HeartbeatRequest(_message.Message):
     SHORTAGES_FIELD_NUMBER: _ClassVar[int]
     S3_FIELD_NUMBER: _ClassVar[int]
     FAILING_WORKERS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_PLACE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: int
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
@@ -167,7 +168,28 @@ class HeartbeatRequest(_message.Message):
     shortages: _containers.RepeatedCompositeFieldContainer[Shortage]
     s3: _s3_gateways_pb2.S3Gateway
     failing_workers: _containers.RepeatedCompositeFieldContainer[FailingWorker]
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ...) -> None: ...
+    metadata_place: MetadataPlace
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ..., metadata_place: _Optional[_Union[MetadataPlace, _Mapping]] = ...) -> None: ...
+
+class MetadataPlace(_message.Message):
+    __slots__ = ("node", "folders", "state_folder", "is_fast", "problem", "remedy", "has_failed", "is_full")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    FOLDERS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FOLDER_FIELD_NUMBER: _ClassVar[int]
+    IS_FAST_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    REMEDY_FIELD_NUMBER: _ClassVar[int]
+    HAS_FAILED_FIELD_NUMBER: _ClassVar[int]
+    IS_FULL_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    folders: _containers.RepeatedScalarFieldContainer[str]
+    state_folder: str
+    is_fast: bool
+    problem: str
+    remedy: str
+    has_failed: bool
+    is_full: bool
+    def __init__(self, node: _Optional[str] = ..., folders: _Optional[_Iterable[str]] = ..., state_folder: _Optional[str] = ..., is_fast: _Optional[bool] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_failed: _Optional[bool] = ..., is_full: _Optional[bool] = ...) -> None: ...
 
 class Shortage(_message.Message):
     __slots__ = ("subject", "text", "remedy")
@@ -242,7 +264,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc", "webhooks")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc", "webhooks", "metadata_places")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -289,6 +311,7 @@ class StatusReply(_message.Message):
     RETENTION_FIELD_NUMBER: _ClassVar[int]
     OIDC_FIELD_NUMBER: _ClassVar[int]
     WEBHOOKS_FIELD_NUMBER: _ClassVar[int]
+    METADATA_PLACES_FIELD_NUMBER: _ClassVar[int]
     map: ClusterMap
     master: str
     engine: str
@@ -335,7 +358,8 @@ class StatusReply(_message.Message):
     retention: _retention_pb2.RetentionFigures
     oidc: _oidc_pb2.OidcStatus
     webhooks: _containers.RepeatedCompositeFieldContainer[WebhookStatus]
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ..., webhooks: _Optional[_Iterable[_Union[WebhookStatus, _Mapping]]] = ...) -> None: ...
+    metadata_places: _containers.RepeatedCompositeFieldContainer[MetadataPlace]
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ..., webhooks: _Optional[_Iterable[_Union[WebhookStatus, _Mapping]]] = ..., metadata_places: _Optional[_Iterable[_Union[MetadataPlace, _Mapping]]] = ...) -> None: ...
 
 class WebhookStatus(_message.Message):
     __slots__ = ("name", "problem", "lag_s", "delivered", "losses", "lost_ns")

@@ -1,0 +1,58 @@
+"""Finds out what lies under a folder, and how fast it syncs. All functions block."""
+
+import os
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from wormfs.core.placement.fast_disks import Speed
+from wormfs.node.chunks.smart import drive_of
+from wormfs.system.mounts import file_system_of
+
+SYNCS_AT_ONCE = 12
+_LOCAL_FILE_SYSTEMS = ("ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs")
+_UNSUITABLE_DEVICES = ("mmcblk", "ram", "zram")
+_VIRTUAL_DEVICES = ("vd", "xvd", "loop", "nbd", "rbd", "drbd", "ubd")
+_VIRTUAL_MODELS = ("virtual", "qemu", "vbox", "persistentdisk")
+_BLOCK = bytes(4096)
+
+
+def describe(folder: Path, system: Path = Path("/sys")) -> Speed:
+    """What the kernel says of the drive under a folder. Raises OSError."""
+    file_system, source = file_system_of(folder)
+    drive = drive_of(folder, system / "dev/block")
+    name = Path(drive.device or source).name
+    is_removable = _setting(system / "block" / name / "removable") == "1"
+    is_virtual = name.startswith(_VIRTUAL_DEVICES) or any(
+        each in drive.model.lower() for each in _VIRTUAL_MODELS
+    )
+    device = folder.stat().st_dev
+    if image := _setting(system / "block" / name / "loop/backing_file"):
+        with suppress(OSError):
+            device = os.stat(image).st_dev
+    is_local = file_system in _LOCAL_FILE_SYSTEMS
+    is_suitable = is_local and not is_removable and not name.startswith(_UNSUITABLE_DEVICES)
+    return Speed(device, "" if is_virtual else drive.kind, is_suitable)
+
+
+def _setting(path: Path) -> str:
+    with suppress(OSError):
+        return os.fsdecode(path.read_bytes()).strip()
+    return ""
+
+
+def measure(folder: Path, known: Speed) -> Speed:
+    """Add up to SYNCS_AT_ONCE tries to what is known. Raises OSError."""
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        file.write(_BLOCK)
+        os.fsync(file.fileno())  # from now on a sync writes nothing but this block
+        for _ in range(SYNCS_AT_ONCE):
+            os.pwrite(file.fileno(), _BLOCK, 0)
+            began_s = time.perf_counter()
+            os.fdatasync(file.fileno())
+            best_s = min(known.best_s, time.perf_counter() - began_s)
+            known = known._replace(best_s=best_s, sync_count=known.sync_count + 1)
+            if known._replace(sync_count=0).is_known:
+                break
+    return known

@@ -1,0 +1,91 @@
+"""Measures a node's disks and its `home` in the background, until it is known which are the fast ones."""
+
+import logging
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+import trio
+
+from wormfs.core.placement.fast_disks import Speed, is_faster
+from wormfs.node.fast_disks import speed
+
+ANSWER_S = 20.0
+PAUSE_MIN_S = 0.2
+PAUSE_MAX_S = 3600.0
+T = TypeVar("T")
+log = logging.getLogger(__name__)
+
+
+class Calls:
+    """Calls on disks that may hang. A call that is late is left behind, and its disk gets no further one."""
+
+    def __init__(self) -> None:
+        self._running: set[Path] = set()
+
+    async def on(self, folder: Path, function: Callable[..., T], *arguments: object) -> T:
+        """Call a function in a thread. Raises OSError."""
+
+        def call() -> T:
+            self._running.add(folder)
+            try:
+                return function(*arguments)
+            finally:
+                self._running.discard(folder)
+
+        if folder not in self._running:
+            with trio.move_on_after(ANSWER_S):
+                return await trio.to_thread.run_sync(call, abandon_on_cancel=True)
+        raise TimeoutError(0, "it does not answer")
+
+
+class Survey:
+    """What is known of the speed of a node's folders."""
+
+    def __init__(self, home: Path | None) -> None:
+        self._home = home
+        self._speeds: dict[Path, Speed] = {}
+        self._disks: Sequence[Path] = ()
+        self._calls = Calls()
+        self._pause_s = PAUSE_MIN_S
+        self._next_s = 0.0
+
+    def is_fast(self, folder: Path) -> bool:
+        """Whether it is faster than one of the data disks."""
+        own = self._speeds.get(folder)
+        others = [self._speeds[disk] for disk in self._disks if disk in self._speeds]
+        return own is not None and any(is_faster(own, other) for other in others)
+
+    async def look(self, disks: Sequence[Path]) -> None:
+        """Measure some more, if that is due. Folders on one drive are never measured."""
+        if disks != self._disks:
+            self._disks, self._pause_s, self._next_s = disks, PAUSE_MIN_S, 0.0
+        folders = [*disks, *([self._home] if self._home else [])]
+        if len(folders) < 2 or trio.current_time() < self._next_s:
+            return
+        await self._each([each for each in folders if each not in self._speeds], speed.describe)
+        known = {folder: self._speeds[folder] for folder in folders if folder in self._speeds}
+        if len({each.drive for each in known.values()}) > 1:
+            slowest = max(known.values(), key=lambda each: each.best_s)
+            ideal = Speed(-1, best_s=0.0)
+            # Load may have hidden the speed of the system disk. Tries on the data disks would cost seeks.
+            is_hidden = is_faster(ideal, slowest) and self._home is not None and not self.is_fast(self._home)
+            unknown = [
+                folder
+                for folder, each in known.items()
+                if not each.is_known or (folder == self._home and is_hidden and each.is_suitable)
+            ]
+            await self._each(unknown, lambda folder: speed.measure(folder, known[folder]))
+        self._next_s = trio.current_time() + self._pause_s
+        self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+
+    async def _each(self, folders: Sequence[Path], find: Callable[[Path], Speed]) -> None:
+        async def note(folder: Path) -> None:
+            try:
+                self._speeds[folder] = await self._calls.on(folder, find, folder)
+            except OSError as error:
+                log.debug("the speed of %s is not known yet: %s", folder, error)
+
+        async with trio.open_nursery() as nursery:
+            for folder in folders:
+                nursery.start_soon(note, folder)
