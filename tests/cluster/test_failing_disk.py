@@ -10,7 +10,7 @@ import pytest
 from tests.harness import run, run_well, wait_until
 from tests.monitoring.watched import figure, metrics_address, prepared
 from wormfs.dev.layout import DevSize
-from wormfs.node.chunks.smart import drive_of
+from wormfs.system.block_devices import drive_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

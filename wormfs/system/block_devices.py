@@ -1,6 +1,7 @@
-"""The kernel's counters of a block device. They tell a busy disk from one that hangs."""
+"""What the kernel says of block devices: which one lies under a folder, and whether it is busy or hangs."""
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -34,3 +35,45 @@ def rotates(device: int) -> bool:
         return not node.name.startswith("vd") and (node / "queue/rotational").read_bytes().strip() == b"1"
     except OSError:
         return False
+
+
+class Drive(NamedTuple):
+    """A whole block device. The fields are empty if a folder is not on exactly one."""
+
+    device: str = ""
+    kind: str = ""  # "hdd" or "ssd"
+    model: str = ""
+    serial: str = ""
+
+
+def drive_of(folder: Path, blocks: Path = Path("/sys/dev/block")) -> Drive:
+    """Follows partitions, and device-mapper or RAID devices that have a single device under them. Blocks."""
+    with suppress(OSError):
+        number = folder.stat().st_dev
+        node = (blocks / f"{os.major(number)}:{os.minor(number)}").resolve(strict=True)
+        while True:
+            if (node / "partition").exists():
+                node = node.parent
+            below = list(node.glob("slaves/*"))
+            if len(below) != 1:
+                break
+            node = below[0].resolve(strict=True)
+        rotates = (node / "queue/rotational").read_text().strip() == "1"
+        # NVMe, virtio, and SCSI or SATA. The last file is a page of SCSI, with a header of four bytes.
+        serial = (
+            _label(node / "device/serial") or _label(node / "serial") or _label(node / "device/vpd_pg80", 4)
+        )
+        device, kind = "" if below else f"/dev/{node.name}", "hdd" if rotates else "ssd"
+        return Drive(device, kind, _label(node / "device/model"), serial)
+    return Drive()
+
+
+def _label(file: Path, header_bytes: int = 0) -> str:
+    with suppress(OSError):
+        return printable_line(file.read_bytes()[header_bytes:].decode(errors="replace"))
+    return ""
+
+
+def printable_line(text: str) -> str:
+    """Text of a drive, fit for a line of output."""
+    return " ".join("".join(char if char.isprintable() else " " for char in text).split())[:200]

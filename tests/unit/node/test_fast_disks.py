@@ -21,12 +21,12 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.space import NodeFolders
 from wormfs.metadata.state.features import SqliteFeatures
-from wormfs.node.chunks.smart import Drive
 from wormfs.node.fast_disks import folders, planner, speed, survey
 from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.node.space import places_of
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.settings.node import NodeConfig, PolicyConfig, load_node_config
+from wormfs.system.block_devices import Drive
 from wormfs.system.mounts import file_system_of
 
 SEGMENT = 64 << 10

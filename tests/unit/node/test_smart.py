@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of, parse_smart
+from wormfs.node.chunks.smart import Smart, ask_smartctl, parse_smart
+from wormfs.system.block_devices import Drive, drive_of
 
 PASSED, FAILED = ({"smart_status": {"passed": passed}} for passed in (True, False))
 ATA = {

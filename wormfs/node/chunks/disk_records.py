@@ -11,7 +11,7 @@ import trio
 
 from wormfs.core.placement.disk_health import DAY_NS, HISTORY_DAYS, Day
 from wormfs.core.placement.slow_disks import BUSY_LOAD
-from wormfs.node.chunks.smart import Drive, Smart, ask_smartctl, drive_of
+from wormfs.node.chunks.smart import Smart, ask_smartctl
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import disk_care_pb2 as pb
@@ -19,6 +19,7 @@ from wormfs.settings.node import DiskHealthConfig
 from wormfs.store import disk_history
 from wormfs.store.disk import Disk
 from wormfs.store.layout import HEALTH_NAME
+from wormfs.system.block_devices import Drive, drive_of
 from wormfs.system.clocks import wall_time_ns
 from wormfs.system.worker import NodeWorker
 

@@ -1,15 +1,14 @@
-"""Finds the drive under a folder, and asks `smartctl --json` (smartmontools 7.0 or later) about it."""
+"""Asks `smartctl --json` (smartmontools 7.0 or later) about a drive."""
 
 import json
-import os
 import re
 import shlex
 import subprocess
-from contextlib import suppress
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import trio
+
+from wormfs.system.block_devices import printable_line
 
 TIMEOUT_S = 60.0
 _REALLOCATED = 5
@@ -29,15 +28,6 @@ So is the persistent memory region (0x20), which holds no files."""
 _COUNT_MAX = 1 << 32
 
 
-class Drive(NamedTuple):
-    """A whole block device. The fields are empty if a folder is not on exactly one."""
-
-    device: str = ""
-    kind: str = ""  # "hdd" or "ssd"
-    model: str = ""
-    serial: str = ""
-
-
 class Smart(NamedTuple):
     """What a drive says of itself."""
 
@@ -45,34 +35,6 @@ class Smart(NamedTuple):
     failure: str = ""
     bad_sectors: int = 0  # in its whole life
     pending_sectors: int = 0
-
-
-def drive_of(folder: Path, blocks: Path = Path("/sys/dev/block")) -> Drive:
-    """Follows partitions, and device-mapper or RAID devices that have a single device under them. Blocks."""
-    with suppress(OSError):
-        number = folder.stat().st_dev
-        node = (blocks / f"{os.major(number)}:{os.minor(number)}").resolve(strict=True)
-        while True:
-            if (node / "partition").exists():
-                node = node.parent
-            below = list(node.glob("slaves/*"))
-            if len(below) != 1:
-                break
-            node = below[0].resolve(strict=True)
-        rotates = (node / "queue/rotational").read_text().strip() == "1"
-        # NVMe, virtio, and SCSI or SATA. The last file is a page of SCSI, with a header of four bytes.
-        serial = (
-            _label(node / "device/serial") or _label(node / "serial") or _label(node / "device/vpd_pg80", 4)
-        )
-        device, kind = "" if below else f"/dev/{node.name}", "hdd" if rotates else "ssd"
-        return Drive(device, kind, _label(node / "device/model"), serial)
-    return Drive()
-
-
-def _label(file: Path, header_bytes: int = 0) -> str:
-    with suppress(OSError):
-        return _line(file.read_bytes()[header_bytes:].decode(errors="replace"))
-    return ""
 
 
 async def ask_smartctl(command: str, device: str) -> Smart:
@@ -101,10 +63,12 @@ def parse_smart(output: bytes, errors: bytes = b"") -> Smart:
         found = json.loads(output)
         if not isinstance(found.get("smart_status", {}).get("passed"), bool):
             messages = found.get("smartctl", {}).get("messages", [])
-            return Smart(_line(messages[0]["string"]) if messages else "the drive has no SMART")
+            return Smart(printable_line(messages[0]["string"]) if messages else "the drive has no SMART")
         return _values(found)
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
-        return Smart(_line(errors.decode(errors="replace")) or "the output of smartctl cannot be understood")
+        return Smart(
+            printable_line(errors.decode(errors="replace")) or "the output of smartctl cannot be understood"
+        )
 
 
 def _values(found: Any) -> Smart:
@@ -118,7 +82,7 @@ def _values(found: Any) -> Smart:
     failure = ""
     if not found["smart_status"]["passed"]:
         failing = ", ".join(each["name"] for each in table if each.get("when_failed") == "now")
-        failure = _line("the drive expects to fail" + (f" ({failing})" if failing else ""))
+        failure = printable_line("the drive expects to fail" + (f" ({failing})" if failing else ""))
     bad = max(reallocated + pending, ever_pending) + _count(found.get("scsi_grown_defect_list", 0))
     return Smart("", failure, bad, pending)
 
@@ -132,7 +96,3 @@ def _raw_count(attribute: Any) -> int:
 def _count(value: Any) -> int:
     """Some vendors keep other figures in the upper bytes of a raw value."""
     return int(value) % _COUNT_MAX
-
-
-def _line(text: str) -> str:
-    return " ".join("".join(char if char.isprintable() else " " for char in text).split())[:200]

@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from wormfs.core.placement.fast_disks import Speed
-from wormfs.node.chunks.smart import drive_of
+from wormfs.system.block_devices import drive_of
 from wormfs.system.mounts import file_system_of
 
 SYNCS_AT_ONCE = 12
