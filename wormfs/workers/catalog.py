@@ -273,6 +273,7 @@ def _copy_state(disk: Path) -> _StateCopy:
     database = state_path(disk)
     if free_bytes(disk) < database.stat().st_size + SPARE_BYTES:
         raise NoSpaceError(f"{disk} has no space for a copy of the metadata state: free some space")
+    (disk / TEMPORARY_NAME).mkdir(exist_ok=True)  # only data disks have it from the start
     with NamedTemporaryFile(dir=disk / TEMPORARY_NAME, prefix="catalog-") as copy:
         copy_compact(database, Path(copy.name))
         with closing(connect(Path(copy.name))) as copied:

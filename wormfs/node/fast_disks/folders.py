@@ -15,6 +15,7 @@ from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disk_guard import touch
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.settings.node import NodeConfig
+from wormfs.store.layout import TEMPORARY_NAME
 from wormfs.store.mounting import refuse_unmounted
 from wormfs.system.durable import fsync_folder
 
@@ -65,6 +66,14 @@ def reserve_bytes(folder: Path, config: NodeConfig) -> int:
     return 0
 
 
+def remove_if_emptied(folder: Path) -> None:
+    """Remove a folder from which the metadata has gone. Raises OSError while it has not."""
+    if not (folder / "metadata").exists():
+        shutil.rmtree(folder / TEMPORARY_NAME, ignore_errors=True)
+    with suppress(FileNotFoundError):
+        folder.rmdir()
+
+
 class FolderLocks:
     """Keeps other nodes out of this node's folders."""
 
@@ -87,6 +96,7 @@ class FolderLocks:
             raise OSError(errno.EBUSY, "another node with this name uses it") from None
         self.release(folder)
         self._held[folder] = descriptor
+        shutil.rmtree(folder / TEMPORARY_NAME, ignore_errors=True)  # what a crash has left
 
     def make(self, folder: Path) -> None:
         """Make a folder durably if it is missing, and lock it. Raises OSError."""

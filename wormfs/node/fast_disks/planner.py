@@ -261,7 +261,7 @@ class FastDisks:
         for folder in [each for each in self._outside if each not in self._fast]:
             if folder not in keeper.log.used_disks() and not keeper.log.guard.hangs(folder):
                 with suppress(OSError):  # it is not empty yet
-                    await self._calls.on(folder, _remove_empty, folder)
+                    await self._calls.on(folder, folders.remove_if_emptied, folder)
                     self._outside.remove(folder)
                     self._locks.release(folder)
 
@@ -306,8 +306,3 @@ class FastDisks:
                 place.problem = f"the fast disk of {folder} {note.problem}"
                 break
         return place
-
-
-def _remove_empty(folder: Path) -> None:
-    with suppress(FileNotFoundError):
-        folder.rmdir()
