@@ -2,17 +2,20 @@
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from benches.results import ROOT
 
 FOLDER = ROOT / "build" / "bench-programs"
 """Downloads stay here for the next run."""
+ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _DEBIAN_UNSTABLE = (
     "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian sid main\n"
 )
@@ -53,6 +56,23 @@ def wait_until(condition: Callable[[], object], what: str, timeout_s: float = 90
         time.sleep(0.1)
 
 
+@contextmanager
+def uninterrupted() -> Iterator[None]:
+    """Ctrl-C and its like wait for the end of the block, also in the commands that it runs. For clean-ups."""
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, ENDING_SIGNALS)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def compiled(source: Path, folder: Path, *flags: str) -> Path:
+    """Compile a program in C into `folder`. Raises BenchError."""
+    from_debian("cc", "build-essential")
+    run("cc", "-O2", "-o", folder / source.stem, source, *flags)
+    return folder / source.stem
+
+
 def from_debian(program: str, *packages: str) -> None:
     """Install Debian packages, unless the program is there. Raises BenchError."""
     if shutil.which(program) is None:
@@ -87,7 +107,8 @@ def from_debian_unstable(name: str, *packages: str) -> Path:
         run(*apt, "download", "libc6", *packages, folder=work)
         for package in work.glob("*.deb"):
             run("dpkg", "-x", package, work / "root")
-        (work / "root").rename(root)
+        if not root.exists():  # another run may have been faster
+            (work / "root").rename(root)
     return root
 
 
@@ -111,9 +132,10 @@ def from_registry(program: str, *, conda: str, pypi: str) -> Path:
     return path
 
 
-def drop_caches() -> None:
+def drop_caches(*, also_names: bool = False) -> None:
+    """Empty the page cache of the whole machine. `also_names`: its directory entries and inodes, too."""
     os.sync()
     try:
-        Path("/proc/sys/vm/drop_caches").write_text("1")
+        Path("/proc/sys/vm/drop_caches").write_text("3" if also_names else "1")
     except OSError:
         print("not root: cold reads are warm", file=sys.stderr)

@@ -12,17 +12,17 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def write(content: Mapping[str, Any], *, prefix: str = "", root: Path = ROOT) -> Path:
-    """Write bench-results/PREFIX-TIME.json, the machine beside the content; its path."""
+    """Write a new file in bench-results, the machine beside the content; its path."""
     path = new_path(prefix, root)
     save(path, content)
     return path
 
 
 def new_path(prefix: str, root: Path = ROOT) -> Path:
-    """bench-results/PREFIX-TIME.json; makes the folder."""
+    """bench-results/PREFIX-TIME-PID.json, which no other run uses; makes the folder."""
     target = root / "bench-results"
     target.mkdir(exist_ok=True)
-    return target / f"{prefix}{time.strftime('%Y%m%d-%H%M%S')}.json"
+    return target / f"{prefix}{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}.json"
 
 
 def save(path: Path, content: Mapping[str, Any]) -> None:
@@ -33,6 +33,11 @@ def save(path: Path, content: Mapping[str, Any]) -> None:
         "python": platform.python_version(),
     }
     path.write_text(json.dumps({"machine": machine, **content}, indent=2) + "\n", encoding="utf-8")
+
+
+def figure(value: float) -> str:
+    """A number for a table: whole from 100 on, else with three digits or two decimals."""
+    return f"{value:,.{0 if abs(value) >= 100 else 1 if abs(value) >= 10 else 2}f}"
 
 
 def markdown_table(head: Sequence[str], lines: Iterable[Sequence[str]]) -> str:

@@ -1,8 +1,8 @@
 """A figure, and medians of several runs."""
 
 import statistics
-from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,6 +13,8 @@ class Row:
     unit: str
     higher_is_better: bool = True
     limit: float | None = None
+    details: Mapping[str, float] = field(default_factory=dict)
+    """Further figures of the same work, by "name, unit"."""
 
     @property
     def reached(self) -> bool:
@@ -29,6 +31,10 @@ def medians(rounds: Iterable[dict[str, Row]]) -> dict[str, Row]:
         for name, row in rows.items():
             gathered.setdefault(name, []).append(row)
     return {
-        name: replace(rows[0], value=statistics.median(row.value for row in rows))
+        name: replace(
+            rows[0],
+            value=statistics.median(row.value for row in rows),
+            details={key: statistics.median(row.details[key] for row in rows) for key in rows[0].details},
+        )
         for name, rows in gathered.items()
     }

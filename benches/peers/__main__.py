@@ -1,100 +1,131 @@
 """`make bench-peers`: WormFS, GlusterFS, MooseFS and SeaweedFS on three servers and two clients, in one run.
 
-The systems take turns, and each round starts them empty. JSON and a Markdown table are saved in bench-results
-after each turn. Needs root. Exits 1 if a turn failed, or a row of `wormfs` is short of the ratio wanted.
+The systems take turns, and start empty for each workload. JSON and Markdown tables are saved in bench-results
+after each turn. Needs root. Exits 1 if a turn failed, or if `wormfs` misses a goal.
 """
 
 import argparse
-import signal
 import sys
-import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Sequence
 from pathlib import Path
 
-from benches import fs, results, teambench
-from benches.peers import deployed
+from benches import daybench, fs, movebench, results, teambench
+from benches.peers import command_line, deployed, goals, workloads
+from benches.peers.command_line import hardware_of, some_of, within
 from benches.peers.comparison import Comparison
+from benches.peers.site import PLAIN, SSD
 from benches.peers.systems import IN_SHARE, OURS, PEERS, running
 from benches.programs import BenchError
+from benches.rows import Row
 
-WANTED_RATIO = 1.2
-PARTS = ("seq", "small", "tar")
-TEAM = "team"
 SLOW = ("gluster", "seaweedfs")
+_EXAMPLES = """
+  make bench-peers BENCH="--systems wormfs moosefs --round-trip-ms 1"
+  make bench-peers BENCH="--systems wormfs moosefs --only day,move --disks hdd"
+  make bench-peers BENCH="--systems wormfs --only media --rounds 1 --scale 0.1"
+"""
 
 
 def main() -> int:
     """Measure, and return the exit code."""
-    options = _options()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
-    path = results.new_path("peers-")
-    found = Comparison()
+    options = parse_options()
+    command_line.begin()
+    path, found, hardware = results.new_path("peers-"), Comparison(), hardware_of(options)
+    where = "one machine" if options.one_machine else f"three servers, {hardware}"
     for number in range(1, options.rounds + 1):
         for system in options.systems:
             if system in SLOW and options.slow_rounds is not None and number > options.slow_rounds:
                 continue
-            print(f"== {system}, round {number}, {time.strftime('%X')}", file=sys.stderr)
-            try:
-                _measure(system, options, found)
-            except BenchError as error:  # the other figures are worth having all the same
-                found.problems.append(f"{system}, round {number}: {error}")
-                print(f"bench: {error}", file=sys.stderr)
-            results.save(path, {"scale": options.scale, **found.as_json()})
-            path.with_suffix(".md").write_text(found.as_markdown(), encoding="utf-8")
-    print(f"{found.as_markdown()}\nwritten to {path} and .md")
-    ratios = found.ratios().get("wormfs", {})
-    short = results.short_ratios(ratios, dict.fromkeys(ratios, WANTED_RATIO))
-    if short:
-        print(f"bench: short of what is wanted: {'; '.join(short)}", file=sys.stderr)
-    return 1 if short or found.problems else 0
+            _take_turn(system, number, options, found)
+            results.save(path, {"scale": options.scale, **hardware._asdict(), **found.as_json()})
+            report = f"On {where}, scale {options.scale:g}.\n\n{found.as_markdown()}"
+            path.with_suffix(".md").write_text(report, encoding="utf-8")
+    print(f"{report}\nwritten to {path} and .md")
+    missed = goals.missed(found, hardware.disks)
+    if missed:
+        print(f"bench: short of what is wanted: {'; '.join(missed)}", file=sys.stderr)
+    return 1 if missed or found.problems else 0
 
 
-def _measure(system: str, options: argparse.Namespace, found: Comparison) -> None:
-    with tempfile.TemporaryDirectory(prefix="wormfs-peers-", dir=options.folder) as name:
-        folder = Path(name).resolve()
-        tar = fs.make_tar(folder)
-        with _running(system, folder, one_machine=options.one_machine) as (mounts, version):
-            found.versions[system] = version
-            parts = options.only.split(",") if options.only else [*PARTS, TEAM]
-            alone = ",".join(part for part in parts if part not in teambench.PARTS)
-            rows = fs.fsbench_rows(mounts[0], scale=options.scale, only=alone, tar=tar) if alone else {}
-            for part in teambench.PARTS:
-                if part in parts and len(mounts) > 1:
-                    rows |= teambench.team_rows(mounts[0], mounts[1], options.scale, part)
-            found.rounds.setdefault(system, []).append(rows)
+def _take_turn(system: str, number: int, options: argparse.Namespace, found: Comparison) -> None:
+    rows: dict[str, Row] = {}
+    for workload, parts in workloads.chosen(options.only).items():
+        print(f"== {system}, {workload}, round {number}, {time.strftime('%X')}", file=sys.stderr)
+        try:
+            measured = _measure(system, workload, parts, options, found)
+        except BenchError as error:  # the other figures are worth having all the same
+            found.problems.append(f"{system}, {workload}, round {number}: {error}")
+            print(f"bench: {error}", file=sys.stderr)
+        else:
+            rows |= measured
+            found.workloads |= dict.fromkeys(measured, workload)
+    if rows:
+        found.rounds.setdefault(system, []).append(rows)
 
 
-@contextmanager
-def _running(system: str, folder: Path, *, one_machine: bool) -> Iterator[tuple[list[Path], str]]:
-    if one_machine:
-        with running(system, folder) as (mount, version):
-            yield [mount], version
-    else:
-        with deployed.started(system, folder) as (site, version):
-            yield [client.mount for client in site.clients], version
+def _measure(
+    system: str, workload: str, parts: list[str], options: argparse.Namespace, found: Comparison
+) -> dict[str, Row]:
+    with command_line.work_folder("wormfs-peers-", options.folder) as folder:
+        if options.one_machine:
+            with running(system, folder) as (mount, found.versions[system]):
+                return _standard_rows([mount], parts, options.scale, folder)
+        with deployed.started(system, folder, hardware_of(options)) as (site, found.versions[system]):
+            elections = None if system in PEERS else deployed.elections(site)
+            if workload == workloads.DAY:
+                rows = daybench.day_rows(site, options.scale, parts)
+            elif workload == workloads.MOVE:
+                rows = movebench.move_rows(site, options.scale)
+            else:
+                rows = _standard_rows([each.mount for each in site.clients], parts, options.scale, folder)
+            if elections is not None:
+                found.failovers[system] = (
+                    found.failovers.get(system, 0) + deployed.elections(site) - elections
+                )
+            return rows
 
 
-def _options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m benches.peers", description=__doc__)
+def _standard_rows(mounts: list[Path], parts: list[str], scale: float, folder: Path) -> dict[str, Row]:
+    alone = ",".join(part for part in parts if part not in teambench.PARTS)
+    rows = fs.fsbench_rows(mounts[0], scale=scale, only=alone, tar=fs.make_tar(folder)) if alone else {}
+    for part in teambench.PARTS:
+        if part in parts and len(mounts) > 1:
+            rows |= teambench.team_rows(mounts[0], mounts[1], scale, part)
+    return rows
+
+
+def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
+    """The options. Exits 2 if they are bad."""
+    parser = command_line.Parser("benches.peers", __doc__, _EXAMPLES)
     systems = [*OURS, *PEERS]
+    parts = "; ".join(
+        f"{name} ({', '.join(each)})" if each[1:] else name for name, each in workloads.PARTS.items()
+    )
     parser.add_argument("--systems", nargs="+", choices=[*systems, IN_SHARE], help="in this order (all)")
     parser.add_argument("--one-machine", action="store_true", help="servers and one mount on one machine")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds to take the median of (3)")
-    parser.add_argument("--slow-rounds", type=int, help=f"fewer rounds for {' and '.join(SLOW)}")
-    parser.add_argument("--scale", type=float, default=1.0, help="size of the work (1.0)")
+    parser.add_argument("--rounds", type=within(1, 100), default=3, help="rounds to take the median of (3)")
+    parser.add_argument("--slow-rounds", type=within(1, 100), help=f"fewer rounds for {' and '.join(SLOW)}")
+    parser.add_argument("--scale", type=within(0.001, 100.0), default=1.0, help="size of the work (1.0)")
     parser.add_argument(
-        "--only", default="", help="parts of the work: seq,small,tar,team,sizes (all but sizes)"
+        "--only",
+        type=some_of(workloads.NAMES),
+        default=[workloads.STANDARD],
+        help=f"workloads or their parts, with commas: {parts}. The default is {workloads.STANDARD}",
     )
-    parser.add_argument("--folder", type=Path, help="where the systems store data (a temporary folder)")
-    options = parser.parse_args()
+    parser.add_site_options(SSD)
+    options = parser.parse_args(arguments)
     options.systems = options.systems or (systems if options.one_machine else list(deployed.SYSTEMS))
-    options.one_machine |= (
-        not set(options.systems) <= deployed.SYSTEMS.keys()
-    )  # such systems have no other form
-    if options.one_machine and IN_SHARE in options.systems:
-        parser.error(f"{IN_SHARE} runs on three servers only")
+    local = [system for system in options.systems if system not in deployed.SYSTEMS]
+    options.one_machine |= bool(local)  # such systems have no other form
+    needs_servers = [
+        *({IN_SHARE} & set(options.systems)),
+        *(each for each in workloads.chosen(options.only) if each != workloads.STANDARD),
+        *(["--disks or --round-trip-ms"] if hardware_of(options) != PLAIN else []),
+    ]
+    if options.one_machine and needs_servers:
+        cause = "--one-machine" if not local or options.systems == systems else local[0]
+        parser.error(f"{needs_servers[0]} needs three servers, and does not go with {cause}")
     return options
 
 

@@ -22,6 +22,7 @@ from pathlib import Path
 from benches import fs, results
 from benches.peers import commits, deployed
 from benches.peers.host import Host
+from benches.peers.site import Site
 from benches.programs import run
 from benches.scale.figures import MIB, Figures, processor_s
 from benches.teambench import PHOTO_BYTES
@@ -55,7 +56,7 @@ def main() -> None:
     print(f"written to {results.write(found, prefix='costs-')}")
 
 
-def _large_file(site: deployed.Site) -> Figures:
+def _large_file(site: Site) -> Figures:
     """One client writes a GiB with fsync, and the other one reads it."""
     writer, reader = site.clients
     block, figures = os.urandom(MIB), Figures()
@@ -93,7 +94,7 @@ def _processor_s_of(work: Callable[[], None], *groups: Sequence[Host]) -> list[f
     return [processor_s(*each) - began_s for each, began_s in zip(pids, before, strict=True)]
 
 
-def _small_files(site: deployed.Site, folder: Path) -> Figures:
+def _small_files(site: Site, folder: Path) -> Figures:
     def inodes() -> int:
         return sum(1 for server in site.servers for _ in server.folder.rglob("*"))
 
@@ -123,13 +124,12 @@ def _traced_syncs(point: Path) -> Iterator[Path]:
         yield instance / "trace"
 
 
-def _master(site: deployed.Site) -> Host:
-    first = site.servers[0]
-    status = json.loads(first.run(fs.WORMFS, "status", "--json", "--config", first.folder / "admin.yaml"))
+def _master(site: Site) -> Host:
+    status = json.loads(deployed.admin(site, "status", "--json"))
     return site.servers[int(status["master"].removeprefix("server-")) - 1]
 
 
-def _commits(site: deployed.Site, folder: Path) -> Figures:
+def _commits(site: Site, folder: Path) -> Figures:
     """The master's time for a synced write of 4 KiB, and that of a bare put from its server."""
     master, mount, out = _master(site), site.clients[0].mount, folder / "put"
     files = (master.folder / "node.yaml", master.folder / "home/security", mount / "synced", out)
@@ -143,7 +143,7 @@ def _commits(site: deployed.Site, folder: Path) -> Figures:
     }
 
 
-def _failover_s(site: deployed.Site) -> float:
+def _failover_s(site: Site) -> float:
     """From a power cut of the master's server until each mount has made a directory durable."""
     with ExitStack() as stack:
         mounts = [client.mount for client in site.clients]

@@ -8,41 +8,33 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import yaml
 
 from benches import fs, programs
 from benches.peers import systems
-from benches.peers.host import Host, open_host
+from benches.peers.host import Host
+from benches.peers.site import PLAIN, Hardware, Site, open_site
 
+ADMIN_CONFIG = "admin.yaml"
+POLICY_K, POLICY_M = 4, 2
 _PROGRAMS = Path(sys.executable).parent
 
 
-class Site(NamedTuple):
-    """Machines on one switch."""
+def admin(site: Site, *arguments: str) -> str:
+    """Run a `wormfs` command as the administrator, on the first server; its output. Raises BenchError."""
+    first = site.servers[0]
+    return first.run(fs.WORMFS, *arguments, "--config", first.folder / ADMIN_CONFIG)
 
-    servers: list[Host]
-    clients: list[Host]
 
-
-@contextmanager
-def _site(folder: Path) -> Iterator[Site]:
-    with ExitStack() as stack:
-        switch = stack.enter_context(open_host(folder / "switch", name="switch"))
-        switch.run("ip", "link", "add", "switch", "up", "type", "bridge")
-        hosts = []
-        for number in range(1, 6):
-            host = stack.enter_context(open_host(folder / f"machine-{number}", name=str(number)))
-            host.address, port = f"10.76.0.{number}", f"port{number}"
-            switch.run("ip", "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", host.name)
-            switch.run("ip", "link", "set", port, "master", "switch", "up")
-            host.run("ip", "address", "add", f"{host.address}/24", "dev", "eth0")
-            host.run("ip", "link", "set", "eth0", "up")
-            hosts.append(host)
-        yield Site(hosts[:3], hosts[3:])
+def elections(site: Site) -> int:
+    """How often a WormFS node has become master. Raises BenchError."""
+    count = sum(server.log.read_bytes().count(b" is master now") for server in site.servers)
+    if not count:
+        raise programs.BenchError("no node has logged its election, so failovers cannot be counted")
+    return count
 
 
 def _wormfs(site: Site, *, in_share: bool = False) -> str:
@@ -59,32 +51,30 @@ def _wormfs(site: Site, *, in_share: bool = False) -> str:
             server,
             "node.yaml",
             name=f"server-{number + 1}",
-            disks=[str(server.make_folder(disk)) for disk in ("disk-1", "disk-2")],
+            disks=[str(disk) for disk in server.disks],
             mounted_disks=False,
             home=str(server.make_folder("home")),
             listen=nodes[number],
             grpc_listen=f"{server.address}:7401",
-            policy="4+2",
+            policy=f"{POLICY_K}+{POLICY_M}",
             metadata={"engine": "etcd", "managed": True, **etcd},
         )
         server.start(_PROGRAMS / "wormfs-node", "--config", node)
     first = site.servers[0]
-    admin = config(first, "admin.yaml", cluster=nodes, identity=str(first.folder / "home/security"))
+    config(first, ADMIN_CONFIG, cluster=nodes, identity=str(first.folder / "home/security"))
 
     def is_healthy() -> bool:
         with suppress(programs.BenchError):
-            return bool(first.run(_PROGRAMS / "wormfs", "status", "--config", admin))
+            return bool(admin(site, "status"))
         return False
 
     programs.wait_until(is_healthy, "a healthy cluster")
     share = ["--share=bench"] if in_share else []
     if in_share:
-        first.run(_PROGRAMS / "wormfs", "mkdir", "/bench", "--config", admin)
-        first.run(_PROGRAMS / "wormfs", "share", "create", "/bench", "--config", admin)
+        admin(site, "mkdir", "/bench")
+        admin(site, "share", "create", "/bench")
     for number, client in enumerate(site.clients):
-        told = first.run(
-            _PROGRAMS / "wormfs", "token", "create", f"--name=client-{number}", *share, "--config", admin
-        )
+        told = admin(site, "token", "create", f"--name=client-{number}", *share)
         own = config(client, "client.yaml", cluster=nodes, identity=str(client.folder / "identity"))
         token = re.findall(r"worm1\S+", told)[0]
         client.run(_PROGRAMS / "wormfs", "mount", client.mount, "--config", own, "--join", token, *share)
@@ -99,7 +89,7 @@ def _gluster(site: Site) -> str:
     for server in site.servers[1:]:
         systems.gluster_command(first, "peer", "probe", server.address)
     time.sleep(systems.SETTLE_S)
-    bricks = [f"{each.address}:{each.make_folder(disk)}/brick" for disk in "ab" for each in site.servers]
+    bricks = [f"{each.address}:{each.disks[disk]}/brick" for disk in (0, 1) for each in site.servers]
     return systems.gluster_on(first, bricks, site.clients)
 
 
@@ -114,9 +104,9 @@ SYSTEMS: dict[str, Callable[[Site], str]] = {
 
 
 @contextmanager
-def started(system: str, folder: Path) -> Iterator[tuple[Site, str]]:
+def started(system: str, folder: Path, hardware: Hardware = PLAIN) -> Iterator[tuple[Site, str]]:
     """Start and mount one of SYSTEMS in `folder`; gives its machines and its version. Raises BenchError."""
-    with _site(folder) as site:
+    with open_site(folder, hardware) as site:
         version = systems.version_in(SYSTEMS[system](site))
         mounts = [client.mount for client in site.clients]
         programs.wait_until(lambda: all(map(os.path.ismount, mounts)), f"the mounts of {system}")

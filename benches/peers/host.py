@@ -9,11 +9,11 @@ import select
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from benches.programs import BenchError, run, wait_until
-from wormfs.system import linux
+from benches.programs import BenchError, run, uninterrupted, wait_until
+from wormfs.system import linux, mounts
 
 ADDRESS = "10.77.0.1"
 _END_S = 20.0
@@ -27,6 +27,9 @@ class Host:
         self.address = ADDRESS
         self.folder = folder
         self.mount = self.make_folder("mnt")
+        self.log = folder / "log"
+        self.disks: list[Path] = []
+        """The data disks of a deployed server."""
         self._enter = ("nsenter", f"--net=/run/netns/{self.name}")
         self._daemons: list[subprocess.Popen[bytes]] = []
 
@@ -35,6 +38,10 @@ class Host:
         path = self.folder / name
         path.mkdir(parents=True)
         return path
+
+    def data_folders(self, name: str) -> list[Path]:
+        """One of `disks` on each device. A host without disks gets a new folder with this name."""
+        return list({disk.stat().st_dev: disk for disk in self.disks}.values()) or [self.make_folder(name)]
 
     def run(self, *command: str | Path) -> str:
         """Run a command to its end, and return its output. Raises BenchError."""
@@ -45,7 +52,7 @@ class Host:
 
         It gets a session of its own, as WormFS nodes do: Linux divides the processors between sessions.
         """
-        with (self.folder / "log").open("ab") as log:
+        with self.log.open("ab") as log:
             daemon = subprocess.Popen(
                 [*self._enter, *command],
                 cwd=self.folder,
@@ -61,9 +68,7 @@ class Host:
                 f"port {port}",
             )
         if daemon.poll() is not None:
-            raise BenchError(
-                f"{command[0]} ended: {(self.folder / 'log').read_text(errors='replace')[-500:]}"
-            )
+            raise BenchError(f"{command[0]} ended: {self.log.read_text(errors='replace')[-500:]}")
 
     def end(self) -> None:
         """Unmount, and kill every process in the namespace."""
@@ -98,13 +103,21 @@ class Host:
 def open_host(folder: Path, name: str = "") -> Iterator[Host]:
     """A new namespace. Afterwards it is gone, with its processes and the mount. Raises BenchError."""
     host = Host(folder, name)
-    run("ip", "netns", "add", host.name)
-    try:
+    with ExitStack() as stack:
+        with uninterrupted():
+            run("ip", "netns", "add", host.name)
+            stack.callback(_remove, host)
         host.run("ip", "link", "add", "v0", "type", "veth", "peer", "name", "v1")
         host.run("ip", "address", "add", f"{ADDRESS}/24", "dev", "v0")
         for link in ("lo", "v0", "v1"):
             host.run("ip", "link", "set", link, "up")
         yield host
-    finally:
-        host.end()
-        run("ip", "netns", "delete", host.name)
+
+
+def _remove(host: Host) -> None:
+    with uninterrupted():
+        try:
+            host.end()
+            mounts.remove_record(host.mount)  # a WormFS mount that is killed leaves one
+        finally:
+            run("ip", "netns", "delete", host.name)

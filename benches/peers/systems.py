@@ -89,7 +89,7 @@ def moosefs_on(servers: Sequence[Host], clients: Sequence[Host], **of_master: ob
     start(first, "mfsmaster", master, EXPORTS_FILENAME=master / "exports", **of_master)
     for number, host in enumerate(servers):
         server = host.make_folder(f"server-{number}")
-        (server / "disks").write_text(f"{host.make_folder(f'disk-{number}')}\n")
+        (server / "disks").write_text("".join(f"{disk}\n" for disk in host.data_folders(f"disk-{number}")))
         start(
             host,
             "mfschunkserver",
@@ -122,8 +122,9 @@ def seaweedfs_on(servers: Sequence[Host], clients: Sequence[Host]) -> str:
     master, folder = f"{first.address}:9333", first.make_folder("master")
     start(first, "master", 9333, f"-mdir={folder}", "-defaultReplication=001", "-volumeSizeLimitMB=1024")
     for number, host in enumerate(servers):
-        folder = host.make_folder(f"disk-{number}")
-        start(host, "volume", 8081 + number, f"-dir={folder}", "-max=20", f"-mserver={master}")
+        disks = [str(disk) for disk in host.data_folders(f"disk-{number}")]
+        places = (f"-dir={','.join(disks)}", f"-max={','.join(['20'] * len(disks))}")
+        start(host, "volume", 8081 + number, *places, f"-mserver={master}")
     start(first, "filer", 8888, f"-master={master}", "-defaultReplicaPlacement=001")
     time.sleep(4 * SETTLE_S)  # a new master delays new volumes, and writes fail meanwhile
     for client in clients:

@@ -1,0 +1,43 @@
+"""What `make bench-peers` wants of WormFS."""
+
+from benches.peers.comparison import Comparison
+from benches.peers.site import HDD, SSD
+from benches.peers.spinning_disks import BUSY
+from benches.peers.workloads import DAY, MOVE, SIZES, STANDARD
+from benches.results import short_ratios
+
+_OF_BEST_PEER = 1.2
+"""For each row of the standard workload, and of its other sizes. All other ratios are to MooseFS."""
+_DAY_MEAN = {SSD: 1.1, HDD: 1.5}
+_DAY_ROW = {SSD: 0.6, HDD: 0.8}
+_DAY_EXCEPTIONS = {"postgres_4_clients": 0.4}
+"""Each transaction waits for etcd. MooseFS has one master, which does not sync."""
+_MOVE_ROWS = {
+    "move_in": 3.0,
+    "cold_stat": 0.4,
+    "cold_read": 1.0,
+    "cold_du": 0.6,
+    "bystander_p99": 0.8,
+    "data_of_space_used": 1.8,
+}
+"""On spinning disks."""
+_MOST_BUSY_MS = {"write_film": 10.0, "read_film": 8.0, "write_photos_5m": 70.0}
+
+
+def missed(found: Comparison, disks: str) -> list[str]:
+    """A line for each goal that the medians miss on this kind of disk."""
+    of_best = dict.fromkeys([*found.rows_of(STANDARD), *found.rows_of(SIZES)], _OF_BEST_PEER)
+    lines = short_ratios(found.ratios().get("wormfs", {}), of_best)
+    wanted = dict.fromkeys(found.rows_of(DAY), _DAY_ROW[disks]) | _DAY_EXCEPTIONS
+    if disks == HDD:
+        wanted |= {name: _MOVE_ROWS[name] for name in found.rows_of(MOVE)}
+    lines += short_ratios(found.ratios_to("wormfs", "moosefs"), wanted)
+    for mean in found.means():
+        if (mean.workload, mean.system, mean.peer) == (DAY, "wormfs", "moosefs"):
+            lines += short_ratios({"the day's mean": mean.ratio}, {"the day's mean": _DAY_MEAN[disks]})
+    for name, row in found.rows("wormfs").items():
+        if name in _MOST_BUSY_MS and row.details.get(BUSY, 0) > _MOST_BUSY_MS[name]:
+            lines.append(
+                f"{name}: disks busy for {row.details[BUSY]:.1f} ms, at most {_MOST_BUSY_MS[name]:g}"
+            )
+    return lines + [f"{system}: {count} failovers" for system, count in found.failovers.items() if count]
