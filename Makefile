@@ -28,6 +28,7 @@ help:
 	@echo 'make fuzz      send nonsense to the ports of a node for a minute (FUZZ="--seconds 3600"; root)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
+	@echo 'make bench-long  a million files, and an hour of changes with snapshots, on modelled spinning disks (root)'
 	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
 	@echo 'make bench-library  reads through the Python library, beside a mount (root)'
 	@echo 'make bench-page  how soon the web page of 30 nodes can be used (root)'
@@ -120,6 +121,10 @@ bench: setup
 
 bench-peers: setup
 	@$(python) -m benches.peers $(BENCH)
+
+.PHONY: bench-long
+bench-long: setup
+	@$(python) -m benches.endurance $(BENCH)
 
 bench-costs: setup
 	@$(python) -m benches.peers.costs

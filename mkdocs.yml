@@ -27,4 +27,4 @@ nav:
                 reference/glossary.md]
   - Design: [design/architecture.md, design/internals.md, design/many-servers.md, design/delegated-operations.md, design/mount.md, design/s3.md,
              design/mount-journal.md, design/measured-choices.md]
-  - Develop: [develop/testing.md, develop/storm.md, develop/releasing.md]
+  - Develop: [develop/testing.md, develop/storm.md, develop/benchmarks.md, develop/releasing.md]
