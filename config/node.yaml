@@ -306,9 +306,12 @@ compact_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
 # In an upgraded cluster it may wait for `wormfs upgrade finalize` (docs/use/dedup.md).
 pack_after: 30d
-# Read on the master. Files that lie in the metadata alone are packed after this shorter time, once they add up to 256 KiB;
-# 0s: only after `pack_after`.
+# Read on the master. Inline data (small writes, which lie in the metadata) is drained into packs after this shorter time, once
+# it adds up to 256 KiB. 0s, here or in `pack_after`: it is not drained, and has no bound.
 pack_inline_after: 5m
+# Read on the master. The bound on the cluster's inline data that waits for the drain. From a quarter of this on it is drained
+# at once; at the bound, writers are slowed down. At least 1MiB.
+inline_buffer: 64MiB
 # Read on the master. When a file with `dedup: on` has not changed for so long, its stripes are compared with others.
 dedup_after: 10m
 # Read on the master. After `wormfs metadata backup`, the chunks that this backup needs are kept for so long, or until the next

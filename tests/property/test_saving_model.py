@@ -1,4 +1,4 @@
-"""Random changes, copies and snapshots, while packing, dedup and the mover work without a pause."""
+"""Random changes, copies and snapshots, while the drain, packing, dedup and the mover keep working."""
 
 import os
 from collections.abc import Awaitable, Callable
@@ -15,7 +15,7 @@ from wormfs.core.errors import NotFoundError, StaleError
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers import space_work
+from wormfs.workers import draining, space_work
 
 pytestmark = pytest.mark.timeout(300)
 STEPS = 120
@@ -89,6 +89,7 @@ async def test_all_files_and_snapshots_keep_their_bytes(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(space_work, "REST", 0.0)
+    monkeypatch.setattr(draining, "PACK_MIN_BYTES", 4000)
     async with space_world(tmp_path) as world:
         world.random.seed(seed)
         machine, mover = world.node.machine, world.node.repair().mover
@@ -107,6 +108,8 @@ async def test_all_files_and_snapshots_keep_their_bytes(
         stop = trio.Event()
         async with trio.open_nursery() as nursery:
             for work in (lambda: world.packing.look(1e-6), lambda: world.dedup.look(0), move):
+                nursery.start_soon(_repeat, work, stop)
+            for work in (lambda: world.drain.look(0), world.repacker.look):
                 nursery.start_soon(_repeat, work, stop)
             for _ in range(STEPS):
                 await model.step()

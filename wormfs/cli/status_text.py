@@ -156,6 +156,9 @@ def _repair_text(reply: cluster_pb2.StatusReply) -> str:
         done.append(f"{counted(repair.widened_stripes, 'stripe')} spread over more disks")
     if repair.spread.mended_stripes:
         done.append(f"{counted(repair.spread.mended_stripes, 'stripe')} spread over more servers")
+    if 0 < reply.inline.bound_bytes < 4 * reply.inline.waiting_bytes:
+        waiting, bound = human_bytes(reply.inline.waiting_bytes), human_bytes(reply.inline.bound_bytes)
+        done.append(f"{waiting} of inline data to be drained (bound: {bound})")
     if reply.garbage_chunk_count:
         done.append(f"{counted(reply.garbage_chunk_count, 'chunk')} to be deleted")
     return ", ".join(done)

@@ -13,6 +13,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.content.copying import plan_copy
 from wormfs.core.content.joining import plan_append
 from wormfs.core.content.packs import new_pack, plan_packed
+from wormfs.core.content.relocation import apply_inline_moved, apply_packs_merged
 from wormfs.core.errors import DataLossError
 from wormfs.core.features import Feature
 from wormfs.core.layout import owners
@@ -353,6 +354,16 @@ def _files_packed(state: State, event: ev.FilesPacked, _at: At) -> None:
         _content_changed(state, plan_packed(state, row, stripe, offset_bytes))
     state.allocations.delete(stripe.stripe_id)
     state.stripe_notes.put_pack(new_pack(event, rows))
+
+
+@_applies(ev.InlineMoved)
+def _inline_moved(state: State, event: ev.InlineMoved, _at: At) -> None:
+    apply_inline_moved(state, event)
+
+
+@_applies(ev.PacksMerged)
+def _packs_merged(state: State, event: ev.PacksMerged, _at: At) -> None:
+    apply_packs_merged(state, event)
 
 
 @_applies(ev.StripeHashed)

@@ -346,6 +346,26 @@ class FilesPacked(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class InlineMoved(Event):
+    """Patches in a new pack or overlay replace the extents under them (core/content/relocation.py)."""
+
+    inodes: tuple[int, ...]
+    patches: tuple[RangePatches, ...]  # the new ones of one range, for each of `inodes`
+    stripes: tuple[Stripe, ...]  # one
+    share: int
+
+
+@dataclass(frozen=True, slots=True)
+class PacksMerged(Event):
+    """All owners of these packs use a new one, which has the bytes that they need."""
+
+    stripe_ids: tuple[int, ...]
+    runs: tuple[bytes, ...]  # for each pack, in the form of patches: old offset, length, 0, new offset
+    stripes: tuple[Stripe, ...]  # one
+    share: int
+
+
+@dataclass(frozen=True, slots=True)
 class StripeHashed(Event):
     """Dedup took the fingerprint of a stripe."""
 

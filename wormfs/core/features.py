@@ -74,6 +74,7 @@ class Feature(StrEnum):
     S3_RIGHTS = "s3-rights", (0, 6), Needs.FINALIZE, "rights to buckets, key policies and imported keys"
     NOTIFICATIONS = "notifications", (0, 6), Needs.FINALIZE, "bucket notifications"
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
+    RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
 
 
 ALL_FEATURES = frozenset(Feature)

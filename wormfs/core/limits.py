@@ -32,6 +32,8 @@ INLINE_MAX_BYTES = 64 * 1024
 
 A file no longer than this lives wholly inside the metadata.
 """
+INLINE_BUFFER_DEFAULT_BYTES = 64 << 20
+"""The bound on the inline data of a whole cluster that waits for the drain."""
 MOUNT_PACKED_MAX_BYTES = 2 << 20
 """A mount puts new files up to this length into packs. Their bytes go to the master, too."""
 OWN_PART_MAX_BYTES = 768 * 1024

@@ -31,6 +31,7 @@ from wormfs.core.model.records import (
     Unmarked,
     WrappedKey,
 )
+from wormfs.core.model.relocation import Relocation, RelocationView
 from wormfs.core.model.retention_tables import RetentionTable, RetentionView
 from wormfs.core.model.sealing import ExtentBytes
 from wormfs.core.model.stripe_notes import StripeNotes, StripeNotesView
@@ -160,6 +161,9 @@ class ContentView(Protocol):
 
     def extent_spans_from(self, inode: int, start_bytes: int) -> Iterator[Span]:
         """Extents that begin at `start_bytes` or beyond, in order."""
+
+    def extents(self, inode: int, start_bytes: int, end_bytes: int) -> list[Extent]:
+        """Extents that begin in [start, end), in order, with their bytes."""
 
     def extent_data(self, inode: int, offset_bytes: int) -> ExtentBytes:
         """The bytes of the extent that begins there."""
@@ -669,6 +673,10 @@ class StateView(Protocol):
         """Stripes and extents of files."""
 
     @property
+    def relocation(self) -> RelocationView:
+        """Which patches name a pack."""
+
+    @property
     def stripe_notes(self) -> StripeNotesView:
         """Packs, and fingerprints of stripes."""
 
@@ -755,6 +763,10 @@ class State(StateView, Protocol):
     @property
     def content(self) -> ContentTable:
         """Stripes and extents of files."""
+
+    @property
+    def relocation(self) -> Relocation:
+        """Moves of bytes that snapshots follow."""
 
     @property
     def stripe_notes(self) -> StripeNotes:

@@ -39,6 +39,7 @@ from wormfs.master.exclusive import Exclusive
 from wormfs.master.figures import Figures
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.gates import Gates
+from wormfs.master.inline_buffer import InlineBuffer
 from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
@@ -106,6 +107,7 @@ class MasterService:
         )
         self.quotas = quotas = Quotas(machine, self.leases, self._admission)
         self.figures = Figures(machine, self._admission, quotas.dirty_data)
+        self.inline = InlineBuffer(self.leases)
         self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
         self.formats: FormatGate = FormatGate(machine, nodes, self._admission)
@@ -232,6 +234,7 @@ class MasterService:
         return self.formats.allows(Feature.ALLOCATION_REPLAY) and self._speculative.answers(context, request)
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
+        handler = self.inline.bounded(operation, handler)
         # In this order: the gate must see the inodes that waiting delegated commands make.
         guarded = self._order.guarded(operation, self._gate.guarded(operation, handler))
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)

@@ -48,11 +48,13 @@ from wormfs.workers.collector import Collector
 from wormfs.workers.compaction import Compactor
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
+from wormfs.workers.draining import Drain
 from wormfs.workers.health import Health
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.lifecycle import Lifecycle
 from wormfs.workers.old_inline import OldInline
 from wormfs.workers.packing import Packer
+from wormfs.workers.repacking import Repacker
 from wormfs.workers.repair import Repair
 from wormfs.workers.retention import RetentionKeeper
 from wormfs.workers.routine import Routine
@@ -288,7 +290,12 @@ class MasterRole:
         packing = Packer(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
-        nursery.start_soon(packing.run, config.pack_after_s, config.pack_inline_after_s)
+        nursery.start_soon(packing.run, config.pack_after_s)
+        nursery.start_soon(Repacker(machine, self.nodes, master, connect).run, config.pack_after_s)
+        drain_after_s = min(config.pack_inline_after_s, config.pack_after_s)
+        master.inline.bound_bytes = config.inline_buffer_bytes if drain_after_s else 0
+        if drain_after_s:
+            nursery.start_soon(Drain(machine, self.nodes, master, connect).run, drain_after_s)
         nursery.start_soon(dedup.run, config.dedup_after_s)
 
     async def _watch_disks(self) -> None:

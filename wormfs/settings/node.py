@@ -14,6 +14,7 @@ from wormfs.core.limits import (
     CHUNK_ALIGNMENT_BYTES,
     CHUNK_SIZE_DEFAULT_BYTES,
     CHUNK_SIZE_MAX_BYTES,
+    INLINE_BUFFER_DEFAULT_BYTES,
     STRIPE_SIZE_MAX_BYTES,
     STRIPE_WIDTH_MAX,
 )
@@ -334,6 +335,7 @@ class NodeConfig:
     catalog_every_s: float = setting(duration(0, 86400), default=5.0)
     repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
     pack_inline_after_s: float = setting(duration(0, 3650 * 86400), default=300.0)
+    inline_buffer_bytes: int = setting(size(1 << 20, 1 << 40), default=INLINE_BUFFER_DEFAULT_BYTES)
     link_threads: int = setting(integer(0, 256), default=_LINK_THREADS)
 
     def __post_init__(self) -> None:

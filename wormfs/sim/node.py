@@ -9,6 +9,7 @@ from typing import Any
 import trio
 
 from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.limits import INLINE_BUFFER_DEFAULT_BYTES
 from wormfs.etcd.member.changes import MemberState
 from wormfs.etcd.types import EtcdMember
 from wormfs.hosting.extension import HostingExtension
@@ -73,6 +74,7 @@ class SimNode:
         self.address = f"{self.name}:{PORT}"
         self.disk = disk
         self.fold_after_s = 600.0
+        self.inline_buffer_bytes = INLINE_BUFFER_DEFAULT_BYTES
         self.pack_after_s = self.dedup_after_s = 86400.0
         self.process = NodeProcess(self.name, clock)
         self._etcd = etcd
@@ -177,6 +179,7 @@ class SimNode:
             fold_after_s=self.fold_after_s,
             pack_after_s=self.pack_after_s,
             dedup_after_s=self.dedup_after_s,
+            inline_buffer_bytes=self.inline_buffer_bytes,
         )
 
     async def _run(self) -> None:

@@ -62,6 +62,7 @@ PROGRESS_S = 60.0
 RESTART_S = 1.0
 CATCH_UP_S = 30.0
 LOOK_S = 0.25
+_PACKING_EVENTS = ("files_packed", "inline_moved", "packs_merged")
 HERE = Path("/proc/self/cwd")
 """The current folder. The metadata has the paths of disks, which must be the same in each run of a seed."""
 
@@ -169,6 +170,7 @@ class World:
                 nodes[-1].fold_after_s = 0.3
             if self.size.saving:
                 nodes[-1].pack_after_s = nodes[-1].dedup_after_s = 0.3
+                nodes[-1].inline_buffer_bytes = 32 << 10
         return nodes
 
     def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> "_Mounts":
@@ -366,7 +368,7 @@ class World:
         self.report.overlays = 0 if self.size.saving else self._watcher.overlay_count
         self.report.compactions = self._watcher.kinds["patches_folded"]
         self.report.compressed = self._watcher.compressed_count
-        self.report.packs = self._watcher.kinds["files_packed"]
+        self.report.packs = sum([self._watcher.kinds[kind] for kind in _PACKING_EVENTS])
         self.report.merges = self._watcher.kinds["stripes_merged"]
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))

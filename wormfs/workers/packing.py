@@ -5,7 +5,7 @@ at most a stripe that is allocated to the session of this work, and that becomes
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,8 +15,8 @@ import trio
 
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.stripe_content import whole_bytes
-from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.filesystem import FileSystem
+from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
 from wormfs.core.errors import (
     DataLossError,
@@ -33,7 +33,6 @@ from wormfs.core.model.jobs import Job
 from wormfs.core.model.patches import PACK_NUMBER, overlays_in, page_of
 from wormfs.core.model.records import Inode, Stripe
 from wormfs.core.namespace.space_settings import OFF, settings_for
-from wormfs.core.types import Policy
 from wormfs.master.foreign_packs import WorkQueue
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -43,17 +42,13 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Worker, item
 from wormfs.workers.compaction import compact_stripes, would_decrypt
-from wormfs.workers.space_work import Connect, FilesBelow, InlineFiles, Shift, shift
+from wormfs.workers.space_work import Connect, FilesBelow, Shift, shift
 from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
 
 LOOK_MAX_S = 12 * 3600.0
 """The master looks for cold files at least so often."""
-EARLY_LOOK_S = 60.0
-"""The same for files that lie in the metadata alone."""
-EARLY_MIN_BYTES = 256 << 10
-"""An early pack is full, or holds at least so much. Else a trickle of files would make many tiny packs."""
 MARKED_S = 0.2
 """How often it asks whether a new share is marked."""
 _NEVER_NS, _ALWAYS_NS = -NUMBER_MAX, NUMBER_MAX
@@ -63,9 +58,22 @@ class _Candidate(NamedTuple):
     """A file that needs work."""
 
     row: Inode
+    kind: PackKind
     is_worn: bool  # it is in a pack that it should leave
     to_compact: tuple[int, ...] = ()  # if no pack can take it: its stripes that have patches in such a pack
-    compresses: bool = False
+
+
+def may_pack(machine: Machine, master: MasterService) -> bool:
+    """Whether the master may write packs by itself: that must not be what prevents a downgrade."""
+    return machine.cluster.has(Feature.PACKS) and master.formats.allows(Feature.PACKS)
+
+
+def pack_kind(state: SqliteState, row: Inode) -> PackKind:
+    """The kind of pack that takes bytes of a file."""
+    compresses = settings_for(state, row).compression != OFF
+    return PackKind(
+        row.policy, row.share, state.policies.all[row.policy].k, row.stripe_size_bytes, compresses
+    )
 
 
 class _Chooser:
@@ -89,7 +97,7 @@ class _Chooser:
         if packs.fits(state, row):
             if not worn and not (self._is_due(state, row) and packs.gains(state, row)):
                 return None
-            return _Candidate(row, bool(worn), compresses=settings_for(state, row).compression != OFF)
+            return _Candidate(row, pack_kind(state, row), bool(worn))
         to_compact = [
             index
             for first in [page_of(each.index) * FILE_MAP_PAGE_DEFAULT for each in worn]
@@ -98,7 +106,7 @@ class _Chooser:
             ).items()
             if PACK_NUMBER in overlays_in(packed)
         ]
-        return _Candidate(row, True, tuple(to_compact)) if to_compact else None
+        return _Candidate(row, pack_kind(state, row), True, tuple(to_compact)) if to_compact else None
 
     def _is_due(self, state: SqliteState, row: Inode) -> bool:
         """A pack without parity is less safe than the metadata, so only a job makes one."""
@@ -115,21 +123,21 @@ class _Chooser:
 class _Group:
     """Files of one share, policy, stripe size and setting for compression that wait for their pack."""
 
-    policy: Policy
+    kind: PackKind
     rows: dict[int, Inode] = field(default_factory=dict)
     content_bytes: int = 0
     has_worn: bool = False
 
     def has_space(self, row: Inode) -> bool:
         return len(self.rows) < packs.FILES_MAX and packs.has_space(
-            self.content_bytes, row.size_bytes, row.stripe_size_bytes, self.policy.k
+            self.content_bytes, row.size_bytes, row.stripe_size_bytes, self.kind.k
         )
 
-    def gains(self, least_bytes: int) -> bool:
+    def gains(self) -> bool:
         """Whether a pack is worth writing before it is full. Long files here lie in the metadata."""
         if self.has_worn or any(row.size_bytes > packs.FILE_MAX_BYTES for row in self.rows.values()):
             return True
-        return len(self.rows) >= packs.FILES_MIN and self.content_bytes >= least_bytes
+        return len(self.rows) >= packs.FILES_MIN
 
 
 class _Pass:
@@ -143,28 +151,27 @@ class _Pass:
         self._machine = machine
         self._master = master
         self._work = work
-        self._groups: dict[tuple[int, int, int, bool], _Group] = {}
+        self._groups: dict[PackKind, _Group] = {}
 
     async def take(self, wanted: Iterable[_Candidate]) -> None:
         """Add files. Writes the packs that become full."""
-        for row, is_worn, to_compact, compresses in wanted:
+        for row, kind, is_worn, to_compact in wanted:
             if to_compact:
                 with item(f"inode {row.inode}", passes=(WormError,)):
                     await self._compact(row, to_compact)
                 continue
-            kind = row.share, row.policy, row.stripe_size_bytes, compresses
             if kind in self._groups and not self._groups[kind].has_space(row):
                 await self._write(self._groups.pop(kind))
-            group = self._groups.setdefault(kind, _Group(self._machine.cluster.policies[row.policy]))
+            group = self._groups.setdefault(kind, _Group(kind))
             group.content_bytes += 0 if row.inode in group.rows else row.size_bytes  # a hard link
             group.rows[row.inode] = row
             group.has_worn |= is_worn
 
-    async def finish(self, least_bytes: int = 0) -> None:
+    async def finish(self) -> None:
         """Write the packs that are not full, unless they would gain little."""
         while self._groups:
             _, group = self._groups.popitem()
-            if group.gains(least_bytes):
+            if group.gains():
                 await self._write(group)
 
     async def _compact(self, row: Inode, indexes: tuple[int, ...]) -> None:
@@ -177,73 +184,68 @@ class _Pass:
 
     async def _write(self, group: _Group) -> None:
         self._master.formats.require(Feature.PACKS)
-        if self._nodes is not None and packs.is_weakened(self._nodes.views(), group.policy):
+        policy = self._machine.cluster.policies[group.kind.policy]
+        if self._nodes is not None and packs.is_weakened(self._nodes.views(), policy):
             raise UnavailableError(
-                f"disks are offline or full, so packs would be weaker than policy {group.policy}: "
+                f"disks are offline or full, so packs would be weaker than policy {policy}: "
                 "bring disks back, or add some"
             )
-        fs = await self._work.client()
-        contents = {}
-        for row in group.rows.values():
-            with item(f"inode {row.inode}", passes=(WormError,)):
-                if data := await self._read(fs, row):
-                    contents[row] = data
-        rows = [row for row in contents if self._is_unchanged(row)]
-        if rows:
-            with item(f"the pack for inode {rows[0].inode}", passes=(WormError,)):
-                await self._store(fs, {row: contents[row] for row in rows}, group.policy.k)
+        await pack_whole_files(self._machine, self._master, self._work, group.kind, list(group.rows.values()))
         self._work.advance(sum([row.size_bytes for row in group.rows.values()]))
         await self._work.rest()
 
-    def _is_unchanged(self, row: Inode) -> bool:
-        now = self._machine.read(lambda state: state.inodes.get(row.inode))
-        return now is not None and (now.change, now.share, now.policy) == (row.change, row.share, row.policy)
 
-    async def _read(self, fs: FileSystem, row: Inode) -> bytes:
-        """The bytes of a file. None at all if it has changed, or if they are lost."""
-        await trio.lowlevel.checkpoint()
-        if not self._is_unchanged(row):
-            return b""
-        shown = self._machine.read(lambda state: map_reply(state, row))
-        file = InodeState(shown.attributes)
-        try:
-            await fs.keys.have_keys(shown.extents)
-            file.adopt_map(shown, fs.keys.opened(shown.extents, row.stripe_size_bytes))
-            buffer = bytearray(max([row.size_bytes, *map(whole_bytes, file.stripes.values())]))
-            await fs.reader.fill_base(file, 0, buffer)
-        except (DataLossError, NoKeyError) as error:
-            if shown.stripes == self._machine.read(lambda state: map_reply(state, row)).stripes:
-                self._work.skip(row.inode, error.message)  # else the collector has deleted old chunks
-            return b""
-        return bytes(buffer[: row.size_bytes])
+async def pack_whole_files(
+    machine: Machine, master: MasterService, work: Shift, kind: PackKind, rows: Sequence[Inode]
+) -> None:
+    """Put files that fit into one pack there, except those that change meanwhile or cannot be read."""
+    fs = await work.client()
+    contents = {}
+    for row in rows:
+        with item(f"inode {row.inode}", passes=(WormError,)):
+            contents[row] = await _read(machine, work, row)
+    contents = {row: data for row, data in contents.items() if data and _is_unchanged(machine, row)}
+    if contents:
+        with item(f"the pack for inode {next(iter(contents)).inode}", passes=(WormError,)):
+            await _store(fs, master, kind, contents)
 
-    async def _store(self, fs: FileSystem, contents: dict[Inode, bytes], k: int) -> None:
-        first = next(iter(contents))
-        different = list(dict.fromkeys(contents.values()))
-        offsets, length_bytes = packs.lay_out(list(map(len, different)), k, first.stripe_size_bytes)
-        places = dict(zip(different, offsets, strict=True))
-        buffer = bytearray(length_bytes + STRIPE_SLACK_BYTES)
-        for data, offset in places.items():
-            buffer[offset : offset + len(data)] = data
-        key = await fs.keys.for_writing(first.share)
-        try:
-            stripe = await fs.stripe_writer.store(
-                first.inode, packs.PACK_INDEX, first.stripe_size_bytes, buffer, length_bytes, key, True
-            )
-        except (NotFoundError, StaleError):  # the file that was to name the chunks is gone
-            del contents[first]
-            return await self._store(fs, contents, k) if contents else None
-        finally:
-            fs.stripe_writer.done_with(first.inode)
-        request = metadata_pb2.PackFilesRequest(
-            holder=fs.session.session_id, share=first.share, stripe=stripe
-        )
-        for row, data in contents.items():
-            request.files.add(inode=row.inode, change=row.change, offset_bytes=places[data])
-        try:
-            await self._master.pack_files(request)
-        finally:
-            fs.stripe_writer.give_up(stripe)  # nothing, if files use it
+
+def _is_unchanged(machine: Machine, row: Inode) -> bool:
+    now = machine.read(lambda state: state.inodes.get(row.inode))
+    return now is not None and (now.change, now.share, now.policy) == (row.change, row.share, row.policy)
+
+
+async def _read(machine: Machine, work: Shift, row: Inode) -> bytes:
+    """The bytes of a file. None at all if it has changed, or if they are lost."""
+    await trio.lowlevel.checkpoint()
+    fs = await work.client()
+    if not _is_unchanged(machine, row):
+        return b""
+    shown = machine.read(lambda state: map_reply(state, row))
+    file = InodeState(shown.attributes)
+    try:
+        await fs.keys.have_keys(shown.extents)
+        file.adopt_map(shown, fs.keys.opened(shown.extents, row.stripe_size_bytes))
+        buffer = bytearray(max([row.size_bytes, *map(whole_bytes, file.stripes.values())]))
+        await fs.reader.fill_base(file, 0, buffer)
+    except (DataLossError, NoKeyError) as error:
+        if shown.stripes == machine.read(lambda state: map_reply(state, row)).stripes:
+            work.skip(row.inode, error.message)  # else the collector has deleted old chunks
+        return b""
+    return bytes(buffer[: row.size_bytes])
+
+
+async def _store(fs: FileSystem, master: MasterService, kind: PackKind, contents: dict[Inode, bytes]) -> None:
+    different = list(dict.fromkeys(contents.values()))
+    stripe, offsets = await fs.pack_builder.write(kind, next(iter(contents)).inode, different)
+    places = dict(zip(different, offsets, strict=True))
+    request = metadata_pb2.PackFilesRequest(holder=fs.session.session_id, share=kind.share, stripe=stripe)
+    for row, data in contents.items():
+        request.files.add(inode=row.inode, change=row.change, offset_bytes=places[data])
+    try:
+        await master.pack_files(request)
+    finally:
+        fs.pack_builder.give_up(stripe)  # nothing, if files use it
 
 
 class Packer:
@@ -276,54 +278,21 @@ class Packer:
             await work.rest()
         await packing.finish()
 
-    async def run(self, after_s: float, inline_after_s: float = 0.0) -> None:
-        """Work until cancelled or no longer master. Files are cold after `after_s`; 0: never.
-
-        `inline_after_s`: a shorter time for files that lie in the metadata alone; 0: none.
-        """
+    async def run(self, after_s: float) -> None:
+        """Work until cancelled or no longer master. Files are cold after `after_s`; 0: never."""
         foreign = self._master.foreign_packs
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve, "file-separation", foreign.files, self._separate_files)
             nursery.start_soon(self._serve, "share-separation", foreign.directories, self._separate_share)
-            if 0 < inline_after_s < after_s:
-                worker = Worker("inline-packing", "moves small files out of the metadata", log)
-                nursery.start_soon(
-                    partial(worker.run, share=0.5), partial(self.look_early, inline_after_s), EARLY_LOOK_S
-                )
             worker = Worker("packing", "packs cold files, and rewrites packs that are mostly garbage", log)
             await worker.run(partial(self.look, after_s), min(after_s or LOOK_MAX_S, LOOK_MAX_S), share=0.5)
 
     async def look(self, after_s: float) -> None:
         """Pack cold files, and those of worn packs. Does nothing until packs are enabled."""
-        if self._may_pack() and (after_s or self._has_packs()):
+        if may_pack(self._machine, self._master) and (after_s or self._has_packs()):
             cold_ns = self._machine.now_ns() - int(after_s * 1e9) if after_s else _NEVER_NS
             async with shift(self._machine, self._connect, gently=True) as work:
                 await self._pack_below(ROOT_INODE, self._chooser(cold_ns), work)
-
-    async def look_early(self, after_s: float) -> None:
-        """Pack the files that lie in the metadata alone, and have not changed for `after_s`.
-
-        A file that changes in its pack is left to `look`: it would be packed again and again.
-        """
-        if not self._may_pack() or self._machine.counts().inline_bytes < EARLY_MIN_BYTES:
-            return
-        chooser = self._chooser(self._machine.now_ns() - int(after_s * 1e9))
-
-        def choose(state: SqliteState, inodes: Iterable[int]) -> list[_Candidate]:
-            inline = [
-                inode for inode in inodes if not any(state.content.stripes_from(inode, 0, 1, NUMBER_MAX))
-            ]
-            return chooser.choose(state, inline)
-
-        async with shift(self._machine, self._connect, gently=True) as work:
-            packing = _Pass(self._machine, self._master, work, self._nodes)
-            async for inodes in InlineFiles(self._machine):
-                await packing.take(self._machine.read(partial(choose, inodes=inodes)))
-                await work.rest()
-            await packing.finish(EARLY_MIN_BYTES)
-
-    def _may_pack(self) -> bool:
-        return self._machine.cluster.has(Feature.PACKS) and self._master.formats.allows(Feature.PACKS)
 
     def _has_packs(self) -> bool:
         return self._machine.read(lambda state: state.stripe_notes.pack_count > 0)

@@ -11,7 +11,6 @@ import trio
 
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
-from wormfs.core.content.packs import FILE_MIN_BYTES
 from wormfs.core.pacing import REST_MAX_S
 from wormfs.metadata.machine.machine import Machine
 from wormfs.workers.name_walk import NameWalk
@@ -65,29 +64,6 @@ class FilesBelow:
         return found
 
 
-class InlineFiles:
-    """`async for inodes in InlineFiles(machine)`: files with extents that a pack may take, the oldest first.
-
-    It costs what the metadata holds of files, however many other files there are.
-    """
-
-    def __init__(self, machine: Machine) -> None:
-        self._machine = machine
-        self._after: int | None = 0
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> list[int]:
-        after = self._after
-        if after is None:
-            raise StopAsyncIteration
-        found, self._after = self._machine.read(
-            lambda state: state.content.inline_files(after, FILE_MIN_BYTES, FILES_AT_ONCE)
-        )
-        return found
-
-
 class Shift:
     """One pass of packing or dedup. Made by `shift`."""
 
@@ -128,9 +104,9 @@ class Shift:
         if tally is not None and len(tally.found) < FOUND_MAX and line not in tally.found:
             tally.found += (line,)
 
-    async def rest(self) -> None:
-        """Let users come first. Raises EndedError."""
-        worked_s = trio.current_time() - self._began_s
+    async def rest(self, *, is_urgent: bool = False) -> None:
+        """Let users come first, unless they would soon have to wait for this work. Raises EndedError."""
+        worked_s = 0.0 if is_urgent else trio.current_time() - self._began_s
         requests = self._machine.request_count
         await trio.sleep(PROBE_REST * worked_s)
         if self._gently or self._machine.request_count != requests:

@@ -28,7 +28,7 @@ INTERNAL = {
     delegated.DELEGATED_COMMAND,
 }
 """Operations that no client can ask for."""
-INTERNAL |= {saving_space.PACK_FILES, saving_space.MERGE_STRIPES}
+INTERNAL |= {saving_space.PACK_FILES, saving_space.MERGE_PACKS, saving_space.MERGE_STRIPES}
 
 
 def test_each_method_of_the_proto_has_one_record() -> None:

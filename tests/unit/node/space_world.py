@@ -28,7 +28,9 @@ from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import usage
 from wormfs.workers.dedup import Dedup
+from wormfs.workers.draining import Drain
 from wormfs.workers.packing import Packer
+from wormfs.workers.repacking import Repacker
 from wormfs.workers.space_work import connector
 from wormfs.workers.tally import JobTally
 
@@ -46,6 +48,8 @@ class World:
     other: FileSystem
     packing: Packer
     dedup: Dedup
+    drain: Drain
+    repacker: Repacker
     random: Random = field(default_factory=lambda: Random(1))
     files: dict[int, bytes] = field(default_factory=dict)
     names: dict[int, tuple[int, bytes]] = field(default_factory=dict)
@@ -194,8 +198,10 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
         await node.nursery.start(serve_streams, registry, addresses)
         packing = Packer(node.machine, node.nodes, node.master, connector(addresses))
         dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
+        drain = Drain(node.machine, node.nodes, node.master, connector(addresses))
+        repacker = Repacker(node.machine, node.nodes, node.master, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,
             open_filesystem(addresses, label="other", options=OPTIONS) as other,
         ):
-            yield World(node, addresses, one, other, packing, dedup)
+            yield World(node, addresses, one, other, packing, dedup, drain, repacker)

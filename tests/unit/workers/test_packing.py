@@ -4,7 +4,6 @@ import os
 from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -28,11 +27,9 @@ from wormfs.core.shares.membership import decide_remove_share
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.master.capabilities import Capabilities
-from wormfs.master.foreign_packs import ForeignPacks
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
-from wormfs.workers import packing, space_work
 from wormfs.workers.compaction import Compactor
 
 pytestmark = pytest.mark.timeout(120)
@@ -267,48 +264,6 @@ async def test_only_cold_files_are_packed_and_not_while_a_rollback_is_possible(t
         assert not world.stripe_ids()
         await world.packing.look(1e-6)
         assert world.packs[1] == 10
-
-
-@pytest.mark.usefixtures("formed_by_older_release")
-async def test_files_leave_the_metadata_early_unless_they_are_hot_few_or_packed_already(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(packing, "EARLY_MIN_BYTES", 40_000)
-    monkeypatch.setattr(space_work, "FILES_AT_ONCE", 7)
-    async with space_world(tmp_path) as world:
-        machine, look = world.node.machine, world.packing.look_early
-        await world.make(b"tiny")
-        first = await world.make_many(10, size_bytes=10_000)
-        await world.closed()
-        await look(1e-6)  # release 0.3.0 could still take over
-        machine.change(lambda _: Decision((NewFormatUsed(),)))
-        await look(3600)
-        assert not world.stripe_ids()
-        with monkeypatch.context() as patch:
-            patch.setattr(packing, "FilesBelow", None)  # no walk through all names
-            await look(1e-6)
-        assert (machine.counts().inline_bytes, world.packs[1]) == (4, 10)
-        packed = world.stripe_ids()
-        for inode in first:
-            await world.write(inode, 0, bytes(5000))
-        await world.make_many(10)
-        await world.closed()
-        await look(1e-6)
-        assert world.stripe_ids() == packed
-        await world.check()
-
-
-@pytest.mark.parametrize(
-    ("after_s", "inline_after_s", "looks"),
-    [(86400, 300, {300, 86400}), (86400, 0, {86400}), (10, 300, {10}), (0, 300, {0})],
-)
-async def test_early_packing_needs_both_settings(autojump_clock, after_s, inline_after_s, looks):
-    master = Mock(foreign_packs=ForeignPacks())
-    work = packing.Packer(Mock(), Mock(), master, Mock())
-    work.look = work.look_early = look = AsyncMock()
-    with trio.move_on_after(packing.LOOK_MAX_S + 1):
-        await work.run(after_s, inline_after_s)
-    assert {each.args[0] for each in look.call_args_list} == looks
 
 
 async def test_a_new_cluster_with_only_small_files_packs_them(tmp_path: Path) -> None:

@@ -15,8 +15,21 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.events import FilesPacked, NewFormatUsed
 from wormfs.core.layout.file_map import complete_stripe
 from wormfs.core.layout.owners import is_in_snapshot, owners_of
-from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, MOUNT_PACKED_MAX_BYTES, NUMBER_MAX
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, is_pack, overlay_index, pack, unpack
+from wormfs.core.limits import (
+    CHUNK_ALIGNMENT_BYTES,
+    FILE_MAP_PAGE_DEFAULT,
+    MOUNT_PACKED_MAX_BYTES,
+    NUMBER_MAX,
+)
+from wormfs.core.model.patches import (
+    OVERLAY_FIRST_INDEX,
+    PACK_NUMBER,
+    is_pack,
+    overlay_index,
+    pack,
+    page_of,
+    unpack,
+)
 from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
 from wormfs.core.model.stripe_notes import Pack
 from wormfs.core.namespace.space_settings import OFF, settings_for
@@ -121,7 +134,9 @@ def is_mostly_dead(view: StateView, inode: int, stripe: Stripe) -> bool:
     needed = {  # copies of a file have the same patch
         span
         for owner in owners
-        for span in pieces_in_pack(view.content.patches(owner.inode, 0, 1).get(0, b""))
+        for first in [page_of(owner.stripe.index) * FILE_MAP_PAGE_DEFAULT]
+        for packed in view.content.patches(owner.inode, first, first + FILE_MAP_PAGE_DEFAULT).values()
+        for span in pieces_in_pack(packed)
     }
     return 2 * sum([length for _, length in needed]) < (written.content_bytes or stripe.valid_bytes)
 

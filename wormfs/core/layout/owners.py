@@ -53,6 +53,8 @@ def release(state: State, inode: int, stripes: Iterable[Stripe]) -> None:
             if stripe.compressed_bytes:
                 state.content.forget_compressed(stripe)
             state.stripe_notes.forget(stripe.stripe_id)
+        else:
+            state.stripe_notes.note_released(stripe.stripe_id)
 
 
 def replace(state: State, inode: int, old: Stripe, new: Stripe) -> None:

@@ -49,5 +49,8 @@ class StripeNotes(StripeNotesView, Protocol):
     def follow(self, stripe_id: int, new_stripe_id: int, inode: int, index: int) -> None:
         """A stripe's bytes have another id now. `inode` and `index`: one of its owners."""
 
+    def note_released(self, stripe_id: int) -> None:
+        """A stripe has lost an owner, and has others. Changes nothing: a master may want to know."""
+
     def forget(self, stripe_id: int) -> None:
         """Remove all notes about a stripe."""

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 from wormfs.core.auth.access import Permission
 from wormfs.core.content.dedup import decide_merge
 from wormfs.core.content.packs import PackedFile, decide_pack
+from wormfs.core.content.relocation import decide_merge_packs
 from wormfs.core.model.records import FileStripe
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.content import files_of_stripe, written_stripe
@@ -34,6 +35,23 @@ PACK_FILES = Operation(
     inodes=("files.inode",),
     decide=_pack_files,
     reaches=lambda _, request: [each.inode for each in request.files],
+)
+
+
+def _merge_packs(state: "SqliteState", _: At, request: md.MergePacksRequest) -> Decision:
+    packs = zip(request.stripe_ids, request.runs, strict=True)
+    stripe = written_stripe(request.stripe)
+    return decide_merge_packs(state, holder=request.holder, share=request.share, stripe=stripe, packs=packs)
+
+
+MERGE_PACKS = Operation(
+    m.Method("MergePacks", md.MergePacksRequest, types_pb2.Empty),
+    Permission.SERVE,
+    inodes=(),
+    decide=_merge_packs,
+    reaches=lambda state, request: {
+        owner.inode for stripe_id in request.stripe_ids for owner in state.content.owners(stripe_id)
+    },
 )
 
 

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -55,6 +55,8 @@ class SqliteContent:
         self._executemany = connection.executemany
         self._head = head
         self._count = head.count
+        self.on_inline: Callable[[int, int], None] | None = None
+        """Gets an inode, and by how many bytes its extents have grown or shrunk."""
 
     def stripe(self, inode: int, index: int) -> Stripe | None:
         """The stripe at an index."""
@@ -331,6 +333,8 @@ class SqliteContent:
             self._execute("INSERT INTO extents VALUES (?, ?, ?, ?, ?)", values)
         self._count("extents", 1)
         self._count("inline_bytes", len(data))
+        if self.on_inline is not None:
+            self.on_inline(inode, len(data))
 
     def delete_extents(self, inode: int, spans: Iterable[Span]) -> None:
         """Remove extents that exist."""
@@ -340,7 +344,10 @@ class SqliteContent:
         self._keep(table, inode, [offset_bytes for _, offset_bytes in rows])
         self._executemany("DELETE FROM extents WHERE inode = ? AND offset_bytes = ?", rows)
         self._count("extents", -len(rows))
-        self._count("inline_bytes", -sum(span.length_bytes for span in gone))
+        gone_bytes = sum(span.length_bytes for span in gone)
+        self._count("inline_bytes", -gone_bytes)
+        if self.on_inline is not None:
+            self.on_inline(inode, -gone_bytes)
 
     def next_held_stripe(self, row: Inode, index: int) -> int | None:
         """The first stripe index at or after `index` where the file has data."""

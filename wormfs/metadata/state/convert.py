@@ -172,6 +172,7 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "stripe_ids": lambda messages, stripe_ids: messages.extend(stripe_ids),
     "inodes": lambda messages, inodes: messages.extend(inodes),
     "offsets_bytes": lambda messages, offsets_bytes: messages.extend(offsets_bytes),
+    "runs": lambda messages, runs: messages.extend(runs),
     "atimes_ns": lambda messages, atimes_ns: messages.extend(atimes_ns),
 }
 _TO_RECORD: dict[str, Callable[[Any], Any]] = {
@@ -205,6 +206,7 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
     "stripe_ids": tuple,
     "inodes": tuple,
     "offsets_bytes": tuple,
+    "runs": tuple,
     "atimes_ns": tuple,
 }
 _OPTIONAL = {ev.AttributesSet: ("mode", "uid", "gid", "atime_ns", "mtime_ns", "inline_xattrs")}

@@ -31,6 +31,7 @@ from wormfs.metadata.state.names import SqliteNames
 from wormfs.metadata.state.old_inline import OldInlineRows
 from wormfs.metadata.state.policies import SqlitePolicies
 from wormfs.metadata.state.quotas import QuotaRows
+from wormfs.metadata.state.relocation import SqliteRelocation
 from wormfs.metadata.state.retention import RetentionRows
 from wormfs.metadata.state.schema import migrate
 from wormfs.metadata.state.sessions import SqliteSessions
@@ -134,6 +135,7 @@ class SqliteState:
         self.content: SqliteContent = SqliteContent(
             connection, self.head, self.kept, self.stripe_index, self.features
         )
+        self.relocation = SqliteRelocation(connection, self.content, self.kept)
         self.old_inline = OldInlineRows(connection, self.head)
         self.allocations = SqliteAllocations(connection, self.head)
         self.garbage = SqliteGarbage(connection, self.head)

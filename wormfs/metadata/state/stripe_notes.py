@@ -1,6 +1,7 @@
 """The tables of packs and fingerprints. While one is empty, nothing reads or writes it."""
 
 import sqlite3
+from collections.abc import Callable
 
 from wormfs.core.model.stripe_notes import Fingerprint, Pack
 from wormfs.metadata.state.head import StateHead
@@ -13,6 +14,8 @@ class StripeNoteRows:
         self._execute = connection.execute
         self._numbers = head.numbers
         self._count = head.count
+        self.on_released: Callable[[int], None] | None = None
+        """Gets the id of each pack that loses an owner, and has others."""
 
     @property
     def pack_count(self) -> int:
@@ -25,6 +28,16 @@ class StripeNoteRows:
             return None
         row = self._execute("SELECT * FROM packs WHERE stripe_id = ?", (stripe_id,)).fetchone()
         return None if row is None else Pack(*row)
+
+    def packs_after(self, stripe_id: int, limit: int) -> list[int]:
+        """The next ids of packs."""
+        query = "SELECT stripe_id FROM packs WHERE stripe_id > ? ORDER BY stripe_id LIMIT ?"
+        return [found for (found,) in self._execute(query, (stripe_id, limit))]
+
+    def note_released(self, stripe_id: int) -> None:
+        """A stripe has lost an owner, and has others."""
+        if self.on_released is not None and self.pack(stripe_id) is not None:
+            self.on_released(stripe_id)
 
     def fingerprint(self, stripe_id: int) -> Fingerprint | None:
         """A stripe's fingerprint, if it was taken."""

@@ -5,7 +5,8 @@ have no name in any, keep nothing.
 """
 
 import sqlite3
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from wormfs.core.errors import DataLossError
@@ -49,6 +50,7 @@ class SqliteUndoRecords:
         self._cached_for: object = None  # the `by_name` that the next two are true for
         self._showing: dict[int, int] = {}
         self._kept_inodes: set[int] = set()
+        self._keeps = True
 
     # --- reading ------------------------------------------------------------------------------
 
@@ -121,12 +123,21 @@ class SqliteUndoRecords:
 
     def keep(self, table: UndoTable, inode: int, keys: Iterable[int | bytes]) -> None:
         """Call before an inode's rows with these keys are made, changed or removed."""
-        if self.snapshots.by_name and (number := self._needed_by(inode)):
+        if self.snapshots.by_name and self._keeps and (number := self._needed_by(inode)):
             for key in keys:
                 if table is STRIPES:
                     self._keep_stripe(number, inode, key)
                 else:
                     self._execute(_KEEP[table], (number, inode, key))
+
+    @contextmanager
+    def keeping_nothing(self) -> Iterator[None]:
+        """For changes of rows that leave a file's bytes the same: snapshots show the new rows."""
+        self._keeps = False
+        try:
+            yield
+        finally:
+            self._keeps = True
 
     def _keep_stripe(self, number: int, inode: int, index: int | bytes) -> None:
         if self._execute(STRIPES.is_kept, (number, inode, index)).fetchone():

@@ -4,13 +4,18 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from wormfs.core.content.packs import PACK_INDEX, pieces_in_pack
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.patches import PACK_NUMBER, overlay_index
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE_ROWS = 400
+_PAGE_INDEXES = overlay_index(1) - PACK_INDEX
+_FIRST_RANGE = f"(s.stripe_index - {PACK_INDEX}) / {_PAGE_INDEXES} * {FILE_MAP_PAGE_DEFAULT}"
 _PATCHES = (
-    f"CASE WHEN stripe_index = {PACK_INDEX} THEN "
-    "(SELECT packed FROM patches p WHERE p.inode = s.inode AND p.stripe_index = 0) END"
+    f"CASE WHEN stripe_index >= {PACK_INDEX} AND stripe_index % {_PAGE_INDEXES} = {PACK_NUMBER} THEN "
+    "(SELECT group_concat(hex(packed), '') FROM patches p WHERE p.inode = s.inode "
+    f"AND p.stripe_index >= {_FIRST_RANGE} AND p.stripe_index < {_FIRST_RANGE} + {FILE_MAP_PAGE_DEFAULT}) END"
 )
 _OWNED = (
     "SELECT inode, stripe_index, stripe_id, k, m, chunk_length_bytes, s.length_bytes, valid_bytes, file, "
@@ -33,7 +38,7 @@ class OwnedStripe(NamedTuple):
     valid_bytes: int
     file: int
     compressed_bytes: int
-    patches: bytes | None  # if the stripe is a pack: those of the owner's first stripe
+    patches: str | None  # if the stripe is a pack: those of its page of the owner's map, in hex
     is_hashed: bool  # it is shared, and dedup has looked at it
 
     @property
@@ -42,8 +47,8 @@ class OwnedStripe(NamedTuple):
         return _packed_bytes(self.patches)
 
 
-def _packed_bytes(patches: bytes | None) -> int:
-    return sum([span.length_bytes for span in pieces_in_pack(patches)]) if patches else 0
+def _packed_bytes(patches: str | None) -> int:
+    return sum([span.length_bytes for span in pieces_in_pack(bytes.fromhex(patches))]) if patches else 0
 
 
 class Owners(NamedTuple):

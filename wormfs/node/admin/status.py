@@ -64,6 +64,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply.inode_count = counts.inodes
     reply.stripe_count = counts.stripes
     reply.garbage_chunk_count = counts.garbage_chunks
+    reply.inline.CopyFrom(_inline_status(cluster))
     reply.retention.CopyFrom(retention_figures(machine))
     reply.missing_chunk_count = danger.missing_chunks
     reply.stripes_one_loss_from_loss = danger.at_the_edge
@@ -93,6 +94,16 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     _add_problems(cluster, reply, full)
     cluster.complete_status(reply)
     return reply
+
+
+def _inline_status(cluster: Cluster) -> pb.InlineStatus:
+    buffer = cluster.master.inline
+    return pb.InlineStatus(
+        total_bytes=cluster.machine.counts().inline_bytes,
+        waiting_bytes=buffer.waiting_bytes,
+        bound_bytes=buffer.bound_bytes,
+        held_ms=round(1000 * buffer.held_s),
+    )
 
 
 def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:

@@ -158,6 +158,13 @@ def _add_space(page: MetricsPage, status: StatusReply) -> None:
     page.gauge("cluster_inodes", "Files, directories and the like.", status.inode_count)
     page.gauge("cluster_stripes", "Stripes of all files.", status.stripe_count)
     page.gauge("cluster_garbage_chunks", "Chunks that wait to be deleted.", status.garbage_chunk_count)
+    inline = status.inline
+    page.gauge("cluster_inline_bytes", "Bytes of files that lie in the metadata.", inline.total_bytes)
+    page.gauge("cluster_inline_waiting_bytes", "Inline data that waits for the drain.", inline.waiting_bytes)
+    page.gauge("cluster_inline_bound_bytes", "The bound on inline data that waits.", inline.bound_bytes)
+    page.counter(
+        "cluster_inline_held_seconds_total", "Delays of writers at the bound.", inline.held_ms / 1000
+    )
 
 
 def _add_repair(page: MetricsPage, status: StatusReply) -> None:

@@ -591,6 +591,22 @@ class PackFilesRequest(_message.Message):
     files: _containers.RepeatedCompositeFieldContainer[PackedFile]
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., holder: _Optional[int] = ..., share: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., files: _Optional[_Iterable[_Union[PackedFile, _Mapping]]] = ...) -> None: ...
 
+class MergePacksRequest(_message.Message):
+    __slots__ = ("caller", "holder", "share", "stripe", "stripe_ids", "runs")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    STRIPE_FIELD_NUMBER: _ClassVar[int]
+    STRIPE_IDS_FIELD_NUMBER: _ClassVar[int]
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    holder: int
+    share: int
+    stripe: _types_pb2.Stripe
+    stripe_ids: _containers.RepeatedScalarFieldContainer[int]
+    runs: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., holder: _Optional[int] = ..., share: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., stripe_ids: _Optional[_Iterable[int]] = ..., runs: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
 class PackedFile(_message.Message):
     __slots__ = ("inode", "change", "offset_bytes")
     INODE_FIELD_NUMBER: _ClassVar[int]

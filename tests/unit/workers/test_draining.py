@@ -1,0 +1,275 @@
+"""The drain of inline data on real disks: what leaves, what stays, and that no writer notices."""
+
+import os
+from collections.abc import Awaitable, Callable
+from math import inf
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from tests.unit.client.test_mount_packs import mounted, photos
+from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
+from tests.unit.workers.test_packing import set_online
+from tests.waiting import until
+from wormfs.client.content.pack_builder import PackBuilder
+from wormfs.core.content.packs import PACK_INDEX
+from wormfs.core.errors import NoSpaceError
+from wormfs.core.events import NewFormatUsed
+from wormfs.core.model.patches import overlay_index
+from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.placement.policies import decide_set_policy
+from wormfs.core.state import Decision
+from wormfs.core.types import Policy
+from wormfs.master import inline_buffer
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.workers import draining, space_work
+
+pytestmark = pytest.mark.timeout(120)
+
+
+@pytest.fixture(autouse=True)
+def _inline_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Mounts see no bursts, however fast the machine is, and the drain writes any pack."""
+    monkeypatch.setattr("wormfs.client.master.pack_files.BURST_BYTES", inf)
+    monkeypatch.setattr(draining, "PACK_MIN_BYTES", 0)
+    monkeypatch.setattr(space_work, "REST", 0.0)
+
+
+def inline_bytes(world: World) -> int:
+    return world.node.machine.counts().inline_bytes
+
+
+def before_commit(monkeypatch: pytest.MonkeyPatch, action: Callable[[], Awaitable[None]]) -> None:
+    """Do something once, when the next pack is written and not used yet."""
+    write = PackBuilder.write
+
+    async def then(*args: Any) -> Any:
+        monkeypatch.setattr(PackBuilder, "write", write)
+        written = await write(*args)
+        await action()
+        return written
+
+    monkeypatch.setattr(PackBuilder, "write", then)
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_small_files_and_writes_over_long_ones_share_a_pack(tmp_path: Path, encrypted: bool) -> None:
+    async with space_world(tmp_path) as world:
+        folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
+        world.drain.watch()
+        small = await world.make_many(10, folder, size_bytes=9000)
+        await world.make(b"tiny", folder)
+        long = await world.make(world.random.randbytes(2 * STRIPE_BYTES), folder)
+        sparse = await world.make(b"x" * 700, folder)
+        await world.write(long, 5, b"a" * 600)
+        await world.write(long, STRIPE_BYTES + 5, b"b" * 5000)
+        await world.write(sparse, 20_000, b"y" * 700)
+        await world.closed()
+        rows, recalls = list(map(world.row, world.files)), world.node.master.recalls.sent_count
+
+        await world.drain.look(3600)
+        assert world.packs == (0, 0)
+        await world.drain.look(0)
+
+        assert (inline_bytes(world), world.packs) == (4, (1, len(small) + 2))
+        assert bool(world.stripe(small[0]).seal) is encrypted
+        assert list(map(world.row, world.files)) == rows
+        assert (world.node.master.recalls.sent_count, world.node.master.inline.waiting_bytes) == (recalls, 0)
+        await world.check()
+        await world.remove(*world.files)
+        await world.check()
+        assert world.node.machine.counts().stripes == 0
+
+
+async def test_a_file_that_is_written_all_the_time_is_drained_under_its_writer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        world.drain.watch()
+        inode = await world.make(world.random.randbytes(3 * STRIPE_BYTES))
+        await world.closed()
+        content, handle = bytearray(world.files[inode]), await world.one.open(inode, os.O_RDWR)
+
+        async def write(offset_bytes: int, length_bytes: int = 8192) -> None:
+            content[offset_bytes : offset_bytes + length_bytes] = data = world.random.randbytes(length_bytes)
+            await world.one.write(handle, offset_bytes, data)
+            await world.one.fsync(handle)
+
+        for shift_bytes in (0, 4000):  # into a pack, and then into an overlay over it
+            for at in range(6):
+                await write(shift_bytes + at * 60_000)
+            recalls = world.node.master.recalls.sent_count
+            before_commit(monkeypatch, lambda at=shift_bytes: write(at + 60_000))
+            await world.drain.look(0)
+            assert inline_bytes(world) == 8192
+            assert (world.node.master.recalls.sent_count, handle.state.leases.can_write) == (recalls, True)
+        assert len(world.node.stripes(inode)) == 3 + 2
+        await write(STRIPE_BYTES + 100, 100_000)  # the writer stores a stripe from its old map
+        assert bytes(await world.one.read(handle, 0, 1 << 20)) == content
+        await world.one.release(handle)
+        world.files[inode] = bytes(content)
+        await world.check()
+
+
+async def test_a_packed_file_that_changes_is_packed_anew(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        inodes = await world.make_many(3)
+        await world.closed()
+        await world.drain.look(0)
+        first = world.stripe_ids()
+        await world.write(inodes[0], 100, b"z" * 1000)
+        await world.closed()
+        await world.drain.look(0)
+        assert (inline_bytes(world), world.packs) == (0, (2, 3))
+        assert world.stripe_ids(inodes[0]).isdisjoint(first)
+        await world.check()
+
+
+async def test_a_pack_on_a_later_page_counts_in_usage(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        folders = [await world.directory(b"a"), await world.directory(b"b")]
+        await world.make(b"a" * 2048, folders[0])
+        _, handle = await world.one.create(folders[1], b"long", 0o644, 0, 0, os.O_RDWR)
+        await world.one.write(handle, 300 * STRIPE_BYTES, b"b" * 6144)
+        await world.one.release(handle)
+        await world.closed()
+        await world.drain.look(0)
+        assert world.stripe(handle.inode).index == overlay_index(1)
+        a, b = [await world.usage(folder) for folder in folders]
+        assert (b.disk_bytes, b.copies_bytes, b.metadata_bytes) == (3 * a.disk_bytes, 0, 0)
+        await world.packing.look(0)  # it is not worn
+        assert world.stripe_ids(handle.inode) == world.stripe_ids()
+
+
+async def test_a_snapshot_follows_the_drain_and_keeps_no_inline_data(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        changed, *_ = await world.make_many(5)
+        await world.closed()
+        slot = slot_of((await SnapshotKeeper(world.node.machine, world.node.master).take("s")).number)
+        shown = {Shown(inode, slot).number: data for inode, data in world.files.items()}
+        await world.write(changed, 10, b"after the snapshot")
+        await world.closed()
+        await world.drain.look(0)
+        assert inline_bytes(world) == 0
+        kept = world.node.machine.keeper.state.connection.execute("SELECT DISTINCT inode FROM kept_extents")
+        assert kept.fetchall() == [(changed,)]
+        await world.check()
+        assert {number: await world.read(number) for number in shown} == shown
+
+
+@pytest.mark.usefixtures("formed_by_older_release")
+async def test_an_upgraded_cluster_drains_its_backlog_far_below_the_bound(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(draining, "FILES_AT_ONCE", 7)
+    async with space_world(tmp_path) as world:
+        machine, buffer = world.node.machine, world.node.master.inline
+        buffer.bound_bytes, seen = 100_000, []
+        buffer.on_pressure = lambda: seen.append(buffer.waiting_bytes)
+        await world.make_many(40, size_bytes=10_000)
+        long = await world.make(world.random.randbytes(2 * STRIPE_BYTES))
+        await world.write(long, 0, b"x" * 1000)
+        await world.closed()
+        await world.drain.look(0)  # release 0.3.0 could still take over
+        assert (world.packs, buffer.waiting_bytes) == ((0, 0), 0)
+        machine.change(lambda _: Decision((NewFormatUsed(),)))
+        await world.drain.look(0)
+        assert (inline_bytes(world), world.packs[1], buffer.waiting_bytes) == (1000, 40, 0)
+        assert 0 < max(seen) < buffer.bound_bytes / 2
+        assert {each.index for inode in world.files for each in world.node.stripes(inode)} == {
+            0,
+            1,
+            PACK_INDEX,
+        }
+        await world.check()
+
+
+async def test_what_cannot_leave_stops_counting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with space_world(tmp_path) as world:
+        buffer, bare = world.node.master.inline, await world.directory(b"bare")
+        world.node.machine.change(
+            lambda state: decide_set_policy(state, world.row(bare), Policy(2, 0, 65536))
+        )
+        world.drain.watch()
+        await world.make(b"x" * 500)
+        await world.make(b"y" * 5000, bare)
+        await world.make(b"z" * 5000)
+        await world.closed()
+        assert buffer.waiting_bytes == 10_500 + 3 * inline_buffer.FILE_WEIGHT_BYTES
+        set_online(world, 1)
+        await world.drain.look(0)
+        assert (buffer.waiting_bytes, inline_bytes(world)) == (0, 10_500)
+        set_online(world, 4)
+        monkeypatch.setattr(world.drain, "_later_s", -inf)
+        await world.drain.look(0)
+        assert (buffer.waiting_bytes, inline_bytes(world)) == (0, 5500)
+
+
+async def test_a_trickle_waits_for_more_unless_the_buffer_is_pressed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(draining, "PACK_MIN_BYTES", 1 << 20)
+    async with space_world(tmp_path) as world:
+        world.drain.watch()
+        inodes = [await world.make(bytes([number]) * 4000) for number in range(10)]
+        await world.closed()
+        await world.drain.look(0)
+        assert world.packs == (0, 0)
+        world.node.master.inline.bound_bytes = 4 * 40_000
+        await world.drain.look(3600)
+        assert [bool(world.stripe_ids(inode)) for inode in inodes] == [True] * 6 + [False] * 4
+
+
+@pytest.mark.parametrize("end", ["drain", "recall", "failure"])
+async def test_a_writer_waits_at_the_bound(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str) -> None:
+    monkeypatch.setattr(inline_buffer, "HOLD_MAX_S", 100.0)
+    monkeypatch.setattr(inline_buffer, "STALLED_S", 100.0)
+    async with space_world(tmp_path) as world:
+        buffer, inodes = world.node.master.inline, [await world.make(b"x") for _ in range(2)]
+        await world.closed()
+        await world.drain.look(0)
+        buffer.bound_bytes, synced = 20_000, trio.Event()
+        handle = await world.one.open(inodes[0], os.O_WRONLY)
+        world.files[inodes[0]] = world.random.randbytes(30_000)
+
+        async def write() -> None:
+            await world.one.write(handle, 0, world.files[inodes[0]])
+            await world.one.fsync(handle)
+            synced.set()
+
+        async def fail() -> None:
+            raise NoSpaceError("the disks are full")
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(write)
+            await until(lambda: inline_bytes(world) > 30_000, "the bytes are committed")
+            await world.write(inodes[1], 0, b"a few bytes pass")
+            assert not synced.is_set()
+            if end == "drain":
+                await world.drain.look(3600)
+            elif end == "recall":
+                assert await world.read(inodes[0]) == world.files[inodes[0]]
+            else:
+                before_commit(monkeypatch, fail)
+                with pytest.raises(NoSpaceError):
+                    await world.drain.look(3600)
+        assert buffer.held_s > 0
+        await world.one.release(handle)
+        await world.check()
+
+
+async def test_delegated_commands_are_performed_at_the_bound_and_confirmed_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inline_buffer, "HOLD_MAX_S", 0.02)
+    monkeypatch.setattr(inline_buffer, "STALLED_S", 100.0)
+    async with mounted(tmp_path) as world:
+        buffer, before_bytes = world.node.master.inline, inline_bytes(world)
+        await world.drain.look(0)
+        buffer.bound_bytes = 1000
+        await photos(world, 20, 300)  # too short for the delay of ordinary commits
+        await world.one.sync()
+        assert (inline_bytes(world), buffer.held_s > 0) == (before_bytes + 6000, True)
+        await world.check()

@@ -1,0 +1,95 @@
+"""Worn packs are found by what changed, and merged under their files and snapshots."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
+from tests.unit.workers.test_draining import _inline_only, before_commit  # noqa: F401 - a fixture
+from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.namespace.snapshots import decide_purge
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+
+pytestmark = pytest.mark.timeout(120)
+
+
+async def pack_of(world: World, count: int, folder: int = 1) -> list[int]:
+    inodes = [await world.make(world.random.randbytes(2048), folder) for _ in range(count)]
+    await world.closed()
+    await world.drain.look(0)
+    return inodes
+
+
+async def settle(world: World) -> int:
+    """Two rounds. Returns the length of all packs."""
+    await world.repacker.look()
+    await world.repacker.look()
+    shared = world.node.machine.read(lambda state: state.content.shared_after(0, 100))
+    return sum([each.stripe.length_bytes for each in shared])
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_worn_packs_become_one_and_tails_stay_in_it(tmp_path: Path, encrypted: bool) -> None:
+    async with space_world(tmp_path) as world:
+        folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
+        long = await world.make(world.random.randbytes(STRIPE_BYTES), folder)
+        await world.write(long, STRIPE_BYTES, world.random.randbytes(2048))
+        one, two, sound = [await pack_of(world, count, folder) for count in (9, 10, 10)]
+        assert await settle(world) == 30 * 2048  # the scan of a new master is over
+        kept, rows = world.stripe_ids(*sound), [world.row(inode) for inode in (long, *one[5:])]
+        assert await world.read(one[-1]) == world.files[one[-1]]
+        await world.remove(*one[:5], *two[:3], *sound[:2])
+
+        await world.repacker.look()
+        assert world.packs[0] == 3  # more of their files may be about to go
+        assert await settle(world) == (5 + 7 + 10) * 2048
+
+        assert (world.packs[0], world.stripe_ids(*sound[2:])) == (2, kept)
+        assert [world.row(row.inode) for row in rows] == rows
+        await world.check()
+        assert await world.read(one[-1]) == world.files[one[-1]]
+
+
+async def test_snapshots_follow_and_keep_only_what_they_show(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        machine = world.node.machine
+        snapshots, inodes = SnapshotKeeper(machine, world.node.master), await pack_of(world, 12)
+        await settle(world)
+        await world.remove(*inodes[:3])
+        slot = slot_of((await snapshots.take("s")).number)
+        shown = {Shown(inode, slot).number: data for inode, data in world.files.items()}
+        await world.remove(*inodes[3:6])
+        await world.truncate(inodes[6], 1024)
+        await world.write(inodes[7], 0, b"n" * 1024)
+        await world.closed()
+        await world.drain.look(0)  # the file gets another pack than its snapshot has
+
+        assert await settle(world) == (9 + 1 + 1) * 2048  # one of padding
+        await world.check()
+        assert {number: await world.read(number) for number in shown} == shown
+
+        await snapshots.delete("s")
+        machine.change(lambda state: decide_purge(state, 1))
+        assert await settle(world) == (9 + 1 + 1) * 2048
+        while machine.change(lambda state: decide_purge(state, 100)).events:
+            pass
+        assert await settle(world) <= 6 * 2048
+        await world.check()
+
+
+async def test_files_may_change_while_their_pack_is_merged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        inodes = await pack_of(world, 10)
+        await world.remove(*inodes[:4])
+
+        async def change() -> None:
+            await world.remove(inodes[4])
+            await world.truncate(inodes[5], 100)
+            await world.write(inodes[6], 7, b"over the patch")
+
+        before_commit(monkeypatch, change)
+        await world.repacker.look()
+        assert world.stripe(inodes[6]).length_bytes == 6 * 2048
+        await world.check()

@@ -1,0 +1,40 @@
+"""What the state offers for moving bytes of files without changing them (core/content/relocation.py)."""
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
+
+
+class PatchRow(NamedTuple):
+    """The patches of one stripe's range, as a file has them or as they are kept for a snapshot."""
+
+    inode: int  # a real one
+    range_index: int
+    snapshot: int  # the number that the row is kept for; 0: the file has it now
+    packed: bytes
+
+
+class RelocationView(Protocol):
+    """The questions of `decide`."""
+
+    def last_row(self, inode: int) -> Inode | None:
+        """The row of an owner of a stripe, or the newest kept one if only snapshots have the file."""
+
+    def pack_uses(self, stripe_id: int) -> list[PatchRow] | None:
+        """All rows whose patches name a pack. None: they cannot be told from those of other packs now."""
+
+
+class Relocation(RelocationView, Protocol):
+    """The changes of `apply`."""
+
+    def move_patches(self, row: PatchRow) -> None:
+        """Replace a row by one that names the same bytes. Snapshots show the new one, too."""
+
+    def replace_extents(
+        self, inode: int, spans: Sequence[Span], overlays: Sequence[Stripe], patches: Sequence[RangePatches]
+    ) -> None:
+        """Remove extents, add overlays with their bytes, and replace all patches of their ranges.
+
+        Snapshots that show the file's present content get the change, too, and so keep no extents.
+        """

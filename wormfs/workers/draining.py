@@ -1,0 +1,299 @@
+"""Drains inline data into packs and overlays (docs/use/dedup.md, "The write buffer").
+
+The state reports each change of inline data to master/inline_buffer.py, so a round costs what was written. A
+crash leaves at most a stripe that is allocated to the session of this work, and becomes garbage with it.
+"""
+
+import logging
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from math import inf
+from typing import cast
+
+import trio
+
+from wormfs.client.filesystem import FileSystem
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.content import packs
+from wormfs.core.content.relocation import MovedPage, decide_move_inline
+from wormfs.core.errors import DataLossError
+from wormfs.core.features import Feature
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+from wormfs.core.model.records import Extent
+from wormfs.core.placement.survival import new_stripes
+from wormfs.master.inline_buffer import FILES_MAX
+from wormfs.master.nodes import Nodes
+from wormfs.master.placing import is_outdated
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations.content import written_stripe
+from wormfs.metadata.state.convert import extent_messages
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.system.worker import Worker, item
+from wormfs.workers.inline_plan import Part, Way, plan_file
+from wormfs.workers.packing import may_pack, pack_kind, pack_whole_files
+from wormfs.workers.space_work import FILES_AT_ONCE, Connect, Shift, shift
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 60.0
+WATCH_S = 1.0
+"""How often the worker checks that the state is still the one that reports to it."""
+RETRY_S = 10.0
+LATER_S = 300.0
+"""Files whose inline data could not leave for a passing reason are tried again after this time."""
+SCAN_S = 86400.0
+"""So often all inline data is looked at again: a file may have got another policy."""
+PACK_MIN_BYTES = 256 << 10
+"""Without pressure a pack is full, or holds at least so much. Else a trickle would make many tiny packs."""
+
+
+@dataclass(slots=True)
+class _Batch:
+    """The parts that wait for one new stripe."""
+
+    kind: PackKind
+    way: Way
+    parts: list[Part] = field(default_factory=list)
+    length_bytes: int = 0
+
+    def has_space(self, part: Part) -> bool:
+        return len(self.parts) < packs.FILES_MAX and packs.has_space(
+            self.length_bytes, part.length_bytes, self.kind.stripe_size_bytes, self.kind.k
+        )
+
+
+class Drain:
+    """The worker that keeps inline data within its bound."""
+
+    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._master = master
+        self._connect = connect
+        self._buffer = master.inline
+        self._worker = Worker("inline-packing", "moves inline data out of the metadata", log)
+        self._watched: tuple[SqliteState, bool] | None = None  # with `_relocates`
+        self._scan_after: int | None = None  # an inode; None: no scan is under way
+        self._scan_s = self._later_s = -inf  # when these are due
+        self._later: set[int] = set()
+
+    async def run(self, after_s: float) -> None:
+        """Work until cancelled or no longer master. Without pressure, inline data stays for `after_s`."""
+        self._buffer.on_pressure = self._worker.wake
+        look_s = min(after_s, LOOK_S)
+        watcher = Worker("inline-watch", "keeps count of the inline data", log, level=logging.DEBUG)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(partial(watcher.run, at_once=True), self.watch, WATCH_S)
+                await self._worker.run(partial(self.look, after_s), look_s, RETRY_S)
+                nursery.cancel_scope.cancel()
+        finally:
+            self._unwatch()
+
+    def watch(self) -> None:
+        """Have the state report changes. What another state had, or what could not leave, needs a scan."""
+        keeper = self._machine.keeper
+        if not may_pack(self._machine, self._master):
+            self._unwatch()
+        elif self._watched != (keeper.state, self._relocates):
+            self._watched, self._scan_s = (keeper.state, self._relocates), -inf
+            keeper.state.content.on_inline = self._buffer.note
+
+    def _unwatch(self) -> None:
+        if self._watched is not None and self._watched[0].content.on_inline == self._buffer.note:
+            self._watched[0].content.on_inline = None
+        self._watched = None
+        self._buffer.clear()
+
+    @property
+    def _relocates(self) -> bool:
+        return self._machine.cluster.has(Feature.RELOCATION)
+
+    async def look(self, after_s: float) -> None:
+        """Drain what has waited for `after_s`, and under pressure the oldest of the rest."""
+        self.watch()
+        if self._watched is None:
+            return
+        buffer = self._buffer
+        buffer.note_drain(works=not self._worker.failures_in_a_row)
+        try:
+            async with shift(self._machine, self._connect) as work:
+                while await self._round(after_s, work):
+                    await trio.lowlevel.checkpoint()
+        except Exception:
+            buffer.note_drain(works=False)
+            raise
+        finally:
+            if buffer.is_pressed:
+                self._worker.wake()
+
+    async def _round(self, after_s: float, work: Shift) -> bool:
+        """True: another one should follow at once."""
+        buffer = self._buffer
+        goes_on = await self._find_older(after_s, work)
+        due = buffer.due(trio.current_time() - after_s)
+        batches: dict[tuple[PackKind, Way], _Batch] = {}
+        for at in range(0, len(due), FILES_AT_ONCE):
+            for kind, part in self._machine.read(partial(self._plan, inodes=due[at : at + FILES_AT_ONCE])):
+                key = kind, part.way
+                if key in batches and (part.way is Way.OVERLAY or not batches[key].has_space(part)):
+                    await self._write(batches.pop(key), work)
+                batch = batches.setdefault(key, _Batch(kind, part.way))
+                batch.parts.append(part)
+                batch.length_bytes += part.length_bytes
+            await self._rest(work)
+        for batch in batches.values():
+            is_worth = batch.length_bytes >= PACK_MIN_BYTES or len(batch.parts) == packs.FILES_MAX
+            if is_worth or batch.way is Way.OVERLAY or buffer.is_pressed:
+                await self._write(batch, work)
+        return goes_on or buffer.is_pressed
+
+    async def _rest(self, work: Shift) -> None:
+        await work.rest(is_urgent=self._buffer.is_half_full)
+
+    # --- finding --------------------------------------------------------------------------------
+
+    async def _find_older(self, after_s: float, work: Shift) -> bool:
+        """List some of the inline data that the buffer does not know. True: there is more of it."""
+        buffer, now_s = self._buffer, trio.current_time()
+        if packs.is_weakened(self._nodes.views(), self._machine.cluster.policy):
+            return False
+        if self._scan_after is None and (now_s >= self._scan_s or buffer.has_overflowed):
+            self._scan_after, self._scan_s, buffer.has_overflowed = 0, now_s + SCAN_S, False
+        inodes: list[int] = []
+        if now_s >= self._later_s:
+            inodes, self._later, self._later_s = sorted(self._later, reverse=True), set(), now_s + LATER_S
+        end_bytes = buffer.waiting_bytes + buffer.start_bytes
+        while (inodes or self._scan_after is not None) and not buffer.is_half_full:
+            if not inodes:
+                inodes = self._machine.read(self._scan_page)[::-1]
+            self._machine.read(partial(self._list, inodes=inodes, after_s=after_s, end_bytes=end_bytes))
+            if buffer.waiting_bytes >= end_bytes:
+                break
+            await self._rest(work)
+        if inodes:
+            self._later.update(inodes)
+            self._later_s = -inf
+        return bool(inodes) or self._scan_after is not None
+
+    def _scan_page(self, state: SqliteState) -> list[int]:
+        after = self._scan_after or 0
+        found, self._scan_after = state.content.inline_files(after, packs.FILE_MIN_BYTES, FILES_AT_ONCE)
+        return found
+
+    def _list(self, state: SqliteState, inodes: list[int], after_s: float, end_bytes: int) -> None:
+        """Move files from the end of the list into the buffer."""
+        buffer, cold_ns = self._buffer, self._machine.now_ns() - int(after_s * 1e9)
+        for _ in range(FILES_AT_ONCE):
+            if not inodes or buffer.waiting_bytes >= end_bytes:
+                return
+            row = state.inodes.get(inodes.pop())
+            if row and (held_bytes := state.content.extent_bytes(row.inode, 0, FILE_SIZE_MAX_BYTES)):
+                since_s = -inf if row.ctime_ns <= cold_ns else trio.current_time()
+                buffer.add(row.inode, min(held_bytes, buffer.start_bytes // 2), since_s)
+
+    def _plan(self, state: SqliteState, inodes: Iterable[int]) -> list[tuple[PackKind, Part]]:
+        """What can leave of these files. The others stop counting."""
+        writers, views, relocates = self._master.leases.writers, self._nodes.views(), self._relocates
+        has_disks = {
+            number: bool(self._nodes.hosted or new_stripes(views, policy))
+            for number, policy in state.policies.all.items()
+        }
+        found = []
+        for inode in inodes:
+            row = state.inodes.get(inode)
+            parts = plan_file(state, row, is_written=inode in writers, relocates=relocates) if row else []
+            leaving = [part for part in parts if part.way is not Way.LATER and has_disks[part.row.policy]]
+            if len(leaving) < len(parts):
+                self._postpone(inode)
+            elif not parts:
+                self._buffer.forget(inode)
+            for part in leaving:
+                kind = pack_kind(state, part.row)
+                # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
+                found.append((kind._replace(compress=False) if part.way is Way.OVERLAY else kind, part))
+        return found
+
+    def _postpone(self, inode: int) -> None:
+        self._buffer.forget(inode)
+        if len(self._later) < FILES_MAX:
+            self._later.add(inode)
+        else:
+            self._scan_s = min(self._scan_s, trio.current_time() + LATER_S)
+
+    # --- moving ---------------------------------------------------------------------------------
+
+    async def _write(self, batch: _Batch, work: Shift) -> None:
+        """Afterwards none of the files counts, unless the batch waits for disks to come back."""
+        machine, buffer = self._machine, self._buffer
+        policy = machine.cluster.policies[batch.kind.policy]
+        if not buffer.is_pressed and packs.is_weakened(self._nodes.views(), policy):
+            return
+        rows = {part.row.inode: part.row for part in batch.parts}
+        try:
+            await self._master.admit()
+            fs = await work.client()
+            with item(f"the inline data of inode {batch.parts[0].row.inode}"):
+                if batch.way is Way.WHOLE_FILE:
+                    await pack_whole_files(machine, self._master, work, batch.kind, list(rows.values()))
+                else:
+                    await self._move(fs, batch, work)
+                buffer.note_drain(works=True)
+        except Exception:
+            for inode in rows:
+                self._postpone(inode)
+            raise
+        for inode in rows:
+            if machine.read(partial(_has_extents, inode=inode)):  # they have changed meanwhile, or failed
+                self._postpone(inode)
+            else:
+                buffer.forget(inode)
+        await self._rest(work)
+
+    async def _move(self, fs: FileSystem, batch: _Batch, work: Shift) -> None:
+        read: list[tuple[int, list[Extent], bytes]] = []
+        for part in batch.parts:
+            await trio.lowlevel.checkpoint()
+            extents = self._machine.read(partial(_planned_extents, part=part))
+            messages = extent_messages(extents)
+            try:
+                await fs.keys.have_keys(messages)
+                opened = fs.keys.opened(messages, part.row.stripe_size_bytes)
+            except DataLossError as error:
+                work.skip(part.row.inode, error.message)
+                continue
+            if extents:
+                read.append(
+                    (part.row.inode, extents, b"".join([cast("bytes", each.data) for each in opened]))
+                )
+        if not read:
+            return
+        stripe, offsets = await fs.pack_builder.write(batch.kind, read[0][0], [data for *_, data in read])
+        decide = partial(
+            decide_move_inline,
+            holder=fs.session.session_id,
+            share=batch.kind.share,
+            stripe=written_stripe(stripe),
+            pages=[MovedPage(*each[:2], offset) for each, offset in zip(read, offsets, strict=True)],
+            is_pack=batch.way is Way.PACK,
+        )
+        try:
+            self._master.formats.require(Feature.PACKS)
+            if not is_outdated(self._nodes, stripe):
+                self._machine.change(decide)
+        finally:
+            fs.pack_builder.give_up(stripe)  # nothing, if files use it
+        await self._machine.log.confirm()
+
+
+def _has_extents(state: SqliteState, inode: int) -> bool:
+    return next(state.content.extent_spans_from(inode, 0), None) is not None
+
+
+def _planned_extents(state: SqliteState, part: Part) -> list[Extent]:
+    """The extents of a part, as far as they still have their places and lengths."""
+    planned = set(part.spans)
+    extents = state.content.extents(part.row.inode, part.spans[0].offset_bytes, part.spans[-1].end_bytes)
+    return [each for each in extents if (each.offset_bytes, len(each.data)) in planned]

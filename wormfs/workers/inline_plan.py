@@ -1,0 +1,100 @@
+"""Decides where the inline data of a file goes (docs/use/dedup.md, "The write buffer")."""
+
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+from itertools import groupby, pairwise
+from typing import NamedTuple
+
+from wormfs.core.content import packs
+from wormfs.core.content.relocation import takes_overlay, takes_patches
+from wormfs.core.model.patches import overlay_index, page_of
+from wormfs.core.model.records import Inode, Span
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.workers.compaction import would_decrypt
+
+OVERLAY_MIN_BYTES = 4 << 10
+"""Fewer bytes take less space in the metadata than in k+m chunks of their own."""
+WRITTEN_OVERLAY_MIN_BYTES = 32 << 10
+"""The same while a program has the file open for writing: it would get a tiny overlay in each round."""
+REWRITE_FACTOR = 8
+"""A long packed file is packed anew only if it is at most so many times as long as its inline data."""
+
+
+class Way(Enum):
+    """What happens to inline data."""
+
+    PACK = auto()  # the extents go into a pack
+    OVERLAY = auto()  # they go into an overlay of their own
+    WHOLE_FILE = auto()  # all bytes of the file go into a pack, unless it changes meanwhile
+    LATER = auto()  # they stay while the file is written
+
+
+class Part(NamedTuple):
+    """Extents on one page of a file's map that go the same way."""
+
+    row: Inode
+    way: Way
+    spans: Sequence[Span]
+
+    @property
+    def length_bytes(self) -> int:
+        """What it takes of the new stripe."""
+        return self.row.size_bytes if self.way is Way.WHOLE_FILE else _total_bytes(self.spans)
+
+
+def _total_bytes(spans: Sequence[Span]) -> int:
+    return sum([span.length_bytes for span in spans])
+
+
+def plan_file(state: SqliteState, row: Inode, *, is_written: bool, relocates: bool) -> list[Part]:
+    """No parts: the inline data stays. `relocates`: the cluster has the feature `relocation`."""
+    # A stripe without parity is less safe than the metadata, so only `wormfs pack` makes one.
+    if not state.policies.all[row.policy].m or would_decrypt(state, row):
+        return []
+    spans = list(state.content.extent_spans_from(row.inode, 0))
+    inline_bytes, size = _total_bytes(spans), row.stripe_size_bytes
+    if inline_bytes < packs.FILE_MIN_BYTES:
+        return []
+    has_pack = state.content.stripe(row.inode, packs.PACK_INDEX) is not None
+    is_cheap = row.size_bytes <= max(packs.FILE_MAX_BYTES, REWRITE_FACTOR * inline_bytes)
+    if (has_pack or not relocates) and is_cheap and not is_written and packs.fits(state, row):
+        return [Part(row, Way.WHOLE_FILE, spans)]
+    if not relocates:
+        return [Part(row, Way.LATER, spans)] if is_written else []
+    return [
+        part
+        for page, of_page in groupby(spans, lambda span: page_of(span.offset_bytes // size))
+        if takes_overlay(state, row.inode, page)
+        for part in _plan_page(state, row, page, list(of_page), is_written)
+    ]
+
+
+def _plan_page(
+    state: SqliteState, row: Inode, page: int, spans: list[Span], is_written: bool
+) -> Iterator[Part]:
+    size, ranges = row.stripe_size_bytes, []
+    for index, found in groupby(spans, lambda span: span.offset_bytes // size):
+        of_range = list(found)
+        gaps = sum([one.end_bytes < other.offset_bytes for one, other in pairwise(of_range)])
+        if takes_patches(state, row.inode, index, gaps + 1):  # else the file's writer will compact the range
+            ranges.append(of_range)
+    spans = [span for each in ranges for span in each]
+    total_bytes = _total_bytes(spans)
+    if total_bytes < packs.FILE_MIN_BYTES:
+        return
+    # Many scattered writes will be compacted some day, and would then leave a pack worn.
+    is_short = total_bytes <= packs.file_max_bytes(size) and (
+        len(ranges) == 1 or total_bytes <= packs.FILE_MAX_BYTES
+    )
+    if is_short and state.content.stripe(row.inode, overlay_index(page)) is None:
+        yield Part(row, Way.PACK, spans)
+    elif is_written and total_bytes < WRITTEN_OVERLAY_MIN_BYTES:
+        yield Part(row, Way.LATER, spans)
+    elif total_bytes >= OVERLAY_MIN_BYTES:
+        taken: list[Span] = []
+        for each in ranges:
+            if _total_bytes(taken) + _total_bytes(each) > size:
+                yield Part(row, Way.OVERLAY, taken)
+                taken = []
+            taken += each
+        yield Part(row, Way.OVERLAY, taken)

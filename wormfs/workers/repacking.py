@@ -1,0 +1,208 @@
+"""Merges what files and snapshots still need of worn packs into new packs (docs/use/dedup.md).
+
+The state reports each pack that loses an owner, so a round costs what was deleted or overwritten.
+"""
+
+import logging
+from dataclasses import dataclass
+from functools import partial
+from itertools import accumulate
+from math import inf
+from typing import NamedTuple
+
+import trio
+
+from wormfs.client.content.stripe_content import whole_bytes
+from wormfs.client.filesystem import FileSystem
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.content import packs
+from wormfs.core.content.relocation import is_worn, needed_runs
+from wormfs.core.errors import DataLossError, NoKeyError
+from wormfs.core.features import Feature
+from wormfs.core.model.patches import PACK_NUMBER, pack
+from wormfs.core.model.records import Span, Stripe
+from wormfs.core.shares.share_keys import newest_key
+from wormfs.master.nodes import Nodes
+from wormfs.master.placing import is_outdated
+from wormfs.master.service import MasterService
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations.saving_space import MERGE_PACKS
+from wormfs.metadata.state.convert import stripe_message
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1 import metadata_pb2
+from wormfs.system.worker import Worker, item
+from wormfs.workers.packing import may_pack
+from wormfs.workers.space_work import Connect, Shift, shift
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 30.0
+ROUNDS_MAX = 10
+"""A pack is looked at after a round in which it lost no owner, and at the latest after so many rounds."""
+SCAN_S = 86400.0
+"""So often all packs are looked at: truncation, and what an earlier master noted, leave no report."""
+SCANNED_AT_ONCE = 200
+"""Packs of such a scan in each round."""
+NOTED_MAX = 250_000
+
+
+class _Worn(NamedTuple):
+    """A pack that is to be merged."""
+
+    kind: PackKind
+    inode: int  # of an owner; a real one
+    stripe: Stripe
+    runs: list[Span]
+    row_count: int  # of patches
+
+    @property
+    def needed_bytes(self) -> int:
+        return sum([run.length_bytes for run in self.runs])
+
+
+@dataclass(slots=True)
+class _Noted:
+    """A pack that has lost an owner."""
+
+    rounds: int = 0
+    is_changing: bool = True
+
+
+def _if_worn(state: SqliteState, stripe_id: int) -> _Worn | None:
+    note, owners = state.stripe_notes.pack(stripe_id), state.content.owners(stripe_id, 1)
+    if note is None or not owners:
+        return None
+    (inode, stripe), uses = owners[0], state.relocation.pack_uses(stripe_id)
+    row, runs = state.relocation.last_row(inode), needed_runs(uses or ())
+    if row is None or not uses or not is_worn(stripe, runs) or stripe.length_bytes > row.stripe_size_bytes:
+        return None
+    if bool(stripe.seal) != bool(newest_key(state, note.share)):
+        return None
+    k = state.policies.all[stripe.policy].k
+    kind = PackKind(stripe.policy, note.share, k, row.stripe_size_bytes, bool(stripe.compressed_bytes))
+    return _Worn(kind, row.inode, stripe, runs, len(uses))
+
+
+def _has_space(batch: list[_Worn], worn: _Worn) -> bool:
+    held_bytes, kind = sum([each.needed_bytes for each in batch]), worn.kind
+    return sum([each.row_count for each in batch]) + worn.row_count <= packs.FILES_MAX and packs.has_space(
+        held_bytes, worn.needed_bytes, kind.stripe_size_bytes, kind.k
+    )
+
+
+class Repacker:
+    """The worker that gives back the space of removed and overwritten files in packs."""
+
+    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._master = master
+        self._connect = connect
+        self._watched: SqliteState | None = None
+        self._noted: dict[int, _Noted] = {}  # by stripe id
+        self._scan_after: int | None = None  # a stripe id; None: no scan is under way
+        self._scan_s = -inf
+
+    async def run(self, cold_s: float) -> None:
+        """Work until cancelled or no longer master. Rounds are no rarer than files get cold; 0: never."""
+        every_s = min(cold_s or LOOK_S, LOOK_S)
+        try:
+            await Worker("repacking", "merges packs of which much is garbage", log).run(self.look, every_s)
+        finally:
+            if self._watched is not None and self._watched.stripe_notes.on_released == self._note:
+                self._watched.stripe_notes.on_released = None
+
+    def _note(self, stripe_id: int) -> None:
+        if stripe_id in self._noted:
+            self._noted[stripe_id].is_changing = True
+        elif len(self._noted) < NOTED_MAX:
+            self._noted[stripe_id] = _Noted()
+        else:
+            self._scan_s = -inf
+
+    async def look(self) -> None:
+        """One round. Does nothing until the feature `relocation` is enabled."""
+        machine = self._machine
+        if not machine.cluster.has(Feature.RELOCATION) or not may_pack(machine, self._master):
+            return
+        if self._watched is not machine.keeper.state:
+            self._watched, self._scan_s = machine.keeper.state, -inf
+            self._watched.stripe_notes.on_released = self._note
+        batches: dict[PackKind, list[_Worn]] = {}
+        async with shift(machine, self._connect) as work:
+            for stripe_id in self._due():
+                if machine.keeper.identity.snapshots.deleted:  # see `pack_uses`
+                    break
+                worn = machine.read(partial(_if_worn, stripe_id=stripe_id))
+                if worn is None:
+                    self._noted.pop(stripe_id, None)
+                    await work.rest()
+                    continue
+                if worn.kind in batches and not _has_space(batches[worn.kind], worn):
+                    await self._merge(batches.pop(worn.kind), work)
+                batches.setdefault(worn.kind, []).append(worn)
+            for batch in batches.values():
+                await self._merge(batch, work)
+
+    def _due(self) -> list[int]:
+        """The packs to look at. They stay noted until that is done."""
+        now_s = trio.current_time()
+        if self._scan_after is None and now_s >= self._scan_s:
+            self._scan_after, self._scan_s = 0, now_s + SCAN_S
+        if (after := self._scan_after) is not None and len(self._noted) < NOTED_MAX:
+            page = self._machine.read(lambda state: state.stripe_notes.packs_after(after, SCANNED_AT_ONCE))
+            self._scan_after = page[-1] if len(page) == SCANNED_AT_ONCE else None
+            self._noted = {each: _Noted(is_changing=False) for each in page} | self._noted
+        due = [key for key, each in self._noted.items() if not each.is_changing or each.rounds >= ROUNDS_MAX]
+        for each in self._noted.values():
+            each.rounds, each.is_changing = each.rounds + 1, False
+        return sorted(due)  # packs that were written together have files that are read together
+
+    async def _merge(self, batch: list[_Worn], work: Shift) -> None:
+        kind = batch[0].kind
+        if packs.is_weakened(self._nodes.views(), self._machine.cluster.policies[kind.policy]):
+            return
+        fs = await work.client()
+        with item(f"pack {batch[0].stripe.stripe_id}"):
+            read = []
+            for worn in batch:
+                if found := await self._read(fs, worn, work):
+                    read.append((worn, found))
+                else:
+                    del self._noted[worn.stripe.stripe_id]
+            if read:
+                await self._store(fs, kind, read)  # the next round finds which of the packs are gone
+        await work.rest()
+
+    async def _read(self, fs: FileSystem, worn: _Worn, work: Shift) -> list[memoryview]:
+        """The bytes of each run. None at all if they are lost."""
+        stripe = stripe_message(worn.stripe)
+        data = memoryview(bytearray(whole_bytes(stripe)))
+        try:
+            await fs.stripe_content.read_whole(worn.inode, stripe, data)
+        except (DataLossError, NoKeyError) as error:
+            if self._machine.read(lambda state: state.stripe_notes.pack(worn.stripe.stripe_id)):
+                work.skip(worn.inode, error.message)  # else the collector has deleted its chunks
+            return []
+        kept = memoryview(b"".join([data[run.offset_bytes : run.end_bytes] for run in worn.runs]))
+        ends = accumulate([run.length_bytes for run in worn.runs])
+        return [kept[end - run.length_bytes : end] for run, end in zip(worn.runs, ends, strict=True)]
+
+    async def _store(
+        self, fs: FileSystem, kind: PackKind, read: list[tuple[_Worn, list[memoryview]]]
+    ) -> None:
+        contents = [data for _, found in read for data in found]
+        stripe, offsets = await fs.pack_builder.write(kind, read[0][0].inode, contents)
+        request = metadata_pb2.MergePacksRequest(
+            holder=fs.session.session_id, share=kind.share, stripe=stripe
+        )
+        request.caller.SetInParent()
+        places = iter(offsets)
+        for worn, _ in read:
+            request.stripe_ids.append(worn.stripe.stripe_id)
+            request.runs.append(pack([(*run, PACK_NUMBER, next(places)) for run in worn.runs]))
+        try:
+            if not is_outdated(self._nodes, stripe):
+                await self._master.perform(MERGE_PACKS, request)
+        finally:
+            fs.pack_builder.give_up(stripe)  # nothing, if files use it
