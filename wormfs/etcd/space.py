@@ -21,6 +21,10 @@ LONG_FILE = 0.6
 """Share of the quota from which a file is worth defragmenting ..."""
 FREE_PAGES = 0.15
 """... if this share of the quota is free pages, or the alarm is raised."""
+SHRUNK_MAX_BYTES = 32 << 20
+"""Far below the quota, only a file with so little in use is defragmented: that takes a moment."""
+SHRINK_AFTER_S = 60.0
+"""It must have been mostly free for so long: a busy log soon fills the pages again."""
 _STATUS_S = 1.0
 _MAINTENANCE_S = 120.0
 _QUOTA_FRESH_S = 60.0
@@ -53,17 +57,24 @@ class MemberSpace:
         has_free_pages = self.file_bytes - self.used_bytes >= FREE_PAGES * self.quota_bytes
         return self.file_bytes >= LONG_FILE * self.quota_bytes and (has_free_pages or self.alarmed)
 
+    @property
+    def is_mostly_free(self) -> bool:
+        """Whether defragmenting would give much space back, and be quick."""
+        return 0 < self.used_bytes <= SHRUNK_MAX_BYTES <= (self.file_bytes - self.used_bytes) // 2
+
 
 class EtcdSpace:
     """Measures and maintains the members at a client's endpoints. Methods raise as EtcdClient says."""
 
     def __init__(self, client: EtcdClient) -> None:
         self._client = client
-        self._quotas: dict[str, int] = {}  # by endpoint, as the three below
+        self._quotas: dict[str, int] = {}  # by endpoint, as the four below
         self._quota_read_s: dict[str, float] = {}
         self._alarm_bytes: dict[str, int] = {}  # the longest file seen under an alarm
         self._defragmented: dict[str, float] = {}  # when
+        self._free_since_s: dict[str, float] = {}
         self._rest_until_s = float("-inf")
+        self._may_shrink = True
 
     async def measure(self) -> list[MemberSpace]:
         """The members that answer; at least one."""
@@ -100,10 +111,8 @@ class EtcdSpace:
             for member in members:
                 due_s = self._defragmented.get(member.endpoint, float("-inf")) + _AGAIN_S
                 if member.is_fragmented and began_s >= due_s:
-                    await self._client.defragment(member.endpoint, timeout_s=_MAINTENANCE_S)
-                    self._defragmented[member.endpoint] = trio.current_time()
-                    size = human_bytes(member.file_bytes)
-                    log.info("defragmented the etcd member %s, which had %s", member.endpoint, size)
+                    await self._defragment(member)
+            await self._shrink(members)
         except NotPermittedError as error:
             raise NotPermittedError(
                 "etcd lets only its role root defragment: give metadata.user that role, or run "
@@ -112,6 +121,25 @@ class EtcdSpace:
         finally:
             now_s = trio.current_time()
             self._rest_until_s = now_s + _REST_FACTOR * (now_s - began_s)
+
+    async def _defragment(self, member: MemberSpace) -> None:
+        self._free_since_s.pop(member.endpoint, None)
+        await self._client.defragment(member.endpoint, timeout_s=_MAINTENANCE_S)
+        self._defragmented[member.endpoint] = trio.current_time()
+        size = human_bytes(member.file_bytes)
+        log.info("defragmented the etcd member %s, which had %s", member.endpoint, size)
+
+    async def _shrink(self, members: list[MemberSpace]) -> None:
+        """Give back the free pages of one member that is far from its quota."""
+        now_s, before = trio.current_time(), self._free_since_s
+        free = [each for each in members if each.is_mostly_free and self._may_shrink]
+        self._free_since_s = {each.endpoint: before.get(each.endpoint, now_s) for each in free}
+        due = [each for each in free if now_s - self._free_since_s[each.endpoint] >= SHRINK_AFTER_S]
+        try:
+            for member in due[:1]:
+                await self._defragment(member)
+        except NotPermittedError:  # nothing depends on it
+            self._may_shrink = False
 
     async def clear_alarm(self) -> None:
         """Compact, defragment, and disarm the alarm. Raises UnavailableError if a file is still too long."""

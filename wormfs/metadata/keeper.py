@@ -444,7 +444,7 @@ class StateKeeper:
         self.is_copying = True  # no checkpoint trims the entries that the copy lacks
         try:
             await self.commit_when_settled()
-            await self._guard.in_thread([self.disk, disk], state_files.stage, self.disk, disk)
+            await self._guard.in_thread([self.disk, disk], state_files.stage, self.disk, disk, self._log)
         finally:
             self.is_copying = False
         self._take_staged(disk)

@@ -9,8 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
+import trio
+
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.wording import human_bytes
+from wormfs.metadata import shrinking
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.disk_guard import DiskHangError
@@ -61,6 +64,7 @@ class SpaceKeeper:
         self._rest_until_s = 0.0
         self._stuck = ""  # the state has no space, and the last care round could not change that
         self._told = ""
+        self._calm = shrinking.Calm()
 
     # --- what others ask ----------------------------------------------------------------------
 
@@ -123,10 +127,9 @@ class SpaceKeeper:
 
     def spill_folder(self) -> Iterator[Path]:
         """The spill folder, made ready, if it has space for a state."""
-        folder, checkpoint = self.places.spill, self._log.checkpoint
+        folder, state_bytes = self.places.spill, self._stored_bytes
         if folder is None:
             return
-        state_bytes = self._log.log_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
         try:
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             (folder / "metadata").mkdir(exist_ok=True)
@@ -155,7 +158,8 @@ class SpaceKeeper:
         began_s = time.monotonic()
         try:
             if began_s >= self._rest_until_s:
-                for step in (self._drop_past, self._shorten_log, self._place_state, self._replace_copy):
+                urgent = self._drop_past, self._shorten_log, self._place_state, self._replace_copy
+                for step in (*urgent, self._shrink):
                     if await step():
                         self._measure()
         except Exception:  # each try copies the state: a step that keeps failing must not keep the disks busy
@@ -201,10 +205,32 @@ class SpaceKeeper:
             self._log.guard.call(path.parents[2], path.unlink, True)
         return bool(paths)
 
+    @property
+    def _stored_bytes(self) -> int:
+        """Of the checkpoint, and the log behind it."""
+        log = self._log
+        return log.log_bytes + (log.checkpoint.length_bytes if log.checkpoint is not None else 0)
+
+    async def _shrink(self) -> bool:
+        """Give space back although no disk is short of it; see shrinking.py."""
+        keeper, budget = self._keeper, self.budget
+        disk, has_space = keeper.disk, not any(map(budget.is_low, budget.spaces.values()))
+        compacts = has_space and shrinking.has_free_pages(budget.size)
+        shortens = has_space and shrinking.has_long_log(budget.size, self._stored_bytes)
+        if not self._calm.is_time(
+            trio.current_time(), self._log.written_bytes, is_wanted=compacts or shortens
+        ):
+            return False
+        if compacts:
+            async with shrinking.freed_in_thread(files.state_path(disk)):
+                await keeper.relocate_state(disk)
+        if shortens:
+            await keeper.checkpoint()
+        return True
+
     async def _shorten_log(self) -> bool:
         """Take a checkpoint early if that frees space, as it does after deletes."""
-        budget, log = self.budget, self._log
-        stored_bytes = log.log_bytes + (log.checkpoint.length_bytes if log.checkpoint is not None else 0)
+        budget, log, stored_bytes = self.budget, self._log, self._stored_bytes
         spaces = {disk: budget.space_of(disk) for disk in log.copy_disks()}
         fitting = [disk for disk in spaces if budget.fits(disk)]
         # A disk that cannot take the checkpoint loses its copy. Wait for more deletes while it has any space.

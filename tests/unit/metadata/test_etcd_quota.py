@@ -1,6 +1,7 @@
 """What the master does as etcd fills, and which entries go under the alarm. On virtual time."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -169,3 +170,18 @@ async def test_a_forgotten_server_does_not_count_when_the_alarm_is_cleared(monke
     etcd = Etcd()
     await AlarmClearer("a", replica, etcd, KEYS).clear()
     assert etcd.calls[0] == (KEYS.log, KEYS.batch(51))
+
+
+async def test_a_file_that_stays_mostly_free_is_shrunk_far_below_the_quota(autojump_clock):
+    etcd = Etcd()
+    etcd.quota_bytes = AsyncMock(return_value=4096 * MIB)
+    etcd.files, etcd.used, space = {"a": 300, "b": 20, "c": 300}, 10, EtcdSpace(etcd)
+    for etcd.used, pause_s in ((10, 50), (100, 50), (10, 50), (10, 50)):
+        await space.defragment(await space.measure())
+        await trio.sleep(pause_s)
+    assert etcd.calls == []
+    await space.defragment(await space.measure())
+    assert etcd.files == {"a": 10, "b": 20, "c": 300}
+    await trio.sleep(10)
+    await space.defragment(await space.measure())
+    assert etcd.files == {"a": 10, "b": 20, "c": 10}

@@ -141,6 +141,9 @@ def command(
         f"--quota-backend-bytes={_QUOTA_BYTES}",
         f"--max-request-bytes={_REQUEST_BYTES}",
         f"--snapshot-count={_SNAPSHOT_ENTRIES}",
+        # Writes are durable in etcd's log, which a start replays. Its database syncs twice for each batch.
+        "--backend-batch-interval=1s",
+        "--max-wals=2",  # of 64 MB each; etcd keeps those that its last snapshot needs in any case
         "--pre-vote=true",  # a member that comes back does not unseat a working leader
         "--logger=zap",
         "--log-outputs=stderr",

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wormfs.core.errors import DataLossError, UnavailableError
-from wormfs.metadata.database import copy_compact, corruption, is_checked_at_start, is_damage
+from wormfs.metadata.database import connect, copy_compact, corruption, is_checked_at_start, is_damage
 from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import extract, verify
@@ -35,6 +35,8 @@ REPLAY_BATCH = 10_000
 REPLAY_BATCH_BYTES = 4 << 20
 STAGING_PASSES = 3
 """Each pass applies what came during the one before, so little is left for the event loop."""
+STAGED_LAG_MAX = 500
+"""So many entries that a copy lacks are left to the event loop."""
 logger = logging.getLogger(__name__)
 
 
@@ -253,10 +255,10 @@ def _rebuild_on(log: EmbeddedLog, disk: Path, source: EventLog | None) -> Sqlite
         raise
 
 
-def stage(source: Path, disk: Path) -> None:
+def stage(source: Path, disk: Path, log: EmbeddedLog) -> None:
     """Copy the committed state of the disk `source` to `disk`, for `take_staged`. Runs in a thread.
 
-    The copy has no free pages. Raises OSError, sqlite3.Error.
+    The copy has no free pages. The log must not be trimmed meanwhile. Raises OSError, sqlite3.Error.
     """
     path = staged_path(disk)
     try:
@@ -265,6 +267,11 @@ def stage(source: Path, disk: Path) -> None:
         with path.open("rb") as file:
             os.fsync(file.fileno())
         prepare(path)  # without checksums it could not stand in for a damaged log
+        with closing(connect(path, immutable=True)) as copy:
+            (applied,) = copy.execute("SELECT value FROM head WHERE key = 'applied'").fetchone() or (0,)
+        if log.last_sequence - applied > STAGED_LAG_MAX:
+            with suppress(DataLossError):  # `take_staged` meets the damage, too, and deals with it
+                _follow_log(path, log)
     except BaseException:
         shutil.rmtree(path.parent, ignore_errors=True)
         raise
@@ -278,12 +285,16 @@ def stage_from_log(log: EmbeddedLog, disk: Path) -> None:
         path.parent.mkdir()
         if log.checkpoint is not None:
             extract_checkpoint(log, path)
-        with closing(SqliteState.at(path)) as state:
-            for _ in range(STAGING_PASSES):
-                replay(state, log, log.last_sequence - state.head.applied)
+        _follow_log(path, log)
     except BaseException:
         shutil.rmtree(path.parent, ignore_errors=True)
         raise
+
+
+def _follow_log(path: Path, log: EmbeddedLog) -> None:
+    with closing(SqliteState.at(path)) as state:
+        for _ in range(STAGING_PASSES):
+            replay(state, log, log.last_sequence - state.head.applied)
 
 
 def take_staged(log: EmbeddedLog, disk: Path, source: EventLog) -> SqliteState:
