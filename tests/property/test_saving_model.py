@@ -15,7 +15,7 @@ from wormfs.core.errors import NotFoundError, StaleError
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers import draining, space_work
+from wormfs.workers import inline_drain, space_work
 
 pytestmark = pytest.mark.timeout(300)
 STEPS = 120
@@ -89,7 +89,7 @@ async def test_all_files_and_snapshots_keep_their_bytes(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(space_work, "REST", 0.0)
-    monkeypatch.setattr(draining, "PACK_MIN_BYTES", 4000)
+    monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 4000)
     async with space_world(tmp_path) as world:
         world.random.seed(seed)
         machine, mover = world.node.machine, world.node.repair().mover

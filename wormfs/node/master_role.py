@@ -48,8 +48,8 @@ from wormfs.workers.collector import Collector
 from wormfs.workers.compaction import Compactor
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
-from wormfs.workers.draining import Drain
 from wormfs.workers.health import Health
+from wormfs.workers.inline_drain import InlineDrain
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.lifecycle import Lifecycle
 from wormfs.workers.old_inline import OldInline
@@ -295,7 +295,7 @@ class MasterRole:
         drain_after_s = min(config.pack_inline_after_s, config.pack_after_s)
         master.inline.bound_bytes = config.inline_buffer_bytes if drain_after_s else 0
         if drain_after_s:
-            nursery.start_soon(Drain(machine, self.nodes, master, connect).run, drain_after_s)
+            nursery.start_soon(InlineDrain(machine, self.nodes, master, connect).run, drain_after_s)
         nursery.start_soon(dedup.run, config.dedup_after_s)
 
     async def _watch_disks(self) -> None:

@@ -104,6 +104,7 @@ OTHER_NUMBERS = frozenset(
         "index",
         "first_index",
         "stripe_id",
+        "stripe_ids",
         "old_stripe_id",
         "new_stripe_id",
         "abandoned",

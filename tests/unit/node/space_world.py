@@ -28,7 +28,7 @@ from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import usage
 from wormfs.workers.dedup import Dedup
-from wormfs.workers.draining import Drain
+from wormfs.workers.inline_drain import InlineDrain
 from wormfs.workers.packing import Packer
 from wormfs.workers.repacking import Repacker
 from wormfs.workers.space_work import connector
@@ -48,7 +48,7 @@ class World:
     other: FileSystem
     packing: Packer
     dedup: Dedup
-    drain: Drain
+    drain: InlineDrain
     repacker: Repacker
     random: Random = field(default_factory=lambda: Random(1))
     files: dict[int, bytes] = field(default_factory=dict)
@@ -198,7 +198,7 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
         await node.nursery.start(serve_streams, registry, addresses)
         packing = Packer(node.machine, node.nodes, node.master, connector(addresses))
         dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
-        drain = Drain(node.machine, node.nodes, node.master, connector(addresses))
+        drain = InlineDrain(node.machine, node.nodes, node.master, connector(addresses))
         repacker = Repacker(node.machine, node.nodes, node.master, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
-from tests.unit.workers.test_draining import _inline_only, before_commit  # noqa: F401 - a fixture
+from tests.unit.workers.test_inline_drain import _inline_only, before_commit  # noqa: F401 - a fixture
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper

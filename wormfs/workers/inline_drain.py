@@ -64,7 +64,7 @@ class _Batch:
         )
 
 
-class Drain:
+class InlineDrain:
     """The worker that keeps inline data within its bound."""
 
     def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:

@@ -24,7 +24,7 @@ from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.master import inline_buffer
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers import draining, space_work
+from wormfs.workers import inline_drain, space_work
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.timeout(120)
 def _inline_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mounts see no bursts, however fast the machine is, and the drain writes any pack."""
     monkeypatch.setattr("wormfs.client.master.pack_files.BURST_BYTES", inf)
-    monkeypatch.setattr(draining, "PACK_MIN_BYTES", 0)
+    monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 0)
     monkeypatch.setattr(space_work, "REST", 0.0)
 
 
@@ -163,7 +163,7 @@ async def test_a_snapshot_follows_the_drain_and_keeps_no_inline_data(tmp_path: P
 async def test_an_upgraded_cluster_drains_its_backlog_far_below_the_bound(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(draining, "FILES_AT_ONCE", 7)
+    monkeypatch.setattr(inline_drain, "FILES_AT_ONCE", 7)
     async with space_world(tmp_path) as world:
         machine, buffer = world.node.machine, world.node.master.inline
         buffer.bound_bytes, seen = 100_000, []
@@ -210,7 +210,7 @@ async def test_what_cannot_leave_stops_counting(tmp_path: Path, monkeypatch: pyt
 async def test_a_trickle_waits_for_more_unless_the_buffer_is_pressed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(draining, "PACK_MIN_BYTES", 1 << 20)
+    monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 1 << 20)
     async with space_world(tmp_path) as world:
         world.drain.watch()
         inodes = [await world.make(bytes([number]) * 4000) for number in range(10)]
@@ -271,5 +271,6 @@ async def test_delegated_commands_are_performed_at_the_bound_and_confirmed_late(
         buffer.bound_bytes = 1000
         await photos(world, 20, 300)  # too short for the delay of ordinary commits
         await world.one.sync()
-        assert (inline_bytes(world), buffer.held_s > 0) == (before_bytes + 6000, True)
+        assert inline_bytes(world) == before_bytes + 6000
+        await until(lambda: buffer.held_s, "a confirmation was held back")
         await world.check()
