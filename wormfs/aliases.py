@@ -17,6 +17,7 @@ MODULES = {
     "wormfs.cli.snapshot_writer": "wormfs.fs.replication.writer",
     "wormfs.cli.tree": "wormfs.fs.tree",
     "wormfs.client.content.extent_room": "wormfs.client.content.inline_space",
+    "wormfs.client.content.patch_reader": "wormfs.client.content.segment_reader",
     "wormfs.client.going_over": "wormfs.client.tls_migration",
     "wormfs.client.leases.credits": "wormfs.client.leases.reservations",
     "wormfs.client.master.own_commands": "wormfs.client.master.delegated_commands",
@@ -169,11 +170,10 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.client.content.inode_leases": {"InodeLeases.all_saved": "all_flushed"},
     "wormfs.client.content.inode_state": {
         "Storing": "StripeInFlight",
-        "InodeState.lay_extents": "lay_inline_data",
         "InodeState.credit_bytes": "reserved_bytes",
     },
     "wormfs.client.content.overlay_plan": {"FOLDS_PER_OVERLAY": "COMPACTIONS_PER_OVERLAY"},
-    "wormfs.client.content.patch_reader": {
+    "wormfs.client.content.segment_reader": {
         "READS_AT_ONCE": "wormfs.client.content.parallel_reads:READS_AT_ONCE"
     },
     "wormfs.client.delegated.grants": {

@@ -128,7 +128,7 @@ class FileSystem:
         )
 
         known = KnownAnswers(
-            session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead), stripe_content.packs
+            session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead), reader.segments
         )
         self._offer_names(known)
         self._offer_content(known)

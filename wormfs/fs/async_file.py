@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 READ_STEP_BYTES = 4 << 20
 """Long reads go in aligned steps. With the default policy each is one stripe, which needs no extra copy."""
-QuickRead = Callable[[Handle, int, int], memoryview | None]
+QuickRead = Callable[[Handle, int, int], bytes | memoryview | None]
 """Reads a range without a task switch, or returns None. It may block the event loop for milliseconds."""
 WRITE_STEP_BYTES = 1 << 20
 """Long writes go in steps. An append of up to this length is atomic."""

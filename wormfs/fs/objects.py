@@ -5,19 +5,21 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 
 from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.content.stripe_content import whole_bytes
+from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import BusyError, TooFewChunksError
 from wormfs.core.limits import INLINE_MAX_BYTES
-from wormfs.core.model.patches import PATCH_BYTES, unpack
 from wormfs.core.model.sealing import SEALED_EXTENT_MAX_BYTES
 from wormfs.core.model.stripes import split_range
 from wormfs.fs.backend import released
 from wormfs.metadata.state.convert import policy_record
 from wormfs.rpc.extents import new_extent
+from wormfs.rpc.v1.metadata_pb2 import FileMapReply
 from wormfs.rpc.v1.objects_pb2 import FindObjectReply
 from wormfs.rpc.v1.types_pb2 import Attributes, Extent, Stripe
 from wormfs.security.sealing import seal_extent
@@ -89,8 +91,8 @@ async def read_object(client: FileSystem, found: FindObjectReply, wanted: range,
         return
     if found.has_content:
         with suppress(TooFewChunksError):  # repair may have moved them: an open file follows its map
-            if await _read_by_map(client, found, wanted, send):
-                return
+            await _read_by_map(client, found, wanted, send)
+            return
     before = found.attributes
     async with released(client, await client.open(before.inode, os.O_RDONLY)) as handle:
         for step in split_range(wanted.start, len(wanted), STEP_BYTES):
@@ -103,39 +105,13 @@ async def read_object(client: FileSystem, found: FindObjectReply, wanted: range,
             await send(data)
 
 
-async def _read_by_map(client: FileSystem, found: FindObjectReply, wanted: range, send: Send) -> bool:
-    """Read inline data, one stripe or a part of a pack, without opening the file. False: it has more."""
-    attributes = found.attributes
-    if not found.stripes and attributes.size_bytes <= INLINE_MAX_BYTES:
-        await client.keys.have_keys(found.extents)
-        content = bytearray(attributes.size_bytes)
-        for offset, data, _ in client.keys.opened(found.extents, attributes.stripe_size_bytes):
-            assert isinstance(data, bytes)
-            content[offset : offset + len(data)] = data
-        await send(memoryview(content)[wanted.start : wanted.stop])
-        return True
-    if len(found.stripes) != 1 or found.extents or found.stripes[0].holes:
-        return False
-    stripe, offset = found.stripes[0], 0
-    length = stripe.valid_bytes
-    if found.patches:
-        packed = found.patches[0].packed
-        _, length, _, offset = next(unpack(packed))
-        if len(packed) > PATCH_BYTES:
-            return False
-    if length != attributes.size_bytes:
-        return False
-    is_whole = len(wanted) == stripe.length_bytes
-    buffer = POOL.acquire_at_least(whole_bytes(stripe) if is_whole else len(wanted))
-    out = memoryview(buffer)[: len(wanted)]
-    if is_whole:
-        await client.stripe_content.read_whole(
-            attributes.inode, stripe, memoryview(buffer)[: whole_bytes(stripe)]
-        )
-    else:
-        await client.stripe_content.read_range(
-            attributes.inode, stripe, offset + wanted.start, offset + wanted.stop, out
-        )
-    await send(out)
+async def _read_by_map(client: FileSystem, found: FindObjectReply, wanted: range, send: Send) -> None:
+    """Read an object of at most one stripe's length, without opening its file."""
+    await client.keys.have_keys(found.extents)
+    shown = FileMapReply(attributes=found.attributes, count=1, stripes=found.stripes, patches=found.patches)
+    state = InodeState.of_map(shown, client.keys.opened(found.extents, found.attributes.stripe_size_bytes))
+    padded = [each for each in map(whole_bytes, found.stripes) if each <= len(wanted) + STRIPE_SLACK_BYTES]
+    buffer = POOL.acquire_at_least(max([len(wanted), *padded]))
+    await client.reader.segments.read_range(state, 0, wanted.start, wanted.stop, memoryview(buffer))
+    await send(memoryview(buffer)[: len(wanted)])
     POOL.release(buffer)
-    return True

@@ -9,20 +9,18 @@ from itertools import pairwise
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.file_reader import FileReader, ReadPattern
-from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_reader import StripeReader
+from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.stripes_ahead import StripesAhead
-from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NoKeyError, WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import visible
 from wormfs.core.model.records import Inode
-from wormfs.core.model.stripes import StripeRange
 from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.convert import attributes_message
@@ -114,10 +112,6 @@ class Copied:
         self.written_bytes += len(view)
 
 
-async def _have_map(_: InodeState, __: int) -> None:
-    """The page of the map is always there."""
-
-
 class RescuedContent:
     """Reads files of a state."""
 
@@ -128,7 +122,8 @@ class RescuedContent:
         cache = StripeCache(pool, _CACHE_BYTES, _CACHE_BYTES)
         ahead, packs = StripesAhead(files, nursery, _CACHE_BYTES), PacksAhead(_CACHE_BYTES)
         stripes = StripeContent(files, ahead, packs, cache, pool, self._keys)
-        self._reader = FileReader(stripes, cache, pool, nursery, ClientOptions())
+        self._reader = SegmentReader(stripes, cache)
+        self._pool = pool
 
     async def copy(self, row: Inode, descriptor: int) -> Copied:
         """Write a file's content into an empty file. Raises OSError."""
@@ -136,17 +131,16 @@ class RescuedContent:
         os.ftruncate(descriptor, row.size_bytes)
         size = row.stripe_size_bytes
         for held, index, problem in self._held_stripes(row):
-            part = StripeRange(index, 0, min(size, row.size_bytes - index * size))
+            length = min(size, row.size_bytes - index * size)
             if problem:
-                copied.miss(index * size, part.length_bytes, problem)
+                copied.miss(index * size, length, problem)
                 continue
             try:
-                copied.write(descriptor, index * size, await self._read(held, part))
+                await self._copy(held, index, 0, length, descriptor, copied)
             except NoKeyError as error:
-                copied.miss(index * size, part.length_bytes, error.message)
+                copied.miss(index * size, length, error.message)
             except WormError:
-                await self._salvage(held, part, descriptor, copied)
-            self._reader.drop(row.inode)
+                await self._salvage(held, index, length, descriptor, copied)
             await trio.lowlevel.checkpoint()
         return copied
 
@@ -168,45 +162,32 @@ class RescuedContent:
             more = (index + 1) * row.stripe_size_bytes < row.size_bytes
             index = self._state.content.next_held_stripe(row, index + 1) if more else None
 
-    async def _read(self, held: InodeState, part: StripeRange) -> bytes | bytearray | memoryview:
-        data = await self._reader.read_part(held, part, ReadPattern(), _have_map, sequential=False, tries=1)
-        assert data is not None  # nothing changes the map
-        return data
+    async def _copy(
+        self, held: InodeState, index: int, start: int, end: int, descriptor: int, copied: Copied
+    ) -> None:
+        buffer = self._pool.acquire_at_least(end - start + STRIPE_SLACK_BYTES)
+        await self._reader.read_range(held, index, start, end, memoryview(buffer))
+        copied.write(descriptor, index * held.stripe_size_bytes + start, memoryview(buffer)[: end - start])
+        self._pool.release(buffer)
 
-    async def _salvage(self, held: InodeState, whole: StripeRange, descriptor: int, copied: Copied) -> None:
-        """Copy what is left of a stripe's range, in parts so small that each has one source."""
-        base = whole.index * held.stripe_size_bytes
-        extents = held.extents.get(whole.index, [])
-        for start, end in pairwise(_borders(held, whole)):
-            extent = next((each for each in extents if each.start_bytes <= start < each.end_bytes), None)
-            if extent is not None:
-                data = extent.data[start - extent.start_bytes : end - extent.start_bytes]
-                copied.write(descriptor, base + start, data)
-                continue
-            try:
-                copied.write(
-                    descriptor,
-                    base + start,
-                    await self._read(held, StripeRange(whole.index, start, end - start)),
-                )
-            except WormError as error:
-                copied.miss(base + start, end - start, error.message)
+    async def _salvage(
+        self, held: InodeState, index: int, length_bytes: int, descriptor: int, copied: Copied
+    ) -> None:
+        """Copy what is left of a stripe's range, block by block."""
+        for segment in held.segments(index, 0, length_bytes):
+            for start, end in pairwise(_borders(segment)):
+                try:
+                    await self._copy(held, index, start, end, descriptor, copied)
+                except WormError as error:
+                    copied.miss(index * held.stripe_size_bytes + start, end - start, error.message)
 
 
-def _borders(held: InodeState, whole: StripeRange) -> list[int]:
-    """Where checksum blocks, holes, patches and extents begin and end in a stripe's range."""
-    end = whole.length_bytes
-    borders = {0, end}
-    stripe = held.stripes.get(whole.index)
-    if stripe is not None:
-        length = end if stripe.seal or stripe.compressed_bytes else stripe.chunk_length_bytes
-        for chunk_start in range(0, end, length):
-            borders.update(range(chunk_start, chunk_start + length, CHECKSUM_BLOCK_BYTES))
-        borders.add(stripe.valid_bytes)
-        for hole in stripe.holes:
-            borders.update((hole.offset_bytes, hole.offset_bytes + hole.length_bytes))
-    for patch in visible(held.patches(whole.index).packed, 0, end):
-        borders.update((patch.start_bytes, patch.end_bytes))
-    for extent in held.extents.get(whole.index, ()):
-        borders.update((extent.start_bytes, extent.end_bytes))
-    return sorted(border for border in borders if border <= end)
+def _borders(segment: MapSegment) -> list[int]:
+    """Where a segment begins and ends in its range, and the checksum blocks of its stripe in between."""
+    offset, length, stripe, at = segment
+    inner: list[int] = []
+    if isinstance(stripe, types_pb2.Stripe):
+        step = stripe.length_bytes if stripe.seal or stripe.compressed_bytes else stripe.chunk_length_bytes
+        for first in range(at - at % step, at + length, step):
+            inner += range(first, first + step, CHECKSUM_BLOCK_BYTES)
+    return [offset, *[offset + each - at for each in inner if at < each < at + length], offset + length]

@@ -1,4 +1,4 @@
-"""Reading a file's bytes: stripes or holes, patches and extents over them, uncommitted bytes on top."""
+"""Reads open files: caches stripes, reads ahead, and lays uncommitted bytes over the committed ones."""
 
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -6,16 +6,16 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.inode_state import InodeState, clear_holes, is_hole
-from wormfs.client.content.joined_ranges import Tile, only_tile, tiles_of
-from wormfs.client.content.patch_reader import covered_bytes, lay_patches, patch_runs
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.segment_reader import SegmentReader, bare_place
 from wormfs.client.content.stripe_cache import CachedStripe, StripeCache
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
-from wormfs.core.limits import MOUNT_PACKED_MAX_BYTES
+from wormfs.core.limits import JOINED_PATCHES_MAX
+from wormfs.core.model.patches import is_pack
 from wormfs.core.model.stripes import StripeRange
 from wormfs.rpc.v1 import types_pb2
 
@@ -29,6 +29,8 @@ OPTIMISTIC_TRIES = 4
 LOCKED_TRIES = 16
 
 BUFFER_MIN_BYTES = 64 * 1024
+_BULK_SHARE = 4
+"""A segment with this fraction of its overlay is worth fetching all of it."""
 
 EnsureMap = Callable[[InodeState, int], Awaitable[None]]
 
@@ -69,6 +71,7 @@ class FileReader:
         options: ClientOptions,
     ) -> None:
         self._stripes = stripes
+        self.segments = SegmentReader(stripes, cache)
         self._cache = cache
         self._pool = pool
         self._nursery = nursery
@@ -136,94 +139,31 @@ class FileReader:
         self, state: InodeState, part: StripeRange, pattern: ReadPattern, sequential: bool
     ) -> bytes | bytearray | memoryview:
         """Committed content of the part."""
-        if sequential and (tiles := tiles_of(state, part.index)):
-            self.read_ahead(state, part.index, pattern)
-            return await self._read_tiles(state, part, tiles)
-        stripe = state.stripes.get(part.index)
-        if stripe is None or is_hole(stripe, part.start_bytes, part.end_bytes):
-            if state.patches(part.index).count:
-                if sequential and _is_dense(state, part.index):
-                    self.read_ahead(state, part.index, pattern)
-                    return _part_of(await self._whole(state, part.index), part)
-                if (
-                    stripe is None
-                    and sequential
-                    and part.length_bytes < state.size_bytes <= MOUNT_PACKED_MAX_BYTES
-                ):
-                    # The kernel asks in growing pieces; one request to a disk brings them all.
-                    return _part_of(await self._whole(state, part.index), part)
-                return await self._read_blocks(state, None, part)
-            if part.index not in state.extents:
-                return bytes(part.length_bytes)
-            out = bytearray(part.length_bytes)
-            state.lay_inline_data(part.index, memoryview(out), part.start_bytes)
-            return out
-        entry = self._cache.get(state.inode, part.index, state.map_version)
-        if entry is None and not (sequential or _is_read_whole(stripe, part.length_bytes)):
-            return await self._read_blocks(state, stripe, part)
-        view = await self._whole(state, part.index)
+        index, start, end = part.index, part.start_bytes, part.end_bytes
         if sequential:
-            self.read_ahead(state, part.index, pattern)
-        return _part_of(view, part)
-
-    async def _read_tiles(
-        self, state: InodeState, part: StripeRange, tiles: list[Tile]
-    ) -> bytes | bytearray | memoryview:
-        """Serve a sequential read of a joined range."""
-        start, end = part.start_bytes, part.end_bytes
-        if only := only_tile(state, part.index, tiles, start, end):
-            return (await self._whole(state, only.cache_index, only.stripe))[only.source(start, end)]
-        tiles = [tile for tile in tiles if tile.start_bytes < end and start < tile.end_bytes]
-        if part.index not in state.extents and all(tile.is_bulk for tile in tiles):
-            for tile in tiles:
-                await self._whole(state, tile.cache_index, tile.stripe)
-            views = [self._cached(state, tile)[tile.source(start, end)] for tile in tiles]
-            if sum(map(len, views)) == part.length_bytes:  # no hole, and none was evicted meanwhile
-                return b"".join(views)
-        out = bytearray(part.length_bytes)
-        view = memoryview(out)
-        for tile in tiles:
-            source, into = (
-                tile.source(start, end),
-                view[max(0, tile.start_bytes - start) : tile.end_bytes - start],
-            )
-            if tile.is_bulk:
-                into[:] = (await self._whole(state, tile.cache_index, tile.stripe))[source]
-            else:
-                await self._stripes.read_range(state.inode, tile.stripe, source.start, source.stop, into)
-        state.lay_inline_data(part.index, view, start)
+            self.read_ahead(state, index, pattern)
+        is_cached = self._cache.get(state.inode, index, state.map_version) is not None
+        wanted = [None] if is_cached else _worth_caching(state, part, sequential)
+        for bare in wanted:
+            whole = await self._whole(state, index, bare)
+            if bare is None:  # the range has only zeros after its buffer's end
+                found = whole[start:end]
+                return found if len(found) == end - start else bytes(found).ljust(end - start, b"\0")
+        if wanted:
+            segment, *others = state.segments(index, start, end)
+            if not others and (view := self.segments.in_memory(state.inode, segment)) is not None:
+                return view
+        out = bytearray(end - start)
+        await self.segments.read_range(state, index, start, end, memoryview(out))
         return out
 
-    def _cached(self, state: InodeState, tile: Tile) -> memoryview:
-        """The stripe of a tile; empty if the cache lacks it."""
-        entry = self._cache.get(state.inode, tile.cache_index, state.map_version)
-        return memoryview(b"" if entry is None else entry.buffer or b"")
-
-    async def _read_blocks(
-        self, state: InodeState, stripe: types_pb2.Stripe | None, part: StripeRange
-    ) -> bytearray:
-        """Serve a random read without fetching the stripe."""
-        out = bytearray(part.length_bytes)
-        view = memoryview(out)
-        runs = patch_runs(state, part.index, part.start_bytes, part.end_bytes)
-        if stripe is not None and covered_bytes(runs) < part.length_bytes:
-            end = min(part.end_bytes, stripe.valid_bytes)
-            await self._stripes.read_range(state.inode, stripe, part.start_bytes, end, view)
-            clear_holes(stripe, view, part.start_bytes)
-        if runs:
-            await lay_patches(self._stripes, state.inode, runs, view, part.start_bytes)
-        state.lay_inline_data(part.index, view, part.start_bytes)
-        return out
-
-    async def _whole(self, state: InodeState, index: int, bare: types_pb2.Stripe | None = None) -> memoryview:
-        """Return the content of a stripe's range (a view that is valid until the next await).
-
-        With `bare`: the bytes of this stripe alone, whose tiles have the cache index `index`.
-        """
+    async def _whole(self, state: InodeState, index: int, bare: types_pb2.Stripe | None) -> memoryview:
+        """The content of a stripe's range, or else of the stripe `bare` alone. Valid until the next await."""
         while True:
-            entry = self._cache.get(state.inode, index, state.map_version)
+            place = _place(state, index, bare)
+            entry = self._cache.get(*place)
             if entry is None:
-                entry = self._cache.begin(state.inode, index, state.map_version)
+                entry = self._cache.begin(*place)
                 await self._fetch(state, index, entry, bare)
             elif not entry.ready.is_set():
                 await entry.ready.wait()
@@ -235,7 +175,7 @@ class FileReader:
     async def _fetch(
         self, state: InodeState, index: int, entry: CachedStripe, bare: types_pb2.Stripe | None
     ) -> None:
-        key = (state.inode, index)
+        key = _place(state, index, bare)[:2]
         try:
             if bare is None:
                 buffer = self._pool.acquire(_buffer_bytes(state, _range_bytes(state, index)))
@@ -252,24 +192,8 @@ class FileReader:
             self._cache.fill(key, entry, buffer)
 
     async def fill_base(self, state: InodeState, index: int, buffer: bytearray) -> None:
-        """Fill a buffer with committed content: the chunks, zeros after them, then patches and extents.
-
-        The buffer must have space for all chunks and extents of the stripe. After the buffer's end the stripe
-        has only zeros.
-        """
-        stripe = state.stripes.get(index)
-        pieces = list(state.extents.get(index, ()))
-        runs = patch_runs(state, index, 0, state.stripe_size_bytes)
-        view = memoryview(buffer)
-        valid = 0
-        if stripe is not None:
-            await self._stripes.read_whole(state.inode, stripe, view[: whole_bytes(stripe)])
-            valid = stripe.valid_bytes
-            clear_holes(stripe, view, 0)
-        view[valid:] = bytes(len(view) - valid)
-        await lay_patches(self._stripes, state.inode, runs, view, 0)
-        for piece in pieces:
-            view[piece.start_bytes : piece.end_bytes] = piece.data
+        """Fill a buffer with the committed content of a stripe's range, and zeros after it."""
+        await self.segments.read_range(state, index, 0, len(buffer), memoryview(buffer))
 
     def read_ahead(self, state: InodeState, index: int, pattern: ReadPattern) -> None:
         """Start to fetch the stripes after the one that a sequential reader is in.
@@ -282,21 +206,18 @@ class FileReader:
             return
         share = self._options.cache_bytes // (2 * size * self._count_readers(pattern))
         window = min(self._window.size, 2 + pattern.run_bytes // size, max(1, share))
-        if state.patch_pages:  # finding the tiles of the whole window is too slow for every read
-            place = index, window, state.map_version
-            if pattern.looked_ahead == place:
-                return
-            pattern.looked_ahead = place
-        absent: dict[int, types_pb2.Stripe | None] = {}
+        if pattern.looked_ahead == (index, window, state.map_version):
+            return
+        pattern.looked_ahead = index, window, state.map_version
+        absent = {}
         for ahead in range(index + 1, index + window + 1):
             if not absent and ahead > index + window // 2 + 1:
                 return
-            for cache_index, bare in _to_cache(state, ahead):
-                if self._cache.get(state.inode, cache_index, state.map_version) is None:
-                    absent[cache_index] = bare
-        for cache_index, bare in absent.items():
-            entry = self._cache.begin(state.inode, cache_index, state.map_version)
-            self._nursery.start_soon(self._fetch_ahead, state, cache_index, entry, bare)
+            for bare in _to_cache(state, ahead):
+                if self._cache.get(*(place := _place(state, ahead, bare))) is None:
+                    absent[place] = ahead, bare
+        for place, (ahead, bare) in absent.items():
+            self._nursery.start_soon(self._fetch_ahead, state, ahead, self._cache.begin(*place), bare)
 
     def _count_readers(self, pattern: ReadPattern) -> int:
         """Note a sequential read. Returns how many handles made the last ones."""
@@ -315,20 +236,49 @@ class FileReader:
             state.gate.leave_read(entered)
 
 
-def _to_cache(state: InodeState, index: int) -> list[tuple[int, types_pb2.Stripe | None]]:
-    """What a sequential reader of a range needs, as arguments of FileReader._whole."""
-    if state.patch_pages and (tiles := tiles_of(state, index)):
-        return [(tile.cache_index, tile.stripe) for tile in tiles if tile.is_bulk]
-    return (
-        [(index, None)]
-        if state.has_map(index) and (index in state.stripes or _is_dense(state, index))
-        else []
-    )
+def _place(state: InodeState, index: int, bare: types_pb2.Stripe | None) -> tuple[int, int, int]:
+    return (state.inode, index, state.map_version) if bare is None else bare_place(state.inode, bare)
 
 
-def _is_dense(state: InodeState, index: int) -> bool:
-    """Whether patches have most bytes of a range."""
-    return 2 * state.patches(index).total_bytes > state.stripe_size_bytes
+def _worth_caching(state: InodeState, part: StripeRange, sequential: bool) -> list[types_pb2.Stripe | None]:
+    """What a read should fetch whole, in the form of `_to_cache`."""
+    stripe = state.stripes.get(part.index)
+    if not sequential and (stripe is None or not _is_read_whole(stripe, part.length_bytes)):
+        return []
+    segments = state.segments(part.index, part.start_bytes, part.end_bytes)
+    needed = {each.source.stripe_id for each in segments if isinstance(each.source, types_pb2.Stripe)}
+    if not needed or (stripe is None and part.length_bytes == state.size_bytes):
+        return []
+    if not sequential:
+        return [None]
+    return [bare for bare in _to_cache(state, part.index) if bare is None or bare.stripe_id in needed]
+
+
+def _to_cache(state: InodeState, index: int) -> list[types_pb2.Stripe | None]:
+    """What sequential readers of a range cache: None for its content, or stripes that are kept bare."""
+    patches, size = state.patches(index), state.stripe_size_bytes
+    if 0 < patches.count <= JOINED_PATCHES_MAX and (joined := _joined_stripes(state, index)):
+        return joined
+    is_dense = 2 * patches.total_bytes > min(size, state.size_bytes - index * size) > 0  # as a packed tail is
+    return [None] if is_dense or index in state.stripes else []
+
+
+def _joined_stripes(state: InodeState, index: int) -> list[types_pb2.Stripe | None]:
+    """The stripes that lie side by side in a range of a joined file (core/content/joining.py).
+
+    Most of them reach into a neighbouring range. They are cached bare, so each chunk is read only once.
+    """
+    own, size = state.stripes.get(index), state.stripe_size_bytes
+    found: list[types_pb2.Stripe | None] = []
+    for start, length, source, at in state.segments(index, 0, size):
+        if isinstance(source, types_pb2.Stripe) and source is not own and not is_pack(source.index):
+            if own is not None and start < own.valid_bytes:
+                return []
+            whole = source.length_bytes
+            only_borders_cut = not (at and start) and (at + length == whole or start + length == size)
+            if only_borders_cut or length * _BULK_SHARE >= whole:
+                found.append(source)
+    return [own, *found] if found and own is not None else found
 
 
 def _is_read_whole(stripe: types_pb2.Stripe, length_bytes: int) -> bool:
@@ -338,14 +288,8 @@ def _is_read_whole(stripe: types_pb2.Stripe, length_bytes: int) -> bool:
     return length_bytes >= WHOLE_STRIPE_READ_BYTES and length_bytes * max(2, stripe.k) > stripe.length_bytes
 
 
-def _part_of(stripe: memoryview, part: StripeRange) -> bytes | memoryview:
-    """A range of a cached stripe, which has only zeros after its buffer's end."""
-    found = stripe[part.start_bytes : part.end_bytes]
-    return found if len(found) == part.length_bytes else bytes(found).ljust(part.length_bytes, b"\0")
-
-
 def _range_bytes(state: InodeState, index: int) -> int:
-    """The space that FileReader.fill_base needs."""
+    """The space for the committed content of a stripe's range."""
     stripe = state.stripes.get(index)
     return max(whole_bytes(stripe) if stripe is not None else 0, state.base_end_bytes(index))
 

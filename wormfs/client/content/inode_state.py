@@ -13,7 +13,7 @@ Invariants, kept by everyone who changes a state:
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import cast
+from typing import Self, TypeAlias, cast
 
 import trio
 
@@ -22,12 +22,13 @@ from wormfs.client.content.inode_leases import InodeLeases
 from wormfs.client.content.kernel_attributes import KernelAttributes
 from wormfs.client.content.kernel_pages import KernelPages
 from wormfs.client.content.patch_map import NO_PATCHES, Patches, PatchPage
-from wormfs.client.content.pieces import DirtyStripe, Piece, lay_spans, overlay, total_bytes
+from wormfs.client.content.pieces import DirtyStripe, Piece, overlay, total_bytes
 from wormfs.client.journal.leases import KeptLease
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.errors import WormError
+from wormfs.core.layout.segments import Segment, resolve_range
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of, unpack
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of
 from wormfs.core.model.records import Extent
 from wormfs.core.times import written_at
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -37,6 +38,8 @@ RETRY_S = 1.0
 RETRY_MAX_S = 30.0
 COUNTED_MAX = 64
 """At most this many dirty stripes count as allocated: some programs call stat(2) after each write."""
+MapSegment: TypeAlias = Segment[types_pb2.Stripe | Piece]
+_NO_PAGE = PatchPage()
 
 
 @dataclass(slots=True)
@@ -71,24 +74,6 @@ class Turn:
         """The bytes could not be written back. The pause before the next attempt gets longer each time."""
         pause_s = 2 * (self.retry_s - self.rest_until_s) if self.error is not None else RETRY_S
         self.error, self.rest_until_s, self.retry_s = error, now_s, now_s + min(pause_s, RETRY_MAX_S)
-
-
-def is_hole(stripe: types_pb2.Stripe, start_bytes: int, end_bytes: int) -> bool:
-    """Whether a stripe has no data in [start, end)."""
-    return stripe.valid_bytes <= start_bytes or any(
-        hole.offset_bytes <= start_bytes
-        and min(end_bytes, stripe.valid_bytes) <= hole.offset_bytes + hole.length_bytes
-        for hole in stripe.holes
-    )
-
-
-def clear_holes(stripe: types_pb2.Stripe, out: memoryview, out_start_bytes: int) -> None:
-    """Write zeros into `out`, a part of the stripe, where the stripe has holes."""
-    for hole in stripe.holes:
-        low = max(hole.offset_bytes - out_start_bytes, 0)
-        high = min(hole.offset_bytes + hole.length_bytes - out_start_bytes, len(out))
-        if low < high:
-            out[low:high] = bytes(high - low)
 
 
 def _within(indexes: Collection[int], first: int, end: int) -> list[int]:
@@ -315,6 +300,20 @@ class InodeState:
         self.map_version += 1
         self.version += 1
 
+    @classmethod
+    def of_map(cls, reply: metadata_pb2.FileMapReply, extents: Iterable[types_pb2.Extent | Extent]) -> Self:
+        """The state of a file with one page of its map, and no lease. `extents`: checked and decrypted."""
+        state = cls(reply.attributes)
+        state.adopt_map(reply, extents)
+        return state
+
+    def segments(self, index: int, start_bytes: int, end_bytes: int) -> list[MapSegment]:
+        """Where the committed bytes [start, end) of a stripe's range are now."""
+        page = self.patch_pages.get(index // FILE_MAP_PAGE_DEFAULT, _NO_PAGE)
+        packed, extents = page.ranges.get(index, NO_PATCHES).packed, self.extents.get(index, ())
+        overlay_of = page.overlays.__getitem__
+        return resolve_range(self.stripes.get(index), packed, overlay_of, extents, start_bytes, end_bytes)
+
     def has_map(self, index: int) -> bool:
         """Whether the map page of a stripe index is here."""
         return index // FILE_MAP_PAGE_DEFAULT in self.pages
@@ -397,21 +396,12 @@ class InodeState:
         return end
 
     def committed_ranges(self, index: int) -> list[tuple[int, int]]:
-        """Ranges (start, end) within a stripe that hold committed data. They may overlap."""
-        ranges = [(piece.start_bytes, piece.end_bytes) for piece in self.extents.get(index, ())]
-        stripe = self.stripes.get(index)
-        if self.patch_pages and (
-            stripe is None or stripe.holes or stripe.valid_bytes < self.stripe_size_bytes
-        ):
-            ranges += [(start, start + length) for start, length, _, _ in unpack(self.patches(index).packed)]
-        if stripe is not None:
-            position = 0
-            for hole in stripe.holes:
-                if hole.offset_bytes:
-                    ranges.append((position, hole.offset_bytes))
-                position = hole.offset_bytes + hole.length_bytes
-            ranges.append((position, stripe.valid_bytes))
-        return ranges
+        """Ranges (start, end) within a stripe that hold committed data."""
+        stripe, size = self.stripes.get(index), self.stripe_size_bytes
+        if stripe is not None and stripe.valid_bytes == size and not stripe.holes:
+            return [(0, size)]
+        segments = self.segments(index, 0, size)
+        return [(start, start + length) for start, length, source, _ in segments if source is not None]
 
     def held_ranges(self, first_index: int, end_index: int) -> Iterator[tuple[int, int]]:
         """Ranges (start, end) of the file with data in these stripes, committed or not, ordered by start."""
@@ -424,9 +414,3 @@ class InodeState:
             base = index * self.stripe_size_bytes
             for start, end in sorted(found):
                 yield base + start, base + end
-
-    def lay_inline_data(self, index: int, out: memoryview, out_start_bytes: int) -> None:
-        """Copy the range's extents over `out`, a window of the stripe."""
-        pieces = self.extents.get(index)
-        if pieces:
-            lay_spans(((p.start_bytes, memoryview(p.data)) for p in pieces), out, out_start_bytes)

@@ -12,10 +12,8 @@ from typing import NoReturn
 
 import trio
 
-from wormfs.client.content.inode_state import InodeState
 from wormfs.core.errors import WormError
 from wormfs.core.lru import SizedLru
-from wormfs.core.model.patches import PACK_NUMBER, unpack
 from wormfs.rpc.v1 import types_pb2
 
 PACKS_MAX = 1024
@@ -46,17 +44,6 @@ class _Pack:
 
     def score_after(self, start_bytes: int) -> int:
         return self.score + (NEXT_SCORE if start_bytes == self.end_bytes else 1)
-
-
-def place_in_pack(state: InodeState, end_bytes: int) -> tuple[types_pb2.Stripe, int] | None:
-    """The pack that has all bytes [0, end) of a file without stripes, and the file's offset in it."""
-    patches = state.patches(0)
-    if patches.count != 1 or state.extents:
-        return None
-    ((start, length, number, at),) = unpack(patches.packed)
-    if start or length < end_bytes or number != PACK_NUMBER:
-        return None
-    return state.patch_pages[0].overlays[number], at
 
 
 class PacksAhead:
@@ -134,15 +121,6 @@ class PacksAhead:
         """Keep the bytes of a pack, decrypted. Nobody may change them afterwards."""
         if pack := self._packs.get(stripe_id):
             pack.data = data
-
-    def read(self, state: InodeState, start_bytes: int, end_bytes: int) -> bytes | None:
-        """Bytes [start, end) of a file without stripes, if a pack that is here has all of them."""
-        place = place_in_pack(state, end_bytes)
-        if place is None:
-            return None
-        pack, at = place
-        data = self.get(pack.stripe_id)
-        return None if data is None else bytes(data[at + start_bytes : at + end_bytes])
 
     async def run(self) -> None:
         """Run prefetches, and empty the cache whenever it is idle, until cancelled."""

@@ -3,15 +3,7 @@
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from wormfs.core.model.patches import (
-    PATCH_BYTES,
-    Patch,
-    overlays_in,
-    patched_bytes,
-    patches_end_bytes,
-    unused,
-    visible,
-)
+from wormfs.core.model.patches import PATCH_BYTES, overlays_in, patched_bytes, patches_end_bytes, unused
 from wormfs.rpc.v1 import types_pb2
 
 
@@ -31,11 +23,6 @@ class Patches:
     def end_bytes(self) -> int:
         """One past the last patched byte, in the stripe's range."""
         return patches_end_bytes(self.packed)
-
-    @cached_property
-    def shown(self) -> list[Patch]:
-        """The parts that no newer patch hides, in the order of the file."""
-        return sorted(visible(self.packed, 0, self.end_bytes))
 
 
 NO_PATCHES = Patches(b"")

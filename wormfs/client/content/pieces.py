@@ -189,13 +189,8 @@ class DirtyStripe:
 
     def overlay_into(self, out: memoryview, out_start_bytes: int) -> None:
         """Copy what is dirty into `out`, which stands for the stripe from `out_start_bytes` on."""
-        lay_spans(self.spans(), out, out_start_bytes)
-
-
-def lay_spans(spans: Iterator[tuple[int, memoryview]], out: memoryview, out_start_bytes: int) -> None:
-    """Copy spans (start in the stripe, bytes) into `out`: the stripe's bytes from `out_start_bytes` on."""
-    out_end = out_start_bytes + len(out)
-    for start, data in spans:
-        low, high = max(start, out_start_bytes), min(start + len(data), out_end)
-        if low < high:
-            out[low - out_start_bytes : high - out_start_bytes] = data[low - start : high - start]
+        out_end = out_start_bytes + len(out)
+        for start, data in self.spans():
+            low, high = max(start, out_start_bytes), min(start + len(data), out_end)
+            if low < high:
+                out[low - out_start_bytes : high - out_start_bytes] = data[low - start : high - start]

@@ -17,7 +17,7 @@ from wormfs.client.caches.scans import CONTENT_BYTES, NAMES_MAX, FetchPlan
 from wormfs.client.content.entries import Entry, Handle, KernelCache, held_entry
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import Session
@@ -51,13 +51,12 @@ class KnownAnswers:
         kernel: KernelCache,
         nursery: trio.Nursery,
         next_files: NextFiles,
-        packs: PacksAhead,
+        segments: SegmentReader,
     ) -> None:
         self._session = session
         self._inodes = inodes
         self._states = inodes.states
         self._trusted_s = maps.trusted_s
-        self._trusted = maps.trusted
         self._opened = maps.opened
         self._directories = caches.directories
         self._ahead = caches.ahead
@@ -69,7 +68,7 @@ class KnownAnswers:
         self._kernel = kernel
         self._nursery = nursery
         self._next_files = next_files
-        self._packs = packs
+        self._in_memory = segments.in_memory
 
     # --- answers ----------------------------------------------------------------------------------
 
@@ -176,24 +175,25 @@ class KnownAnswers:
         state = handle.state
         if not handle.open or handle.flags & os.O_ACCMODE == os.O_WRONLY:
             return None
-        if state.gate.map_recall_over is not None or state.has_dirty or not self._trusted(state):
+        if state.gate.map_recall_over is not None or state.has_dirty or self._trusted_s(state) <= 0:
             return None
         if self._locks.has_lost(handle):
             return None
-        index, start = divmod(offset_bytes, state.stripe_size_bytes)
+        size = state.stripe_size_bytes
+        index, start = divmod(offset_bytes, size)
         end = start + min(length_bytes, state.size_bytes - offset_bytes)
         if end <= start:
             return b""
-        if end > state.stripe_size_bytes or index in state.stripes or not state.has_map(index):
+        if end > size or index in state.stripes or not state.has_map(index):
             return None
-        if state.patch_pages:
-            return None if index else self._packs.read(state, start, end)
-        pieces = state.extents.get(index)
-        if pieces and pieces[0].start_bytes == start and pieces[0].end_bytes == end:
-            return bytes(pieces[0].data)
-        out = bytearray(end - start)
-        state.lay_inline_data(index, memoryview(out), start)
-        return bytes(out)
+        if state.patch_pages and state.size_bytes > size:  # it may need readahead
+            return None
+        found = []
+        for segment in state.segments(index, start, end):
+            if (data := self._in_memory(state.inode, segment)) is None:
+                return None
+            found.append(data)
+        return b"".join(found)
 
     def known_flush(self, handle: Handle) -> bool:
         """Whether closing a descriptor needs no work: no byte is dirty, and no error must be reported."""
@@ -303,7 +303,6 @@ def _unopened_state(
     shown: metadata_pb2.FileMapReply, extents: Iterable[types_pb2.Extent | Extent], until_s: float
 ) -> InodeState:
     """The state of a file whose open the master does not know of. Its read lease lasts until `until_s`."""
-    state = InodeState(shown.attributes)
-    state.adopt_map(shown, extents)  # not through `shown`: that would copy the content twice
+    state = InodeState.of_map(shown, extents)  # not through `shown`: that would copy the content twice
     state.leases.read_granted_unopened(until_s)
     return state

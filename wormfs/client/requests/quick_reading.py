@@ -12,16 +12,15 @@ from wormfs.client.content.compressed_stripes import FrameReader
 from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import WHOLE_STRIPE_READ_BYTES, FileReader
-from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.joined_ranges import only_tile, tiles_of
 from wormfs.client.content.local_blocks import LocalBlocks
-from wormfs.client.content.packs_ahead import PacksAhead, place_in_pack
+from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_reader import block_range
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.master.peers import PeerTable
 from wormfs.core.backoff import Backoff
-from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, JOINED_PATCHES_MAX
+from wormfs.core.model.patches import is_pack
 from wormfs.rpc.v1 import types_pb2
 
 PATIENCE_MS = 2
@@ -51,6 +50,7 @@ class QuickReader:
         self._peers = peers
         self._trusted_s = maps.trusted_s
         self._reader = reader
+        self._in_memory = reader.segments.in_memory
         self._cache = cache
         self._frames = FrameReader(cache)
         self._locks = locks
@@ -59,32 +59,37 @@ class QuickReader:
 
     def read_now(
         self, handle: Handle, offset_bytes: int, length_bytes: int, others_wait: Callable[[], bool]
-    ) -> memoryview | None:
+    ) -> bytes | memoryview | None:
         """Return bytes as `Reading.read` does, valid until the next await. None: call `Reading.read`.
 
         `others_wait()`: whether the client has other requests. Their reads should then run side by side.
         """
         state = handle.state
-        index, start = divmod(offset_bytes, state.stripe_size_bytes)
-        stripe = state.stripes.get(index)
+        size = state.stripe_size_bytes
+        index, start = divmod(offset_bytes, size)
         end = start + min(length_bytes, state.size_bytes - offset_bytes)
-        if not start < end or not self._is_readable(handle, index):
+        if not start < end <= size or not self._is_readable(handle, index):
             return None
-        tile = only_tile(state, index, tiles_of(state, index), start, end) if state.patch_pages else None
-        if tile is not None:
-            stripe, start, end = tile.stripe, start + tile.shift_bytes, end + tile.shift_bytes
-        if stripe is None:
-            return self._from_pack(state, others_wait) if end - start == state.size_bytes else None
-        if end > stripe.valid_bytes:
-            return None
-        entry = self._cache.get(state.inode, tile.cache_index if tile else index, state.map_version)
-        found = None
+        entry = self._cache.get(state.inode, index, state.map_version)
+        found: bytes | memoryview | None
         if entry is not None:
-            found = None if entry.buffer is None else memoryview(entry.buffer)[start:end]
-        elif not handle.pattern.is_near(offset_bytes) and (
-            tile or not (index in state.extents or state.patches(index).count)
-        ):
-            found = self._from_block(state.inode, stripe, start, end, others_wait)
+            found = memoryview(entry.buffer)[start:end] if entry.buffer and end <= len(entry.buffer) else None
+        else:
+            is_whole, has_patches = end - start == state.size_bytes, bool(state.patch_pages)
+            if has_patches and not is_whole and state.patches(index).count > JOINED_PATCHES_MAX:
+                return None  # so many are slow to resolve, and the task would do that again
+            segments = state.segments(index, start, end)
+            if len(segments) > 1:
+                return None
+            found = self._in_memory(state.inode, segments[0]) if has_patches else None
+            if found is None and isinstance(stripe := segments[0].source, types_pb2.Stripe):
+                at = segments[0].source_offset_bytes
+                if is_whole and is_pack(stripe.index):
+                    found = self._from_pack(state.inode, stripe, at, end - start, others_wait)
+                elif not handle.pattern.is_near(offset_bytes):
+                    found = self._from_block(state.inode, stripe, at, at + end - start, others_wait)
+            if is_whole:
+                return found
         if found is not None and handle.pattern.note(offset_bytes, end - start):
             self._reader.read_ahead(state, index, handle.pattern)
         return found
@@ -98,20 +103,15 @@ class QuickReader:
             return False
         return state.has_map(index) and self._trusted_s(state) > 0
 
-    def _from_pack(self, state: InodeState, others_wait: Callable[[], bool]) -> memoryview | None:
-        """A whole file, if its pack is in memory, or if one chunk has its plain bytes."""
-        size_bytes = state.size_bytes
-        place = place_in_pack(state, size_bytes)
-        if place is None:
-            return None
-        pack, at = place
-        if (whole := self._packs.get(pack.stripe_id)) is not None:
-            return whole[at : at + size_bytes]
+    def _from_pack(
+        self, inode: int, pack: types_pb2.Stripe, at: int, size_bytes: int, others_wait: Callable[[], bool]
+    ) -> memoryview | None:
+        """A whole file, if one chunk has its plain bytes."""
         if pack.seal or pack.compressed_bytes or self._packs.is_due(pack.stripe_id, at):
             return None
         if pack.stripe_id in self._packs.prefetches:  # a task waits for it
             return None
-        found = self._from_chunk(state.inode, pack, at, size_bytes, others_wait)
+        found = self._from_chunk(inode, pack, at, size_bytes, others_wait)
         if found is not None:
             self._packs.missed(pack, at, at + size_bytes)
         return found
@@ -124,10 +124,10 @@ class QuickReader:
         length_bytes: int,
         others_wait: Callable[[], bool],
     ) -> memoryview | None:
-        """A range of one data chunk, past the block cache. Less than a block is left to that cache."""
+        """A range of one data chunk, past the block cache."""
         chunk_bytes = stripe.chunk_length_bytes
         chunk, within = divmod(start, chunk_bytes)
-        if not CHECKSUM_BLOCK_BYTES <= length_bytes <= min(RANGE_MAX_BYTES, chunk_bytes - within):
+        if length_bytes > min(RANGE_MAX_BYTES, chunk_bytes - within):
             return None
         link = self._peers.connection_of_disk(stripe.disks[chunk])
         if link is None or not self._backoff.allows():
@@ -149,7 +149,7 @@ class QuickReader:
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
     ) -> memoryview | None:
         """Bytes [start, end) of a stripe, if one chunk holds them, or a few blocks hold their frame."""
-        if stripe.seal or stripe.holes or stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
+        if stripe.seal or stripe.length_bytes <= WHOLE_STRIPE_READ_BYTES:
             return None
         if stripe.compressed_bytes:
             if end - start > CHECKSUM_BLOCK_BYTES:

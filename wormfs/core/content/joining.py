@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from wormfs.core.content.copying import are_stored_alike
 from wormfs.core.errors import BusyError, InvalidError, NotFoundError
 from wormfs.core.events import NewFormatUsed, SlicesAppended
-from wormfs.core.layout.slices import Segment, Slice, segments_of
+from wormfs.core.layout.segments import Segment
+from wormfs.core.layout.slices import Slice, segments_of
 from wormfs.core.limits import PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.inode_flags import check_writable
 from wormfs.core.model.patches import (
@@ -78,16 +79,16 @@ class _Tail:
             span = Span(start, span.end_bytes - start)
         self._gaps.append(span)
 
-    def _share(self, source: int, segment: Segment, span: Span) -> bool:
-        if segment.stripe is None:
+    def _share(self, source: int, segment: Segment[Stripe], span: Span) -> bool:
+        if segment.source is None:
             return False
-        stripe = segment.stripe._replace(file=segment.stripe.file or real_inode(source), holes=())
+        stripe = segment.source._replace(file=segment.source.file or real_inode(source), holes=())
         index, inside = divmod(span.offset_bytes, self._row.stripe_size_bytes)
         # Adjacent slices of one stripe, as in a copy by parts, become that stripe again.
         continues = not inside or self._stripes.get(index) == stripe._replace(index=index, valid_bytes=inside)
-        if continues and inside == segment.stripe_offset_bytes and not is_pack(stripe.index):
+        if continues and inside == segment.source_offset_bytes and not is_pack(stripe.index):
             self._stripes[index] = stripe._replace(index=index, valid_bytes=inside + span.length_bytes)
-        elif not self._overlay(stripe, segment.stripe_offset_bytes, span):
+        elif not self._overlay(stripe, segment.source_offset_bytes, span):
             return False
         self._origins.append((source, stripe.index, span.length_bytes))
         return True
@@ -137,9 +138,9 @@ class _Tail:
         )
 
 
-def _is_whole_stripe(segment: Segment) -> bool:
+def _is_whole_stripe(segment: Segment[Stripe]) -> bool:
     """Only such a segment may enter another share, whose identities can then read all of its chunks."""
-    stripe = segment.stripe
+    stripe = segment.source
     return stripe is not None and segment.length_bytes == stripe.length_bytes and not is_pack(stripe.index)
 
 

@@ -2,8 +2,7 @@
 
 Invariants kept: extents of a file never overlap, never cross a stripe border and lie below its
 size; a stripe's `valid_bytes` never reach past the size; `allocated_bytes` is what all hold.
-A byte is read from the extent over it, else from the newest patch over it (core/layout/overlays.py), else
-from its stripe if below `valid_bytes` and in none of its holes (core/layout/holes.py), else it is 0.
+core/layout/segments.py says where a byte is read from.
 """
 
 from bisect import bisect_left, bisect_right, insort

@@ -74,6 +74,11 @@ def unpack(packed: bytes) -> Iterator[tuple[int, int, int, int]]:
     return _PATCH.iter_unpack(packed)
 
 
+def newest(packed: bytes) -> tuple[int, int, int, int]:
+    """The fields of the last patch."""
+    return _PATCH.unpack_from(packed, -PATCH_BYTES)
+
+
 def _column(packed: bytes, field: int) -> tuple[int, ...]:
     return struct.unpack(f">{len(packed) // 4}I", packed)[field::4]
 

@@ -1,0 +1,129 @@
+"""The reader of segments returns what a bytearray has, and fetches no more than it needs."""
+
+from random import Random
+
+import pytest
+import trio.testing
+
+from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.file_reader import FileReader, ReadPattern
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.client.content.stripe_cache import StripeCache
+from wormfs.client.content.stripe_content import StripeContent
+from wormfs.client.content.stripes_ahead import StripesAhead
+from wormfs.client.options import ClientOptions
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.patches import PACK_NUMBER, overlay_index, pack, page_of
+from wormfs.core.model.records import Extent
+from wormfs.core.model.stripes import chunk_length_bytes, split_range
+from wormfs.rpc.v1.metadata_pb2 import FileMapReply
+from wormfs.rpc.v1.types_pb2 import Attributes, Stripe
+
+K, SIZE = 2, 512 << 10
+
+
+class Disks:
+    """Stripes in memory, below a real reader."""
+
+    def __init__(self, nursery):
+        self.kept, self.requests, self.random = {}, [], Random(1)
+        pool = BytesPool(16 * SIZE)
+        cache = StripeCache(pool, 16 * SIZE, 0)
+        ahead, packs = StripesAhead(self, nursery, SIZE), PacksAhead(16 * SIZE)
+        content = StripeContent(self, ahead, packs, cache, pool, None)
+        self.reader = FileReader(content, cache, pool, nursery, ClientOptions())
+
+    def stripe(self, index, length=SIZE):
+        chunk = chunk_length_bytes(length, K)
+        made = Stripe(index=index, stripe_id=len(self.kept) + 1, k=K, chunk_length_bytes=chunk)
+        made.length_bytes = made.valid_bytes = length
+        self.kept[made.stripe_id] = self.random.randbytes(K * chunk)
+        return made, self.kept[made.stripe_id][:length]
+
+    async def read_full(self, _inode, stripe, out):
+        self.requests.append((stripe.stripe_id, len(out)))
+        await trio.lowlevel.checkpoint()
+        out[:] = self.kept[stripe.stripe_id]
+
+    async def read_range(self, _inode, stripe, chunk, start, end):
+        self.requests.append((stripe.stripe_id, end - start))
+        await trio.lowlevel.checkpoint()
+        return bytearray(self.kept[stripe.stripe_id][chunk * stripe.chunk_length_bytes :][start:end])
+
+    async def read(self, state, pattern, offset, length):
+        async def have_map(*_):
+            pass
+
+        sequential, found = pattern.note(offset, length), bytearray()
+        for part in split_range(offset, length, SIZE):
+            found += await self.reader.read_part(
+                state, part, pattern, have_map, sequential=sequential, tries=1
+            )
+        return found
+
+
+def empty_map(inode, size_bytes, first_index=0):
+    attributes = Attributes(inode=inode, size_bytes=size_bytes, stripe_size_bytes=SIZE)
+    return FileMapReply(attributes=attributes, first_index=first_index, count=FILE_MAP_PAGE_DEFAULT)
+
+
+def random_file(disks, inode):
+    """One range with all kinds of layers."""
+    random, reply, content = disks.random, empty_map(inode, SIZE), bytearray(SIZE)
+    if random.random() < 0.7:
+        stripe, data = disks.stripe(0, random.choice([SIZE, 50_000, random.randint(20_000, SIZE)]))
+        stripe.valid_bytes -= random.choice([0, 0, 7000])
+        content[: stripe.valid_bytes] = data[: stripe.valid_bytes]
+        if random.random() < 0.4:
+            stripe.holes.add(offset_bytes=4096, length_bytes=8192)
+            content[4096 : 3 * 4096] = bytes(8192)
+        reply.stripes.append(stripe)
+    for number in range(random.randrange(4)):
+        overlay, data = disks.stripe(overlay_index(0, number), random.choice([SIZE, 300_001]))
+        reply.stripes.append(overlay)
+        for _ in range(random.choice([1, 1, 5])):
+            length = random.choice([100, 20_000, 200_000, len(data)])
+            start, at = (random.choice([0, random.randint(0, end - length)]) for end in (SIZE, len(data)))
+            reply.patches.add(packed=pack([(start, length, number, at)]))
+            content[start : start + length] = data[at : at + length]
+    starts = sorted(random.sample(range(0, SIZE, 4096), random.choice([0, 3])))
+    extents = [Extent(start, random.randbytes(3000)) for start in starts]
+    for start, data, _ in extents:
+        content[start : start + len(data)] = data
+    return InodeState.of_map(reply, extents), content
+
+
+async def test_random_and_sequential_reads_of_any_layers_match_a_bytearray(nursery):
+    disks = Disks(nursery)
+    for inode in range(1, 100):
+        state, content = random_file(disks, inode)
+        for _ in range(3):
+            start, end = sorted(disks.random.sample(range(SIZE + 1), 2))
+            out = bytearray(b"x" * disks.random.choice([end - start, SIZE]))
+            await disks.reader.segments.read_range(state, 0, start, end, memoryview(out))
+            assert out[: end - start] == content[start:end]
+        reused = bytearray(b"x" * (SIZE + 100))
+        await disks.reader.fill_base(state, 0, reused)
+        assert reused == content + bytes(100)
+        pattern, step = ReadPattern(), SIZE // 4
+        read = [await disks.read(state, pattern, start, step) for start in range(0, SIZE, step)]
+        assert b"".join(read) == content
+
+
+@pytest.mark.parametrize("first", [0, FILE_MAP_PAGE_DEFAULT])
+async def test_a_packed_tail_is_read_ahead_with_one_request_and_without_its_pack(nursery, first):
+    disks, tail, step = Disks(nursery), 48 << 10, 16 << 10
+    packed, tails = disks.stripe(overlay_index(page_of(first), PACK_NUMBER))
+    for number in range(5):
+        reply = empty_map(number + 1, (first + 1) * SIZE + tail, first)
+        stripe, data = disks.stripe(first)
+        reply.stripes.extend([stripe, packed])
+        reply.patches.add(index=first + 1, packed=pack([(0, tail, PACK_NUMBER, number * tail)]))
+        state, pattern, content = InodeState.of_map(reply, ()), ReadPattern(), data + tails[number * tail :]
+        for start in range(0, SIZE + tail, step):
+            if start == SIZE:
+                await trio.testing.wait_all_tasks_blocked()
+                assert disks.requests[-1] == (packed.stripe_id, tail)
+            assert await disks.read(state, pattern, first * SIZE + start, step) == content[start:][:step]
+    assert [length for each, length in disks.requests if each == packed.stripe_id] == [tail] * 5
