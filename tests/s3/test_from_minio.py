@@ -257,6 +257,19 @@ def test_a_snowball_becomes_its_entries(boto, bucket, admin, compress):
         assert (head["ContentType"], head["Metadata"], head["TagCount"]) == (kind, {"a": "b"}, 1)
 
 
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_the_small_entries_of_a_snowball_share_packs(s3, boto, bucket, admin, encrypted):
+    if encrypted:
+        admin.ok(f"PUT /{bucket}?encryption", ENCRYPTION % "AES256")
+    boto.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    objects = {f"{number % 2}/{number}": randbytes(600 + 100 * number) for number in range(40)}
+    admin.ok(f"PUT /{bucket}/s.tar", _tar(*objects.items()), **EXTRACT)
+    assert {key: get(boto, bucket, key) for key in keys(boto, bucket)} == objects
+    located = json.loads(s3.cluster.wormfs("locate", "--json", f"/{bucket}/1/19"))
+    (pack,) = located["stripes"]
+    assert int(pack["length_bytes"]) > 3 * len(objects["1/19"])
+
+
 def test_a_bad_or_forbidden_snowball_stores_nothing(s3, boto, bucket, admin, guest):
     _set_policy(boto, bucket, ("Deny", "PutObject", "/secret/*"))
     put, first = f"PUT /{bucket}/s.tar", ("first", b"1")

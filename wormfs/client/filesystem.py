@@ -21,6 +21,7 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.local_blocks import LocalBlocks
 from wormfs.client.content.pack_builder import PackBuilder
 from wormfs.client.content.packs_ahead import PacksAhead
+from wormfs.client.content.shared_packs import SharedPacks
 from wormfs.client.content.stripe_cache import StripeCache
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_merger import StripeMerger
@@ -118,6 +119,7 @@ class FileSystem:
         recalls = RecallHandler(inodes, pages, caches, reader, locks, kernel)
         self.credits = credits = Reservations(session, inodes, nursery)
         self.pack_builder = PackBuilder(self.stripe_writer, keys, pool)
+        self.shared_packs = SharedPacks(self.pack_builder, nursery)
         session.own.packs = packs = PackStore(self.pack_builder, wanted=options.packs and options.overlays)
         self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
         self.own = DelegatedOperations(

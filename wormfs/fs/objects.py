@@ -21,7 +21,7 @@ from wormfs.metadata.state.convert import policy_record
 from wormfs.rpc.extents import new_extent
 from wormfs.rpc.v1.metadata_pb2 import FileMapReply
 from wormfs.rpc.v1.objects_pb2 import FindObjectReply
-from wormfs.rpc.v1.types_pb2 import Attributes, Extent, Stripe
+from wormfs.rpc.v1.types_pb2 import Attributes, Extent
 from wormfs.security.sealing import seal_extent
 
 STEP_BYTES = 1 << 20
@@ -44,29 +44,16 @@ async def inline_extents(client: FileSystem, share: int, data: bytes) -> list[Ex
 
 
 def pack_kind(place: FindObjectReply, share: int, size_bytes: int) -> PackKind | None:
-    """How to write a new object as a pack. None: it needs a file."""
+    """The kind of pack for a new object. None: no pack takes it."""
     if not place.HasField("packing"):
         return None
     packing, policy = place.packing, policy_record(place.packing.policy)
     if size_bytes > file_max_bytes(policy.stripe_size_bytes):
         return None
-    return PackKind(
-        packing.policy_number, share, policy.k, policy.stripe_size_bytes, packing.compress, for_objects=True
-    )
-
-
-@asynccontextmanager
-async def written_pack(
-    client: FileSystem, kind: PackKind, bucket: int, data: bytearray, size_bytes: int
-) -> AsyncIterator[Stripe]:
-    """A durable pack, which becomes garbage if the block fails. `data` has STRIPE_SLACK_BYTES to spare."""
-    key = await client.keys.for_writing(kind.share)
-    stripe = await client.stripe_writer.store_pack(kind, bucket, data, size_bytes, key)
-    try:
-        yield stripe
-    except BaseException:
-        client.stripe_writer.give_up(stripe)
-        raise
+    if size_bytes <= INLINE_MAX_BYTES and not packing.is_shared:
+        return None
+    shape = policy.k, policy.stripe_size_bytes
+    return PackKind(packing.policy_number, share, *shape, packing.compress, policy.m > 0, for_objects=True)
 
 
 @asynccontextmanager

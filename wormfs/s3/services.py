@@ -21,6 +21,7 @@ from wormfs.node.visitors import CALL_S, OwnNode
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.accounts_pb2 import ListAccountsRequest
 from wormfs.rpc.v1.buckets_pb2 import BucketDetails, BucketRequest
+from wormfs.rpc.v1.objects_pb2 import FindObjectReply
 from wormfs.s3.callers import Callers
 from wormfs.s3.cors import CorsRule, parse_cors, rules_for
 from wormfs.s3.health import Health
@@ -31,6 +32,7 @@ T = TypeVar("T")
 _CACHED_S = 2.0
 """The master refuses a request with an old revision. This limit is for changes through a mount."""
 _IDLE_S = 30.0
+_PLACES_MAX = 64
 _DENY_ALL = b'{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}'
 _OPTIONS = ClientOptions(
     no_master_s=30.0,
@@ -53,6 +55,8 @@ class Bucket:
         self.record = unpack_bucket(details.record)
         self.owner = self.record.owner or NO_OWNER
         self.until_s = 0.0
+        self.places = LruDict[bytes, tuple[float, FindObjectReply]](_PLACES_MAX)
+        """How directories took packs lately, and until when to believe that. The master checks each PUT."""
         try:
             self.access = BucketAccess(name, details.documents)
         except S3Error:  # it may have been meant to keep somebody out

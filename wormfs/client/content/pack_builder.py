@@ -35,6 +35,8 @@ class PackBuilder:
         The caller commits the pack, or gives it up. Raises as StripeWriter.store, and NoKeyError.
         """
         offsets, length_bytes = lay_out(list(map(len, contents)), kind.k, kind.stripe_size_bytes)
+        if len(contents) == 1:  # no padding: an older master takes an object's pack only with its length
+            length_bytes = len(contents[0])
         key = await self._keys.for_writing(kind.share)
         buffer = self._pool.acquire(kind.stripe_size_bytes + STRIPE_SLACK_BYTES)
         view, end = memoryview(buffer), 0

@@ -69,14 +69,20 @@ def decide_whole_file(
 
 
 def decide_own_pack(
-    view: StateView, at: At, row: Inode, session_id: int, stripe: WrittenStripe, size_bytes: int
+    view: StateView,
+    at: At,
+    row: Inode,
+    session_id: int,
+    stripe: WrittenStripe,
+    size_bytes: int,
+    offset_bytes: int = 0,
 ) -> Decision:
-    """Give a new file all bytes of a new pack. Raises StaleError if they must be written again."""
-    allocation = view.allocations.get(stripe.stripe_id)
-    if allocation is None or (allocation.session_id, allocation.policy) != (session_id, row.policy):
-        raise StaleError(f"the pack {stripe.stripe_id} was written in another session, or for another policy")
-    if size_bytes != stripe.valid_bytes:
-        raise InvalidError(f"the pack {stripe.stripe_id} does not have {size_bytes} bytes")
+    """Give a new file bytes of a pack that the session wrote. StaleError: they must be written again."""
+    whole = _pack_for(view, row, session_id, stripe)
+    if whole is None:
+        raise StaleError(f"the pack {stripe.stripe_id} is gone, or is of another session, policy or share")
+    if not 0 < size_bytes <= whole.valid_bytes - offset_bytes:
+        raise InvalidError(f"the pack {stripe.stripe_id} does not have {size_bytes} bytes at {offset_bytes}")
     return decide_whole_file(
         view,
         at,
@@ -86,7 +92,7 @@ def decide_own_pack(
         size_bytes=size_bytes,
         mtime_ns=0,
         stripe=stripe,
-        offset_bytes=0,
+        offset_bytes=offset_bytes,
     )
 
 

@@ -79,6 +79,7 @@ class Content(NamedTuple):
     extents: Sequence[Extent] = ()
     pack: WrittenStripe | None = None
     session_id: int = 0  # that wrote the pack
+    pack_offset_bytes: int = 0
 
 
 class Outcome(NamedTuple):
@@ -141,10 +142,10 @@ def _make_file(editor: BucketEditor, parent: int, name: bytes, access: Access) -
 def _place(editor: BucketEditor, parent: int, name: bytes, content: Content, access: Access) -> int:
     """Give content a free name. Returns the inode."""
     view, at = editor.view, editor.at
-    size_bytes, inode, extents, pack, session_id = content
+    size_bytes, inode, extents, pack, session_id, offset_bytes = content
     if pack is not None:
         row = _make_file(editor, parent, name, access)
-        editor.draft.add_opaque(decide_own_pack(view, at, row, session_id, pack, size_bytes))
+        editor.draft.add_opaque(decide_own_pack(view, at, row, session_id, pack, size_bytes, offset_bytes))
         return row.inode
     if not inode:
         if size_bytes > INLINE_MAX_BYTES:

@@ -132,6 +132,7 @@ def _find(state: "SqliteState", request: pb.FindObjectRequest) -> pb.FindObjectR
         settings, number = settings_for(state, holder), policy_below(state, holder)
         if settings.dedup == OFF:  # dedup skips packs
             reply.packing.policy_number, reply.packing.compress = number, settings.compression != OFF
+            reply.packing.is_shared = True
             reply.packing.policy.CopyFrom(policy_message(state.policies.all[number]))
     if found is None:
         return reply
@@ -264,7 +265,11 @@ def _put(state: "SqliteState", at: At, request: pb.PutObjectRequest) -> Decision
     editor, reply = _editor(state, at, request), pb.ObjectOutcome(time_ns=at.time_ns)
     content = changes.Content(request.size_bytes, request.inode, extent_records(request.extents[:]))
     if request.HasField("pack"):
-        content = content._replace(pack=written_stripe(request.pack), session_id=request.caller.session_id)
+        content = content._replace(
+            pack=written_stripe(request.pack),
+            session_id=request.caller.session_id,
+            pack_offset_bytes=request.pack_offset_bytes,
+        )
     if request.begins_upload:
         reply.id = changes.begin_upload(editor, key, record)
     elif request.part:

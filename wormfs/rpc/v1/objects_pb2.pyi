@@ -122,14 +122,16 @@ class FindObjectReply(_message.Message):
     def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., record: _Optional[bytes] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., parts: _Optional[bytes] = ..., directory: _Optional[int] = ..., uid: _Optional[int] = ..., has_content: _Optional[bool] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., packing: _Optional[_Union[ObjectPacking, _Mapping]] = ...) -> None: ...
 
 class ObjectPacking(_message.Message):
-    __slots__ = ("policy_number", "policy", "compress")
+    __slots__ = ("policy_number", "policy", "compress", "is_shared")
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
     COMPRESS_FIELD_NUMBER: _ClassVar[int]
+    IS_SHARED_FIELD_NUMBER: _ClassVar[int]
     policy_number: int
     policy: _types_pb2.Policy
     compress: bool
-    def __init__(self, policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., compress: _Optional[bool] = ...) -> None: ...
+    is_shared: bool
+    def __init__(self, policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., compress: _Optional[bool] = ..., is_shared: _Optional[bool] = ...) -> None: ...
 
 class ListObjectsRequest(_message.Message):
     __slots__ = ("caller", "bucket", "scope", "kind", "prefix", "delimiter", "start", "after_id", "limit", "upload")
@@ -180,7 +182,7 @@ class ListObjectsReply(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[ListedObject, _Mapping]]] = ..., prefixes: _Optional[_Iterable[str]] = ..., next_start: _Optional[bytes] = ..., next_after_id: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., sizes_bytes: _Optional[_Iterable[int]] = ..., mtimes_ns: _Optional[_Iterable[int]] = ..., etags: _Optional[_Iterable[str]] = ..., owners: _Optional[_Iterable[str]] = ..., reduced: _Optional[_Iterable[bool]] = ...) -> None: ...
 
 class PutObjectRequest(_message.Message):
-    __slots__ = ("caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload", "pack", "call")
+    __slots__ = ("caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload", "pack", "call", "pack_offset_bytes")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     SCOPE_FIELD_NUMBER: _ClassVar[int]
@@ -197,6 +199,7 @@ class PutObjectRequest(_message.Message):
     BEGINS_UPLOAD_FIELD_NUMBER: _ClassVar[int]
     PACK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
+    PACK_OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     bucket: int
     scope: ObjectScope
@@ -213,7 +216,8 @@ class PutObjectRequest(_message.Message):
     begins_upload: bool
     pack: _types_pb2.Stripe
     call: str
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., record: _Optional[bytes] = ..., inode: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., upload: _Optional[str] = ..., part: _Optional[int] = ..., parts: _Optional[bytes] = ..., begins_upload: _Optional[bool] = ..., pack: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., call: _Optional[str] = ...) -> None: ...
+    pack_offset_bytes: int
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., record: _Optional[bytes] = ..., inode: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., upload: _Optional[str] = ..., part: _Optional[int] = ..., parts: _Optional[bytes] = ..., begins_upload: _Optional[bool] = ..., pack: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., call: _Optional[str] = ..., pack_offset_bytes: _Optional[int] = ...) -> None: ...
 
 class ObjectOutcome(_message.Message):
     __slots__ = ("id", "is_marker", "time_ns", "error")

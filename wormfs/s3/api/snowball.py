@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import trio
 
+from wormfs.core.content.packs import FILES_MAX
 from wormfs.core.errors import S3Error, WormError
 from wormfs.core.objects.documents import boolean, not_implemented
 from wormfs.core.objects.keys import check_key
@@ -20,7 +21,7 @@ from wormfs.fs.spools import Spool, new_spool
 from wormfs.s3.api.headers import SNOWBALL, STORED, check_headers, is_stored
 from wormfs.s3.api.writing import allow_write, check_has_length, new_record, new_request, store
 from wormfs.s3.archives import Archive, Entry
-from wormfs.s3.call import AT_ONCE, Call, denied, run_all
+from wormfs.s3.call import Call, denied, run_all
 from wormfs.s3.checksums import HEADER, checksum_headers
 from wormfs.s3.http.connection import Source
 from wormfs.s3.payload import Payload
@@ -30,6 +31,7 @@ from wormfs.s3.target import decoded
 
 ARCHIVE_MAX_BYTES = 512 << 20
 _BATCHED_MAX_BYTES = 256 << 10
+_BATCH_MAX_BYTES = 4 << 20
 _OPTION = f"{META}minio-snowball-"
 _RECORD = "minio.metadata."
 _OF_AN_ENTRY = ("x-amz-tagging", "x-amz-storage-class", "x-amz-object-lock-", "x-amz-server-side-encryption")
@@ -114,15 +116,18 @@ class _Extraction:
                 await self._put(key, entry, None)
 
     async def store(self, spool: Spool) -> None:
-        """Small entries are stored together, so that they share syncs. Of equal names, the last counts."""
+        """Small entries are stored together, and share packs and syncs. Of equal names, the last counts."""
         batch: dict[str, Callable[[], Awaitable[None]]] = {}
+        batch_bytes = 0
         async with aclosing(self._objects(spool)) as objects:
             async for key, entry in objects:
                 is_small = entry.size_bytes <= _BATCHED_MAX_BYTES
-                if key in batch or len(batch) == AT_ONCE or not is_small:
+                is_full = len(batch) == FILES_MAX or batch_bytes + entry.size_bytes > _BATCH_MAX_BYTES
+                if key in batch or is_full or not is_small:
                     await run_all(batch.values())
-                    batch.clear()
+                    batch, batch_bytes = {}, 0
                 if is_small:
+                    batch_bytes += entry.size_bytes
                     data = await Payload(entry.content, entry.size_bytes, {}, entry.size_bytes).read_all()
                     batch[key] = partial(self._put, key, entry, _Held(data))
                 else:

@@ -3,20 +3,17 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
+import trio
+
+from wormfs.client.content.pieces import Buffer
+from wormfs.client.content.shared_packs import PackPlace
 from wormfs.client.filesystem import Handle
-from wormfs.core.errors import (
-    BucketChangedError,
-    NoKeyError,
-    NotFoundError,
-    NotSupportedError,
-    S3Error,
-    StaleError,
-)
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.errors import BucketChangedError, NoKeyError, NotFoundError, S3Error
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
 from wormfs.core.objects.documents import not_implemented
 from wormfs.core.objects.records import ObjectRecord, pack_record
-from wormfs.fs.objects import POOL, inline_extents, pack_kind, unnamed_file, written_pack
+from wormfs.fs.objects import POOL, inline_extents, pack_kind, unnamed_file
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.s3.api.acls import has_acl_headers, owner_and_acl
@@ -37,6 +34,7 @@ from wormfs.s3.permit import Permit, allow
 from wormfs.s3.services import Bucket
 
 PUT_MAX_BYTES = 5 << 40
+_PLACE_KEPT_S = 1.0
 
 
 def check_encryption(headers: Mapping[str, str], bucket: Bucket) -> None:
@@ -126,9 +124,7 @@ async def store(
         request.size_bytes = payload.size_bytes
         await commit(call, permit, request, record._replace(etag=payload.etag, checksum=payload.checksum))
 
-    if payload.length_bytes is not None and payload.length_bytes <= INLINE_MAX_BYTES:
-        await _store_inline(permit, request, await payload.read_all(), finish)
-    elif not await _store_packed(permit, request, payload, finish):
+    if not await _store_short(permit, request, payload, finish):
         async with new_file(permit, request) as handle:
             while piece := await payload.next_piece():
                 await permit.client.write(handle, payload.size_bytes - len(piece), piece)
@@ -153,32 +149,67 @@ async def _store_inline(
                 raise
 
 
-async def _store_packed(
+async def _store_short(
     permit: Permit, request: pb.PutObjectRequest, payload: Payload, finish: Callable[[], Awaitable[None]]
 ) -> bool:
-    """Store an object as a pack, which takes one commit instead of four. False: the body was not read."""
+    """Store a body inline or in a pack, which takes one commit instead of four. False: it was not read."""
     size_bytes = payload.length_bytes
-    if request.part or size_bytes is None or size_bytes > MOUNT_PACKED_MAX_BYTES:
+    if size_bytes is None or size_bytes > (INLINE_MAX_BYTES if request.part else MOUNT_PACKED_MAX_BYTES):
         return False
-    kind = pack_kind(await _find_place(permit, request), permit.bucket.share, size_bytes)
-    if kind is None:
+    if size_bytes <= INLINE_MAX_BYTES:
+        small = await payload.read_all()
+        await (_store_inline if request.part else _store_packed)(permit, request, small, finish)
+        return True
+    place = await _find_place(permit, request)
+    if pack_kind(place, permit.bucket.share, size_bytes) is None:
         return False
-    data = POOL.acquire_at_least(size_bytes + STRIPE_SLACK_BYTES)
-    while payload.size_bytes < size_bytes:
-        piece = await payload.next_piece()
+    data = POOL.acquire_at_least(size_bytes)
+    while piece := await payload.next_piece():
         memoryview(data)[payload.size_bytes - len(piece) : payload.size_bytes] = piece
-    try:
-        async with written_pack(permit.client, kind, permit.bucket.root, data, size_bytes) as stripe:
-            request.pack.CopyFrom(stripe)
-            await finish()
-    except (StaleError, NotSupportedError):  # the policy or the session has changed, or a mount is too old
-        request.ClearField("pack")
-        async with new_file(permit, request) as handle:
-            await permit.client.write(handle, 0, memoryview(data)[:size_bytes])
-            await permit.client.flush(handle)
-            await finish()
+    await _store_packed(permit, request, memoryview(data)[:size_bytes], finish, place)
     POOL.release(data)
     return True
+
+
+async def _store_packed(
+    permit: Permit,
+    request: pb.PutObjectRequest,
+    data: Buffer,
+    finish: Callable[[], Awaitable[None]],
+    place: pb.FindObjectReply | None = None,
+) -> None:
+    """Store a checked body in a pack, if that pays and works."""
+
+    async def find_kind() -> PackKind | None:
+        return pack_kind(place or await _recent_place(permit, request), permit.bucket.share, len(data))
+
+    async def commit_at(packed: PackPlace | None) -> None:
+        if packed is not None:
+            request.pack.CopyFrom(packed.stripe)
+            request.pack_offset_bytes = packed.offset_bytes
+            await finish()
+            return
+        request.ClearField("pack")
+        if len(data) <= INLINE_MAX_BYTES:
+            await _store_inline(permit, request, bytes(data), finish)
+            return
+        async with new_file(permit, request) as handle:
+            await permit.client.write(handle, 0, data)
+            await permit.client.flush(handle)
+            await finish()
+
+    alone = place is not None and not place.packing.is_shared
+    await permit.client.shared_packs.store(data, permit.bucket.root, find_kind, commit_at, alone=alone)
+
+
+async def _recent_place(permit: Permit, request: pb.PutObjectRequest) -> pb.FindObjectReply:
+    """As `_find_place`, but many small objects in one directory share the question."""
+    places, directory = permit.bucket.places, request.key.rpartition(b"/")[0]
+    until_s, place = places.get(directory, (0.0, None))
+    if place is None or until_s <= trio.current_time():
+        place = await _find_place(permit, request)
+        places.put(directory, (trio.current_time() + _PLACE_KEPT_S, place))
+    return place
 
 
 def check_has_length(call: Call) -> None:

@@ -1,0 +1,182 @@
+"""Lets files share packs although each of their writers waits until its own is durable, as S3's do.
+
+This is group commit: files that arrive while a pack is being written go into the next one together. A lone
+writer never waits for others.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from math import inf
+from typing import NamedTuple
+
+import trio
+
+from wormfs.client.content.pack_builder import PackBuilder, WrittenPack
+from wormfs.client.content.pieces import Buffer
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MAX, FILES_MIN, has_space
+from wormfs.core.errors import InvalidError, NoKeyError, NotSupportedError, StaleError, WormError
+from wormfs.core.limits import INLINE_MAX_BYTES, PACK_WAIT_S
+from wormfs.rpc.v1 import types_pb2
+
+log = logging.getLogger(__name__)
+
+GATHER_S = 0.05
+"""The first file of a pack waits at most so long for others."""
+CROWDED_S = 0.25
+"""Small files wait for others for so long after there were enough of them for a pack."""
+ENOUGH_BYTES = 1 << 20
+"""A pack of this length does not wait for the one before."""
+PAUSE_S = 30.0
+"""After a pack has failed, small files go into the metadata for so long."""
+_REFUSALS = (StaleError, NotSupportedError, InvalidError, NoKeyError)
+"""The session, the policy or the key has changed, the pack is gone, or a program is too old for packs."""
+
+
+class PackPlace(NamedTuple):
+    """Where a durable pack has the bytes of a file."""
+
+    stripe: types_pb2.Stripe
+    offset_bytes: int
+
+
+@dataclass(slots=True)
+class _Batch:
+    contents: list[Buffer] = field(default_factory=list)
+    content_bytes: int = 0
+    users: int = 0  # files that may still be committed
+    is_used: bool = False
+    is_written: trio.Event = field(default_factory=trio.Event)  # or has failed, or was not worth it
+    pack: WrittenPack | None = None
+    error: WormError | None = None
+
+    @property
+    def is_worth_writing(self) -> bool:
+        return len(self.contents) >= FILES_MIN or self.content_bytes > INLINE_MAX_BYTES
+
+
+class SharedPacks:
+    """The packs of one session."""
+
+    def __init__(self, builder: PackBuilder, nursery: trio.Nursery) -> None:
+        self._builder = builder
+        self._nursery = nursery
+        self._filling: dict[PackKind, _Batch] = {}
+        self._changed = trio.lowlevel.ParkingLot()
+        self._small = 0  # files under way that could go into a pack, or into the metadata
+        self._arriving = 0  # files that are finding out their kind
+        self._writing = 0
+        self._crowded_until_s = self._paused_until_s = -inf
+
+    async def store(
+        self,
+        data: Buffer,
+        inode: int,
+        find_kind: Callable[[], Awaitable[PackKind | None]],
+        commit: Callable[[PackPlace | None], Awaitable[None]],
+        *,
+        alone: bool = False,
+    ) -> None:
+        """Put a file into a pack if that pays, and commit it. `inode`, `data`: as for PackBuilder.write.
+
+        `commit(None)` must store the file in another way; it also follows if the master refuses the place.
+        `alone`: the master takes no pack with several files. Raises what `commit` and PackBuilder raise.
+        """
+        is_long = len(data) > INLINE_MAX_BYTES
+        is_small = not is_long and len(data) >= FILE_MIN_BYTES
+        self._count(is_small)
+        try:
+            is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
+            kind = await self._kind(find_kind) if is_crowded or is_long else None
+            # A pack without parity is less safe than the metadata.
+            may_pack = kind is not None and (is_long or kind.has_parity)
+            if not (kind and may_pack and await self._pack(kind, data, inode, commit, alone=alone)):
+                await commit(None)
+        finally:
+            self._count(-is_small)
+
+    def _count(self, added: int) -> None:
+        if max(self._small, self._small + added) >= FILES_MIN:
+            self._crowded_until_s = trio.current_time() + CROWDED_S
+        self._small += added
+
+    async def _kind(self, find_kind: Callable[[], Awaitable[PackKind | None]]) -> PackKind | None:
+        self._arriving += 1
+        try:
+            return await find_kind()
+        finally:
+            self._arriving -= 1
+            self._changed.unpark_all()
+
+    async def _pack(
+        self,
+        kind: PackKind,
+        data: Buffer,
+        inode: int,
+        commit: Callable[[PackPlace], Awaitable[None]],
+        *,
+        alone: bool,
+    ) -> bool:
+        batch, is_long = self._join(kind, data, inode, alone=alone), len(data) > INLINE_MAX_BYTES
+        position = len(batch.contents) - 1
+        try:
+            with trio.move_on_after(inf if is_long else PACK_WAIT_S):
+                await batch.is_written.wait()
+            if batch.error is not None or not batch.is_written.is_set():
+                self._paused_until_s = trio.current_time() + PAUSE_S
+            with suppress(*_REFUSALS):
+                if batch.error is not None and is_long:
+                    raise type(batch.error)(batch.error.message)
+                if batch.pack is not None:
+                    await commit(PackPlace(batch.pack.stripe, batch.pack.offsets_bytes[position]))
+                    batch.is_used = True
+                    return True
+            return False
+        finally:
+            batch.users -= 1
+            self._give_up_unused(batch)
+
+    def _join(self, kind: PackKind, data: Buffer, inode: int, *, alone: bool) -> _Batch:
+        batch = None if alone else self._filling.get(kind)
+        if batch is None or not has_space(batch.content_bytes, len(data), kind.stripe_size_bytes, kind.k):
+            batch = self._filling[kind] = _Batch()
+            self._nursery.start_soon(self._write, kind, inode, batch)
+        batch.contents.append(data)
+        batch.content_bytes += len(data)
+        batch.users += 1
+        if alone or len(batch.contents) == FILES_MAX:
+            del self._filling[kind]
+        self._changed.unpark_all()
+        return batch
+
+    def _is_due(self, kind: PackKind, batch: _Batch) -> bool:
+        if self._filling.get(kind) is not batch or batch.content_bytes >= ENOUGH_BYTES:
+            return True
+        return batch.is_worth_writing and not self._writing and not self._arriving
+
+    async def _write(self, kind: PackKind, inode: int, batch: _Batch) -> None:
+        with trio.move_on_after(GATHER_S):
+            while not self._is_due(kind, batch):
+                await self._changed.park()
+        if self._filling.get(kind) is batch:
+            del self._filling[kind]
+        self._writing += 1
+        try:
+            if batch.is_worth_writing:
+                batch.pack = await self._builder.write(kind, inode, batch.contents)
+            elif self._small <= len(batch.contents):
+                self._crowded_until_s = -inf
+        except WormError as error:
+            log.info("a pack cannot be written: %s", error.message)
+            batch.error = error
+        finally:
+            self._writing -= 1
+            self._changed.unpark_all()
+            batch.is_written.set()
+        self._give_up_unused(batch)
+
+    def _give_up_unused(self, batch: _Batch) -> None:
+        if batch.pack is not None and not batch.users and not batch.is_used:
+            self._builder.give_up(batch.pack.stripe)
