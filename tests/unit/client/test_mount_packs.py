@@ -441,7 +441,7 @@ async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, 
         for inode in reversed(made):
             handle = await mount.open(inode, os.O_RDWR)
             assert mount.read_now(handle, 0, 1 << 20, bool) == (None if how else world.files[inode])
-            assert mount.read_now(handle, 1, 1 << 20, bool) is None
+            assert mount.read_now(handle, 1, 1 << 20, bool) == (None if how else world.files[inode][1:])
             await mount.write(handle, 5, b"new")
             assert mount.read_now(handle, 0, 1 << 20, bool) is None
             await mount.flush(handle)

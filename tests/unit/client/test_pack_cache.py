@@ -44,9 +44,14 @@ def test_shuffled_reads_of_more_packs_fetch_little_more_than_their_files():
     assert singles + wholes * FILES_OF_PACK < 1.1 * 60 * FILES_OF_PACK
 
 
+def test_a_sample_of_more_packs_than_fit_fetches_hardly_any_whole():
+    samples = [random.Random(seed).sample(range(50 * FILES_OF_PACK), 200) for seed in range(20)]
+    assert sum(read(PacksAhead(35 * PACK_BYTES), each)[1] for each in samples) < 10
+
+
 def test_a_scan_gets_whole_packs_and_keeps_no_more_than_the_limit():
     cache = PacksAhead(2 * PACK_BYTES)
-    assert read(cache, range(10 * FILES_OF_PACK)) == (30, 10)
+    assert read(cache, range(10 * FILES_OF_PACK)) == (28, 10)
     assert [pack for pack in range(10) if cache.get(pack) is not None] == [8, 9]
 
 

@@ -17,7 +17,8 @@ async def test_random_reads_fetch_little_more_than_their_bytes(tmp_path, monkeyp
         (inode,) = await photos(world, 1, 15 * MIB)
         lengths, get = [], world.node.store.get
         monkeypatch.setattr(world.node.store, "get", lambda *asked: lengths.append(asked[-1]) or get(*asked))
-        for at, length in [(5 * MIB - 50_001, 128 << 10), (6 * MIB + 700_001, MIB), (6 * MIB - 9, 300_000)]:
+        far = [(5 * MIB - 50_001, 128 << 10), (6 * MIB + 700_001, MIB), (6 * MIB - 9, 300_000)]
+        for at, length in [*far, (MIB, 64 << 10), (0, 16 << 10)]:
             handle = await world.other.open(inode, os.O_RDONLY)
             lengths.clear()
             assert await world.other.read(handle, at, length) == world.files[inode][at : at + length]

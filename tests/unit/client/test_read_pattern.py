@@ -37,3 +37,14 @@ def test_readahead_out_of_order_stays_sequential() -> None:
     pattern = ReadPattern()
     offsets = [0, 2 * _MIB, _MIB, 3 * _MIB]
     assert all(pattern.note(offset, _MIB) for offset in offsets)
+
+
+def test_a_first_read_beside_the_start_is_a_random_one() -> None:
+    assert not ReadPattern().note(_MIB, _PAGE)
+    assert not ReadPattern().note(_MIB, _MIB)
+
+
+def test_long_random_reads_that_come_near_each_other_are_no_run() -> None:
+    pattern, far = ReadPattern(), 100 * SEQUENTIAL_REACH_BYTES
+    assert not pattern.note(far, _MIB // 8)
+    assert not pattern.note(far + 2 * _MIB, _MIB // 8)

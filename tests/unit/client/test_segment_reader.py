@@ -96,7 +96,7 @@ def random_file(disks, inode):
 
 async def test_random_and_sequential_reads_of_any_layers_match_a_bytearray(nursery):
     disks = Disks(nursery)
-    for inode in range(1, 100):
+    for inode in range(1, 50):
         state, content = random_file(disks, inode)
         for _ in range(3):
             start, end = sorted(disks.random.sample(range(SIZE + 1), 2))

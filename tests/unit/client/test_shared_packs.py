@@ -72,6 +72,7 @@ async def new_bucket(tmp_path, monkeypatch):
     monkeypatch.setattr(shared_packs, "PACK_WAIT_S", 3600)
     async with space_world(tmp_path) as world:
         machine = world.node.machine
+        machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), Policy(2, 1, 1 << 20)))
         at = At(machine.sequence + 1, machine.now_ns())
         machine.change(lambda state: decide_create_bucket(state, at, "bucket", "", None, object_lock=False))
         yield Bucket(world, machine.read(lambda state: state.names.get(ROOT_INODE, b"bucket")))

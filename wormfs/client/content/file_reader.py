@@ -14,7 +14,7 @@ from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
-from wormfs.core.limits import JOINED_PATCHES_MAX
+from wormfs.core.limits import JOINED_PATCHES_MAX, MOUNT_PACKED_MAX_BYTES
 from wormfs.core.model.patches import is_pack
 from wormfs.core.model.stripes import StripeRange
 from wormfs.rpc.v1 import types_pb2
@@ -25,6 +25,10 @@ SEQUENTIAL_READS = 3
 """After a jump, small reads count as sequential from the third on: random reads may be close by chance."""
 WHOLE_STRIPE_READ_BYTES = 96 * 1024
 """Stripes of up to this length are always fetched whole. Longer reads count as sequential sooner."""
+REORDERED_READS = 4
+"""Such a longer read must lie within so many of its lengths from the expected offset."""
+PEEK_BYTES = 32 * 1024
+"""A program that has read no more of a long file may want only its header, as file(1) does."""
 OPTIMISTIC_TRIES = 4
 LOCKED_TRIES = 16
 
@@ -48,15 +52,20 @@ class ReadPattern:
 
     def is_near(self, offset_bytes: int) -> bool:
         """Whether a read there may continue the last one."""
+        if not self.next_offset_bytes:  # the first read
+            return not offset_bytes
         return abs(offset_bytes - self.next_offset_bytes) <= SEQUENTIAL_REACH_BYTES
 
     def note(self, offset_bytes: int, length_bytes: int) -> bool:
         """Record a read; return whether it continues a sequential run."""
-        near = self.is_near(offset_bytes)
+        near, distance_bytes = self.is_near(offset_bytes), abs(offset_bytes - self.next_offset_bytes)
         self.run_bytes = self.run_bytes + length_bytes if near else 0
         self._near_reads = self._near_reads + 1 if near else 0
         self.next_offset_bytes = max(offset_bytes + length_bytes, self.next_offset_bytes if near else 0)
-        return near and (length_bytes >= WHOLE_STRIPE_READ_BYTES or self._near_reads >= SEQUENTIAL_READS)
+        if self._near_reads >= SEQUENTIAL_READS:
+            return True
+        is_long = length_bytes >= WHOLE_STRIPE_READ_BYTES
+        return near and is_long and distance_bytes <= REORDERED_READS * length_bytes
 
 
 class FileReader:
@@ -142,6 +151,7 @@ class FileReader:
         index, start, end = part.index, part.start_bytes, part.end_bytes
         if sequential:
             self.read_ahead(state, index, pattern)
+            sequential = pattern.run_bytes > PEEK_BYTES or state.size_bytes <= MOUNT_PACKED_MAX_BYTES
         is_cached = self._cache.get(state.inode, index, state.map_version) is not None
         wanted = [None] if is_cached else _worth_caching(state, part, sequential)
         for bare in wanted:
@@ -209,7 +219,7 @@ class FileReader:
         if pattern.looked_ahead == (index, window, state.map_version):
             return
         pattern.looked_ahead = index, window, state.map_version
-        absent = {}
+        absent: dict[tuple[int, int, int], tuple[int, types_pb2.Stripe | None]] = {}
         for ahead in range(index + 1, index + window + 1):
             if not absent and ahead > index + window // 2 + 1:
                 return

@@ -21,11 +21,13 @@ PACKS_MAX = 1024
 FETCH_SCORE = 16
 NEXT_SCORE = 6
 """A read that begins where the last one of its pack ended counts so much; any other read counts 1."""
-FITTING_READS = 32
+FITTING_READS = 16
 FITTING_SCORE = 3
 """After FITTING_READS reads without an eviction the packs in use fit into the cache, and this score will do.
 
 Random reads of more packs evict all the time. They would lose each pack before it has paid."""
+NEW_PACK_READS = 3
+"""Each new pack takes back so many of these reads: while new ones turn up often, many more will."""
 LONG_READ_BYTES = 384 << 10
 """Such reads do not count: fetching their bytes again would cost more than the saved requests."""
 PREFETCHES_MAX = 4
@@ -105,8 +107,8 @@ class PacksAhead:
 
     def _add(self, stripe: types_pb2.Stripe) -> _Pack:
         pack = _Pack(stripe.length_bytes)
-        if self._packs.put(stripe.stripe_id, pack):
-            self._fitting_reads = 0
+        has_evicted = self._packs.put(stripe.stripe_id, pack)
+        self._fitting_reads = 0 if has_evicted else max(0, self._fitting_reads - NEW_PACK_READS)
         return pack
 
     def is_due(self, stripe_id: int, start_bytes: int) -> bool:
