@@ -203,3 +203,14 @@ def test_a_huge_directory_is_swept_once():
     sweeps = Sweeps(16 * MIB)
     assert len(sweep(sweeps, 0, 0, 1000, ends=False, hits=1)) == 64
     assert sweep(sweeps, 100 * PERIOD_S, 0, 1000) == []
+
+
+def test_a_long_walk_requests_the_next_trees_once_and_as_soon_as_it_uses_the_last_ones() -> None:
+    scans = Scans()
+    _, plan = misses_until_a_plan(scans, TREES)
+    places = []
+    for _ in range(5):
+        use = fetch(scans, plan, TREES)
+        ((place, plan),) = [(at, made) for at in range(use.count) if (made := scans.answered(use))]
+        places.append(place)
+    assert places == [15, 31, 63, 0, 0]

@@ -8,6 +8,7 @@ A page is added to the tables by name and by inode only when a search needs it. 
 searched, because the kernel gets the whole page.
 """
 
+import stat
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
@@ -72,7 +73,7 @@ class Page:
     ) -> None:
         self.directory = directory
         self.after = b""  # the name that it follows
-        self.entries = tuple(reply.entries)
+        self.entries = tuple(reply.entries[:])  # without the slice, iteration is slower
         self.end = reply.end  # nothing follows
         self.size_bytes = reply.ByteSize()
         self.changes: _Changes | None = changes  # None: the page is in the tables, which are updated
@@ -177,6 +178,10 @@ class FetchedAhead:
     def by_inode(self, inode: int) -> Fetched | None:
         """Find an entry of an inode; None if it is not cached."""
         if self._loose:
+            # A walk asks for each directory, and for no file. A newer page may add a file's content.
+            found = self._alive(self._inodes.get(inode))
+            if found is not None and stat.S_ISDIR(found.entry.mode):
+                return found
             self._tabulate()
         return self._alive(self._inodes.get(inode))
 

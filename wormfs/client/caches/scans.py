@@ -47,6 +47,7 @@ class Use:
     used: int = 0
     opened: int = 0
     judged: bool = False
+    is_followed: bool = False  # what comes after it was requested
 
 
 @dataclass(slots=True)
@@ -123,9 +124,15 @@ class Scans:
         use.opened += opening
         if opening:
             self._opens_in(use.directory)
-        if use.judged or use.used * 2 < use.count:
+        if use.judged:
             return None
-        self._judge(use)
+        if use.used * 2 >= use.count:
+            self._judge(use)
+        elif use.directory != TREES or self._seen(TREES).names < NAMES_MAX:
+            return None  # in a long walk the master needs all the time that the program spends on a tree
+        if use.is_followed:
+            return None
+        use.is_followed = True
         return self._plan(self._seen(use.directory), with_content=use.opened > 0)
 
     def _judge(self, use: Use) -> None:

@@ -96,7 +96,7 @@ def _listed(state: "SqliteState", request: fs.ReadDirRequest) -> Iterable[int]:
 def _described_by_listing(request: fs.ReadDirRequest, reply: fs.ReadDirReply) -> Iterable[int]:
     if not request.want_attributes:
         return (request.inode,)
-    return (request.inode, *[entry.attributes.inode for entry in reply.entries])
+    return (request.inode, *[entry.inode for entry in reply.entries[:]])
 
 
 def _leave_out_written(
@@ -122,10 +122,11 @@ READ_DIR = Operation(
 
 
 def _described_by_tree(_: md.ReadTreeRequest, reply: md.ReadTreeReply) -> Iterable[int]:
+    described = []
     for listing in reply.listings:
-        yield listing.inode
-        for entry in listing.page.entries:
-            yield entry.inode
+        described.append(listing.inode)
+        described += [entry.inode for entry in listing.page.entries[:]]
+    return described
 
 
 def _leave_out_with_written(

@@ -32,6 +32,7 @@ class SqliteNames:
         self._execute = connection.execute
         self._inodes = inodes
         self._whole: dict[int, dict[bytes, int] | None] = {}  # by directory; None: it has too many names
+        self._is_listing_stored = False  # the last listing was not in memory; in a walk the next is neither
         self._cached = 0  # no fewer than the directories and names in `_whole`
         self.changes: defaultdict[int, list[NameChange]] = defaultdict(list)
         """By inode, since totals.py took its notes last."""
@@ -117,6 +118,8 @@ class SqliteNames:
 
     def listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         """Names behind `after` in byte order, with their inodes' rows."""
+        if parent < MADE_UP and self._is_listing_stored:
+            return self._stored_listing(parent, after, limit)
         cached = self._inodes.cached if parent < MADE_UP else self._inodes.get
         page = []
         for name, inode in self.page(parent, after, limit):
@@ -146,4 +149,6 @@ class SqliteNames:
             "WHERE e.parent = ? AND e.name > ? ORDER BY e.name LIMIT ?",
             (parent, after, limit),
         )
-        return [(row[0], tuple.__new__(Inode, row[1:])) for row in rows]
+        page = [(row[0], tuple.__new__(Inode, row[1:])) for row in rows]
+        self._is_listing_stored = bool(page) and self._inodes.cached(page[-1][1].inode) is None
+        return page
