@@ -74,8 +74,10 @@ def add_patches(view: StateView, change: ContentChange, patches: Sequence[RangeP
     row, removed, put = change.inode, [], []
     size, allocated = row.stripe_size_bytes, row.allocated_bytes
     for index, packed in patches:
-        removed += view.content.extent_spans(row.inode, index * size, (index + 1) * size)
-        old = view.content.patches(row.inode, index, index + 1).get(index, b"")
+        old = b""
+        if row.allocated_bytes:  # a new file has nothing to look for
+            removed += view.content.extent_spans(row.inode, index * size, (index + 1) * size)
+            old = view.content.patches(row.inode, index, index + 1).get(index, b"")
         put.append(RangePatches(index, old + packed))
         allocated += patched_bytes(packed)
     after = row._replace(allocated_bytes=allocated - sum([span.length_bytes for span in removed]))
