@@ -290,6 +290,9 @@ hosting:
 # How long a mount may trust its caches without word from the master; also how long operations can
 # pause after a mount or the master died.
 lease: 6s
+# Memory for the most used pages of the metadata. 0: 1/256 of the memory that the node may use, from 16MiB
+# to 1GiB.
+metadata_cache: 0
 # A node silent for so long is offline: nothing new is written to it.
 silent_after: 3s
 # SIGTERM: how long requests under way, and commits of what gRPC clients wrote, may take to end.

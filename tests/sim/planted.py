@@ -101,7 +101,7 @@ def _keep_what_was_not_committed(replica: Replica) -> None:
     replica.keeper.source = replica.log
 
 
-def _commit_or_not(keeper: Any) -> None:
+async def _commit_or_not(keeper: Any, _: object = None) -> None:
     with suppress(sqlite3.Error):
         keeper.state.commit()
 
@@ -287,7 +287,7 @@ PLANTED: dict[str, Bug] = {
         faults.UNLINK_COMES_LATE,
     ),
     "a failed commit changes nothing": Bug(
-        StateKeeper, "commit", _commit_or_not, NAMES, faults.MASTERS_DISK_FULL
+        StateKeeper, "_commit_apart", _commit_or_not, NAMES, faults.MASTERS_DISK_FULL
     ),
     "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, NAMES, faults.MASTERS_DISK_FULL),
     "entries adopted behind a gap": Bug(

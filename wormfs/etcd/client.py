@@ -105,6 +105,17 @@ class EtcdClient:
         """End running calls and watches, which then raise UnavailableError, and the connections."""
         self._endpoints.close()
 
+    @property
+    def options(self) -> EtcdOptions:
+        """As they are now."""
+        return self._options
+
+    def twin(self) -> "EtcdClient":
+        """A client with the same options, for another thread. Raises ConfigError."""
+        made = EtcdClient(self._options)
+        made.avoid(self._endpoints.avoided)
+        return made
+
     def use_tls(self, tls: TlsFiles | None) -> None:
         """Connect with these files from now on. Connections that work stay as they are."""
         self._options = replace(self._options, tls=tls)

@@ -320,6 +320,12 @@ class Nodes:
         ]
         return is_slow(disk.slowness, others, was_slow=was_slow)
 
+    def excuse(self, pause_s: float) -> None:
+        """The master was held up for so long, and could hear nobody: that is no silence of the nodes."""
+        now_s = self._clock_s()
+        for life in self._nodes.values():
+            life.heard_s = min(now_s, life.heard_s + pause_s)
+
     def sweep(self) -> None:
         """Suspect silent nodes, and mark them offline when the silence lasts; called a few times a second."""
         now_s = self._clock_s()

@@ -76,6 +76,7 @@ class Requests:
     def handler(self, operation: Operation[Any, Any]) -> Any:
         """The function that serves an operation."""
         perform = self._perform
+        machine = self._machine
         leases = self._leases
         admission = self._admission
         connection_of = self._admission.connections.get
@@ -85,6 +86,8 @@ class Requests:
         async def handle(context: RequestContext, request: Any, _: DataBuffer | None) -> Any:
             if writes is not None and writes(request):
                 authorize(context.principal, Permission.WRITE)
+            if machine.may_block():
+                await machine.prepare(request)
             session = request.caller.session_id
             connection = context.connection
             # Requests over gRPC have neither connection nor session; all others have both.

@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from wormfs.metadata import page_checksums
+from wormfs.metadata.background_writes import StateConnection
 from wormfs.metadata.inline_checks import inline_damage
 
 CHECKED_AT_START_MAX_BYTES = 64 << 20
@@ -42,7 +43,12 @@ def connect_first(path: Path, *, needs_sums: bool = True) -> sqlite3.Connection:
     """Open or make a database that nobody has open, with page checksums. Raises sqlite3.Error, OSError."""
     page_checksums.prepare(path, needs_sums=needs_sums)
     return sqlite3.connect(
-        _uri(path, "rwc"), uri=True, isolation_level=None, check_same_thread=False, cached_statements=256
+        _uri(path, "rwc"),
+        uri=True,
+        isolation_level=None,
+        check_same_thread=False,
+        cached_statements=256,
+        factory=StateConnection,
     )
 
 

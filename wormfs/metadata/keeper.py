@@ -44,6 +44,7 @@ from wormfs.metadata.space_keeper import REMEDY, SpaceKeeper
 from wormfs.metadata.state import files as state_files
 from wormfs.metadata.state import guarded
 from wormfs.metadata.state.sqlite_state import SqliteState, move_wal, wal_reaches
+from wormfs.metadata.warming import Warmer
 from wormfs.system import damage, descriptors
 from wormfs.system.worker import NodeWorker
 
@@ -51,6 +52,7 @@ COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""
 SYNC_INTERVAL_S = 0.5
 CARE_INTERVAL_S = 1.0
+WARM_INTERVAL_S = 1.0
 CHECK_INTERVAL_S = 3600.0
 """How often the keeper asks whether the checks of large files are due."""
 CARE_DESCRIPTORS = 16
@@ -73,7 +75,7 @@ REPORT_S = 2.0
 """A master whose scrub has found damage steps down so much later, so that its report gets out."""
 WAL_MAX_BYTES = 8 << 20
 WAL_PASSES = 3
-"""Each pass of the thread moves what came during the one before, so little is left for the event loop."""
+"""Each pass of the thread moves what came during the one before, so commands wait for little."""
 T = TypeVar("T")
 _NO_COPIES = "no disk holds the metadata log: bring a metadata disk back, and start the node again"
 logger = logging.getLogger(__name__)
@@ -102,6 +104,9 @@ class StateKeeper:
         self._read_failed = False  # that is why it needs a peer; the next read may succeed
         self._log = log
         self._guard = log.guard
+        self._identity = (0, 0)  # device and inode of the state's file
+        self._committing = trio.Lock()
+        self._warmer = Warmer()
         self._must_leave = False  # the disk of the state hung, or is slow
         self._no_leaving_before_s = 0.0
         self._leave_pause_s = LEAVE_PAUSE_MIN_S
@@ -225,6 +230,12 @@ class StateKeeper:
     def copy_disks(self) -> list[Path]:
         """Disk folders that hold whole copies of log and checkpoints now."""
         return self._log.copy_disks()
+
+    @property
+    def devices(self) -> set[int]:
+        """st_dev of the disks with log or state. Any thread may ask."""
+        segments = [copy.segment for copy in self._log.copies.all]
+        return {self._identity[0], *(segment.device for segment in segments if segment)}
 
     @property
     def copies_wanted(self) -> int:
@@ -567,6 +578,7 @@ class StateKeeper:
         try:
             try:
                 self._require_space()
+                await self.commit_when_settled()  # so little is left for the commit in the event loop
                 async with self.source.settled():
                     self._log.begin_segment()
                     self.commit()
@@ -607,6 +619,9 @@ class StateKeeper:
                 "metadata-scrub",
                 "verifies the metadata's files",
             )
+            nursery.start_soon(
+                self._every, WARM_INTERVAL_S, self._warm, "state-cache", "reads the state into memory"
+            )
             task_status.started()
 
     async def _every(
@@ -626,10 +641,27 @@ class StateKeeper:
     async def commit_when_settled(self) -> None:
         """Wait until no entry in the state can be taken back, and commit the state. See `commit`."""
         if self._state is not None:
-            async with self.source.settled():
+            async with self._committing, self.source.settled():
                 if self._state is not None:
-                    self.commit()
+                    await self._commit_apart()
         await trio.lowlevel.checkpoint()
+
+    async def _commit_apart(self, then: Callable[[], None] | None = None) -> None:
+        """As `commit`, in a thread, which also calls `then`. The caller holds `_committing`."""
+        state = self.state
+        if state.is_rolled_back or not (then or state.connection.in_transaction):
+            self.commit()
+            return
+        try:
+            with self._rebuilt_after_bug():
+                await guarded.commit_apart(self._guard, self.disk, state, then)
+        except (sqlite3.Error, DiskHangError) as error:
+            if self._state is state:  # else a user of the state has met the error first
+                self.rebuild_state(error)
+
+    async def _warm(self) -> None:
+        if self._state is not None and not self._guard.hangs(self.disk):
+            await self._warmer.warm(state_files.state_path(self.disk))
 
     async def _sync(self) -> None:
         await self._log.wait_durable(self._log.last_sequence)
@@ -760,7 +792,7 @@ class StateKeeper:
         return True
 
     async def _move_wal(self) -> None:
-        """Move the write-ahead log into the database: the bulk in a thread, the rest here."""
+        """Move the write-ahead log into the database: the bulk while commands go on, then the rest."""
         disk, path = self.disk, state_files.state_path(self.disk)
         space = self.space.budget.space_of(self.disk)
         is_tight = space is not None and space.headroom_bytes < 8 * self._log.segment_bytes
@@ -774,11 +806,19 @@ class StateKeeper:
         for _ in range(WAL_PASSES):
             await self.commit_when_settled()
             await self._guard.in_thread([disk], move_wal, path)
-        async with self.source.settled():
-            self.commit()
-        restart = partial(self.state.restart_write_ahead_log, truncate=is_tight)
-        try:
-            guarded.write(self._guard, self.disk, self.state, restart)
-        except DiskHangError as error:
-            self.rebuild_state(error)
+        failed: list[sqlite3.Error] = []
+
+        def restart() -> None:
+            try:
+                state.restart_write_ahead_log(truncate=is_tight)
+                if not is_tight:
+                    state.begin_write_ahead_log()
+            except sqlite3.Error as error:  # the state is whole all the same
+                failed.append(error)
+
+        async with self._committing, self.source.settled():
+            state = self.state
+            await self._commit_apart(restart)
+        if failed:
+            raise failed[0]
         self._wal_moved_at = self.state.head.applied

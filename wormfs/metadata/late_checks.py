@@ -20,8 +20,8 @@ from wormfs.metadata.log import checkpoints, increments
 from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.disks import checkpoint_path, segments
 from wormfs.metadata.log.embedded import EmbeddedLog
-from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.metadata.state.files import state_path
+from wormfs.metadata.warming import open_descriptors
 from wormfs.system.descriptors import is_shortage
 from wormfs.system.machine import kernel_id
 
@@ -89,13 +89,10 @@ async def log_problem(log: EmbeddedLog) -> str:
 
 
 def _drop_cached_state(path: Path) -> None:
-    """As `_drop_cached`, through SQLite's own descriptors: closing another one would release its locks."""
-    with suppress(OSError):
-        wanted = {each.resolve() for each in (path, wal_path(path), sums_path(path))}
-        for link in Path("/proc/self/fd").iterdir():
-            with suppress(OSError):
-                if link.readlink() in wanted:
-                    os.posix_fadvise(int(link.name), 0, 0, os.POSIX_FADV_DONTNEED)
+    """As `_drop_cached`."""
+    for descriptor in open_descriptors(path):
+        with suppress(OSError):
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def _drop_cached(disks: list[Path]) -> None:

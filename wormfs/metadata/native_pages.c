@@ -24,7 +24,7 @@ enum { INDEX_SALT_AT = 32, INDEX_MOVED_AT = 128 }; /* https://www.sqlite.org/wal
 
 /* --- SQLite's stable interface: https://www.sqlite.org/c3ref/vfs.html and io_methods.html ----------------- */
 
-enum { OK = 0, CORRUPT = 11, FULL = 13, CANTOPEN = 14 };
+enum { OK = 0, INTERRUPT = 9, CORRUPT = 11, FULL = 13, CANTOPEN = 14 };
 enum { IOERR_READ = 266, IOERR_SHORT_READ = 522, IOERR_WRITE = 778, IOERR_FSYNC = 1034 };
 enum { OPEN_MAIN_DB = 0x100, OPEN_WAL = 0x80000 };
 
@@ -60,10 +60,12 @@ typedef struct {
     int (*set_system_call)(Vfs *, const char *, void *);
 } VfsVersion3;
 
-/* --- reads that do not wait for the disk: state/guarded.py ------------------------------------------------ */
+/* --- reads that do not wait for the disk: cold_pages.py --------------------------------------------------- */
 
 static __thread PyObject *read_uncached;
-static __thread int disk_hangs;
+static __thread int refusal; /* the result for SQLite if the last read was not made; else OK */
+
+static __thread int is_reading_page; /* other reads would turn an interruption into an I/O error */
 
 static ssize_t guarded_pread(int descriptor, void *buffer, size_t length, int64_t offset)
 {
@@ -75,14 +77,16 @@ static ssize_t guarded_pread(int descriptor, void *buffer, size_t length, int64_
             PyGILState_STATE gil = PyGILState_Ensure();
             int collected = PyGC_Disable(); /* a finalizer must not use the connection in the midst of a read */
             PyObject *result = PyObject_CallFunction(read_uncached, "inL", descriptor, length, (long long)offset);
-            disk_hangs = result == Py_False;
+            refusal = result == Py_False ? CORRUPT : OK; /* see `damaged` */
+            if (result == Py_None && is_reading_page)
+                refusal = INTERRUPT;
             if (!result)
                 PyErr_Clear();
             Py_XDECREF(result);
             if (collected)
                 PyGC_Enable();
             PyGILState_Release(gil);
-            if (disk_hangs)
+            if (refusal)
                 return errno = ETIMEDOUT, -1;
         }
     }
@@ -169,21 +173,29 @@ static int damaged(Checked *self, int64_t offset)
     return CORRUPT;
 }
 
-static int read_page(File *file, char *page, int64_t offset)
+static int read_and_check(File *file, char *page, int64_t offset)
 {
     static const char zeros[PAGE_BYTES];
     Checked *self = checked(file);
     uint64_t stored = 0;
-    disk_hangs = 0;
+    refusal = OK;
     int result = self->plain->read(file, page, PAGE_BYTES, offset);
     if (result != OK && result != IOERR_SHORT_READ)
-        return disk_hangs ? CORRUPT : result; /* see `damaged` */
+        return refusal ? refusal : result;
     if (TEMP_FAILURE_RETRY(guarded_pread(self->sums, &stored, sizeof stored, checksum_at(self, offset))) < 0)
-        return disk_hangs ? CORRUPT : IOERR_READ;
+        return refusal ? refusal : IOERR_READ;
     if (stored == checksum_of(page))
         return OK;
     int was_never_written = !stored && !self->is_wal && !memcmp(page, zeros, PAGE_BYTES);
     return was_never_written ? result : damaged(self, offset);
+}
+
+static int read_page(File *file, char *page, int64_t offset)
+{
+    is_reading_page = 1;
+    int result = read_and_check(file, page, offset);
+    is_reading_page = 0;
+    return result;
 }
 
 static int checked_read(File *file, void *buffer, int length, int64_t offset)

@@ -24,6 +24,7 @@ from wormfs.core.errors import (
 )
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import prefix_end
+from wormfs.metadata.cold_pages import is_cold
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import pointers
@@ -43,6 +44,8 @@ from wormfs.system.durable import fsync_folder
 
 REPLICA_COPIES = 2
 """How many disks of a node hold its replica; other nodes hold replicas, too. One fast disk may be enough."""
+TURN_ENTRIES, COLD_TURN_ENTRIES = 64, 4
+"""So many entries are applied without a pause: the node also serves chunks, and sends heartbeats."""
 
 
 class TrimmedError(DataLossError):
@@ -131,10 +134,22 @@ class Replica:
                 self._resting.set()
             await self._installed.wait()  # only install() ends a keeper's run without a cancellation here
 
-    def apply_batch(self, value: bytes) -> None:
+    async def apply_batch(self, value: bytes) -> None:
         """Apply the new entries of a batch in etcd's format. Raises as apply()."""
         batch = read_batch(value)
-        self.apply_entries(batch.first_sequence, batch.entries)
+        await self.apply_in_turns(batch.first_sequence, batch.entries)
+
+    async def apply_in_turns(self, first_sequence: int, entries: Sequence[bytes]) -> None:
+        """As `apply_entries`, while other tasks go on."""
+        at = max(0, self.sequence + 1 - first_sequence)
+        while at < len(entries):
+            if not self.keeper.is_lost:
+                await self.keeper.state.background.wait()
+            end = at + (COLD_TURN_ENTRIES if is_cold() else TURN_ENTRIES)
+            self.apply_entries(first_sequence + at, entries[at:end])
+            at = end
+            if at < len(entries):
+                await trio.lowlevel.checkpoint()
 
     def apply_entries(self, first_sequence: int, entries: Sequence[bytes]) -> None:
         """Apply those committed entries that are new. Raises as apply()."""
@@ -191,7 +206,7 @@ class Replica:
             try:
                 for found in page.kvs:
                     try:
-                        self.apply_batch(found.value)
+                        await self.apply_batch(found.value)
                     except DamagedBatchError as error:
                         damage.note(self._disks[0], error.message)
                         await self._apply_sound_copy(client, found.key)
@@ -214,7 +229,7 @@ class Replica:
         for endpoint in client.addresses:
             with suppress(UnavailableError, DamagedBatchError):
                 for found in (await client.range_at(endpoint, key)).kvs:
-                    self.apply_batch(found.value)
+                    await self.apply_batch(found.value)
                     return
         raise TrimmedError(
             f"entry {self.sequence + 1} is damaged in etcd: this replica needs another one's checkpoint",

@@ -334,7 +334,13 @@ class MasterRole:
         await mind_cas(self._machine)
 
     async def _sweep(self) -> None:
+        last_s = trio.current_time()
+
         def sweep() -> None:
+            nonlocal last_s
+            late_s, last_s = trio.current_time() - last_s - SWEEP_S, trio.current_time()
+            if late_s > SWEEP_S:
+                self.nodes.excuse(late_s)
             self.nodes.sweep()
             with suppress(UnavailableError, NoSpaceError):  # then the next sweep makes the key
                 self._machine.cluster.renew_capability_key(self._machine.now_ns())

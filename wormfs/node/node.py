@@ -18,6 +18,7 @@ from wormfs.discovery.search import note_found
 from wormfs.metadata.log.pointers import refuse_outdated
 from wormfs.metadata.log.salvage import RepairNeedsSpaceError
 from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.warming import choose_cache_bytes
 from wormfs.node.children.s3_processes import keep_s3_running
 from wormfs.node.children.supervision import keep_admin_running
 from wormfs.node.chunks.disks import FORGET, NodeDisks
@@ -71,6 +72,7 @@ async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> Non
 
 
 async def _run_once(config: NodeConfig, hosting: NodeHosting) -> None:
+    choose_cache_bytes(config.metadata_cache_bytes)
     restore_small_files(config)
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config)

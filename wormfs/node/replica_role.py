@@ -38,6 +38,7 @@ from wormfs.metadata.log.election import Mastership, campaign, current_leader
 from wormfs.metadata.log.etcd import EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.replica_table import ReplicaTable
+from wormfs.metadata.log.stand_in import standing_in
 from wormfs.metadata.replica import Replica, TrimmedError, read_floor
 from wormfs.node.master_role import MasterRole
 from wormfs.node.not_master import naming, say_goodbye, serve_as_not_master
@@ -363,7 +364,8 @@ class ReplicaRole:
         if mastership is None:
             return
         try:
-            await self._lead(mastership)
+            with standing_in(mastership, self._client, lambda: replica.keeper.devices):
+                await self._lead(mastership)
         except* TrimmedError as group:
             log.warning("%s", group.exceptions[0])  # the next round fetches a checkpoint
         finally:

@@ -323,6 +323,7 @@ class NodeConfig:
     disk_health: DiskHealthConfig = section(DiskHealthConfig)  # noqa: RUF009
     hosting: HostingConfig = section(HostingConfig)  # noqa: RUF009
     lease_s: float = setting(duration(1, 60), default=6.0)
+    metadata_cache_bytes: int = setting(size(0, 1 << 40), default=0)
     silent_after_s: float = setting(duration(1, 600), default=3.0)
     drain_s: float = setting(duration(0, 600), default=10.0)
     repair_after_s: float = setting(duration(1, 30 * 86400), default=300.0)

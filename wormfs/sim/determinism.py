@@ -25,7 +25,7 @@ from typing import Any
 import trio
 from trio._core import _run as trio_run
 
-from wormfs.metadata import keeper, space_keeper
+from wormfs.metadata import cold_pages, keeper, space_keeper
 from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.rpc import stream_server
 from wormfs.sim.processes import current_process
@@ -35,7 +35,12 @@ from wormfs.store.disk_threads import DiskThreads
 from wormfs.system import clocks
 
 THREAD_MAX_S = 0.02
-MAINTENANCE_INTERVALS_S = {"COMMIT_INTERVAL_S": 0.7, "SYNC_INTERVAL_S": 1.1, "CARE_INTERVAL_S": 3.0}
+MAINTENANCE_INTERVALS_S = {
+    "COMMIT_INTERVAL_S": 0.7,
+    "SYNC_INTERVAL_S": 1.1,
+    "CARE_INTERVAL_S": 3.0,
+    "WARM_INTERVAL_S": 3600.0,
+}
 """The keeper's duties, less often than on a node: simulated hours pass in minutes."""
 
 
@@ -102,6 +107,7 @@ def deterministic(seed: int) -> Iterator[None]:
             (clocks, "time", machine_time),
             (keeper, "time", SimpleNamespace(monotonic=trio.current_time)),
             (space_keeper, "time", SimpleNamespace(monotonic=trio.current_time)),
+            (cold_pages, "COLD_S", 0.0),  # the kernel's cache is not simulated
             (stream_server, "perf_counter", trio.current_time),
             (DiskThreads, "run", staticmethod(in_no_thread)),
             (chunk_store, "perf_counter", trio.current_time),

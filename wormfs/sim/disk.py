@@ -186,7 +186,7 @@ def faked_disks(disks: list[SimDisk]) -> Iterator[None]:
             raise _no_space(path)
 
     sync, open_segment = SegmentFile.sync, LogCopy.open_segment
-    write_copy_list, commit = LogCopy.write_copy_list, SqliteState.commit
+    write_copy_list, commit = LogCopy.write_copy_list, SqliteState.commit_flushed
 
     def sync_noted(segment: SegmentFile) -> None:
         sync(segment)
@@ -209,7 +209,6 @@ def faked_disks(disks: list[SimDisk]) -> Iterator[None]:
         path = Path(state.connection.execute("PRAGMA database_list").fetchone()[2])
         disk = holding(path)
         if disk is not None and disk.is_full and state.connection.in_transaction:
-            state.flush()
             state.connection.execute("ROLLBACK")  # as SQLite does by itself
             raise sqlite3.OperationalError("database or disk is full")
         commit(state)
@@ -225,7 +224,7 @@ def faked_disks(disks: list[SimDisk]) -> Iterator[None]:
         (SegmentFile, "sync", sync_noted),
         (LogCopy, "open_segment", open_with_space),
         (LogCopy, "write_copy_list", write_with_space),
-        (SqliteState, "commit", commit_with_space),
+        (SqliteState, "commit_flushed", commit_with_space),
         (spare_disks, "free_bytes", free_bytes),
         (Disk, "_measure_space", measure_space),
     )

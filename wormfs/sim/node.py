@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -257,6 +257,7 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
     fakes: tuple[tuple[Any, str, Any], ...] = (
         (replica_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
         (standing_role, "EtcdClient", lambda _: SimEtcdClient(etcd, current_process())),
+        (replica_role, "standing_in", lambda *_: nullcontext()),  # simulated disks take no time
         (log_members, "member_states", member_states),
         (EtcdHealth, "run", unmonitored),
         (MonitoringService, "start", unmonitored),

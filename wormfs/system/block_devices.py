@@ -77,3 +77,11 @@ def _label(file: Path, header_bytes: int = 0) -> str:
 def printable_line(text: str) -> str:
     """Text of a drive, fit for a line of output."""
     return " ".join("".join(char if char.isprintable() else " " for char in text).split())[:200]
+
+
+def in_flight(device: int) -> int:
+    """How many requests a device has not completed yet; 0 if it is no block device."""
+    with suppress(OSError, ValueError):
+        counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/inflight").read_bytes()
+        return sum(map(int, counts.split()))
+    return 0

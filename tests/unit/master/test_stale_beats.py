@@ -80,3 +80,14 @@ def test_a_node_does_not_speak_for_a_disk_that_was_moved_to_another(nodes: Nodes
     tells_that_it_is_away(new.node)
     beat(nodes, old)
     assert not nodes.is_online(disk)
+
+
+def test_a_pause_of_the_master_is_no_silence_of_the_nodes(nodes: Nodes, clock: Clock) -> None:
+    one = register(nodes, "one", "u1")
+    clock.now_s += 6
+    nodes.excuse(5)
+    nodes.sweep()
+    assert nodes.is_up(one.node)
+    clock.now_s += 2.5
+    nodes.sweep()
+    assert not nodes.is_up(one.node)

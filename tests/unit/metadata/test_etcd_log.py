@@ -412,6 +412,6 @@ async def test_a_replica_refuses_a_gap_and_what_it_cannot_read(nodes: list[Node]
     batch = replication_pb2.LogBatch.FromString(first.value)
     batch.first_sequence += 3
     with pytest.raises(er.DataLossError, match="cannot follow 0"):
-        two.replica.apply_batch(batch.SerializeToString())
+        await two.replica.apply_batch(batch.SerializeToString())
     await two.catch_up()
     assert two.digest() == one.digest()

@@ -23,6 +23,7 @@ from typing import Any, TypeVar
 import trio
 
 from wormfs.system import block_devices
+from wormfs.system.disk_waits import waiting_for_helper
 from wormfs.system.durable import fsync_folder
 
 LOOK_S = 0.1
@@ -245,14 +246,17 @@ class DiskGuard:
             for at, disks in enumerate(uses):
                 if hung := next(filter(self.hangs, disks), None):
                     return self._run(uses[:at], calls[:at]) if at else [DiskHangError(hung)]
-        job = self._helpers.start(*calls)
+        with waiting_for_helper():
+            return self._await(self._helpers.start(*calls), uses)
+
+    def _await(self, job: _Job, uses: Sequence[Sequence[Path]]) -> list[Any]:
         trials: dict[Path, _Trial] = {}
         while not job.running.acquire(timeout=LOOK_S):
             with self._helpers.lock:  # so the job stays at its call, and two disks are not given up at once
                 at = len(job.results)
                 for disk in uses[at] if at < len(uses) else ():
                     if self.hangs(disk) or self._is_found_hanging(disk, trials):
-                        job.calls = calls[: at + 1]
+                        job.calls = job.calls[: at + 1]
                         self._left.append((self._device(disk), job))
                         return [*job.results, DiskHangError(disk)]
         return job.results

@@ -49,11 +49,16 @@ class Mastership:
         self._client = client
         self._valid_until_s = valid_until_s
         self._clock_s = clock_s
+        self._attended_s = clock_s()  # when `keep` began its last renewal
         self._moved = trio.Event()
 
     def is_sure(self) -> bool:
         """True if no other node can have become master yet."""
         return not self.ended and self._clock_s() < self._valid_until_s
+
+    def unattended_s(self) -> float:
+        """The time since the event loop began a renewal."""
+        return self._clock_s() - self._attended_s
 
     async def moved(self) -> None:
         """Return at the next renewal or at the end."""
@@ -76,6 +81,7 @@ class Mastership:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._renew_patiently)
             while not self.ended:
+                self._attended_s = self._clock_s()
                 problem = await self._renew(LEASE_TTL_S / 2)
                 if problem and self._clock_s() > self._valid_until_s + GIVE_UP_S:
                     self.end(f"its lease in etcd cannot be renewed: {problem}", is_cut_off=True)
@@ -94,18 +100,24 @@ class Mastership:
 
     async def _renew(self, timeout_s: float) -> str:
         """Returns why etcd has not answered; empty if it has."""
-        sent_s = self._clock_s()
         try:
-            left_s = await self._client.renew_lease(self.lease_id, timeout_s=timeout_s)
+            is_alive = await self.extend(self._client, timeout_s)
         except WormError as error:
             log.debug("the mastership's lease was not renewed: %s", error.message)
             return error.message
-        if left_s <= 0:
-            self.end("its lease in etcd has expired")
-        else:
-            self._valid_until_s = max(self._valid_until_s, sent_s + left_s * (1 - MARGIN_SHARE))
+        if is_alive:
             self._notify()
+        else:
+            self.end("its lease in etcd has expired")
         return ""
+
+    async def extend(self, client: EtcdClient, timeout_s: float) -> bool:
+        """Renew the lease once, from any thread. False: it has expired. Raises as EtcdClient."""
+        sent_s = self._clock_s()
+        left_s = await client.renew_lease(self.lease_id, timeout_s=timeout_s)
+        if left_s > 0:  # if two threads race here, either time is true
+            self._valid_until_s = max(self._valid_until_s, sent_s + left_s * (1 - MARGIN_SHARE))
+        return left_s > 0
 
     async def _wait_ended(self) -> None:
         while not self.ended:

@@ -247,7 +247,7 @@ class EtcdLog:
 
     @asynccontextmanager
     async def settled(self) -> AsyncIterator[None]:
-        """Hold appends back until nothing is pending. The body must not switch tasks."""
+        """Hold commands back until nothing is pending, and during the body. Workers may still append."""
         if self._unsent < len(self._pending) and not self._mastership.ended:
             await self._moved.wait()  # let the running transaction end before appends are held back
         self._held_back += 1

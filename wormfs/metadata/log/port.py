@@ -76,4 +76,4 @@ class EventLog(Protocol):
         """Entries behind `after` that a crash of this process may take back, in order."""
 
     def settled(self) -> AbstractAsyncContextManager[None]:
-        """Wait until no appended entry can be taken back. The body must not switch tasks."""
+        """Wait until no appended entry can be taken back. `admit` waits until the body ends."""

@@ -6,7 +6,7 @@ itself. Call everything that is not async from the trio thread.
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
@@ -15,12 +15,13 @@ from google.protobuf.message import Message
 
 from wormfs.core import events as ev
 from wormfs.core.content.writing import AllocatedPlacement, decide_allocate
-from wormfs.core.errors import InvalidError, NoSpaceError, SessionExpiredError, UnavailableError
+from wormfs.core.errors import InvalidError, NoSpaceError, SessionExpiredError, UnavailableError, WormError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Counts, Stripe
 from wormfs.core.objects.file_changes import with_true_records
 from wormfs.core.state import At, Decision, Touch
+from wormfs.metadata.cold_pages import ColdPage, first_cold_page, is_cold
 from wormfs.metadata.database import connect
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
@@ -37,6 +38,7 @@ from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.state import checks
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
+from wormfs.metadata.state.guarded import PageFetcher
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.state.stripe_index import WRONG_INDEX
 from wormfs.metadata.state.totals_check import WRONG_TOTALS
@@ -79,6 +81,7 @@ class Machine:
         self.content = ClusterStripes(keeper, self._sequencer)
         self.garbage = GarbageQueue(keeper, self._sequencer)
         self.handover = Handover(keeper, self._sequencer)
+        self._fetcher = PageFetcher(keeper.log.guard)
         self._unapplied: tuple[Touch, ...] = ()
         self.request_count = 0
         self.check_decision: Callable[[SqliteState, Message, Decision], None] = lambda *_: None
@@ -191,6 +194,33 @@ class Machine:
         return self._sequencer.answers_with_others(kept)
 
     # --- requests -----------------------------------------------------------------------------
+
+    def may_block(self) -> bool:
+        """Whether a request may have to wait for a disk now. Then call `prepare` first."""
+        return self.keeper.identity.background.must_join or is_cold()
+
+    async def prepare(self, request: Message | None = None) -> None:
+        """Wait for the commit under way, and have threads fetch the pages that a request needs."""
+        await self.keeper.identity.background.wait()
+        if request is not None and is_cold():
+            await self._fetcher.fetch_all(self.keeper.disk, lambda: self._rehearse(request))
+            await self.keeper.identity.background.wait()
+
+    def _rehearse(self, request: Message) -> ColdPage | None:
+        """Answer or decide a request up to the first cold page, and drop the result."""
+        operation = BY_REQUEST[type(request)]
+
+        def queries(state: SqliteState) -> None:
+            if state.snapshots.last_number:
+                operation.check_real(request)
+            if operation.answer is not None:
+                operation.answer(state, request)
+            elif operation.decide is not None:
+                operation.decide(state, self._sequencer.next_place(), request)
+
+        with suppress(WormError):  # performing the request raises it again
+            return self.read(lambda state: first_cold_page(lambda: queries(state)))
+        return None
 
     def execute(self, request: Message, *, now_ns: int | None = None) -> Outcome:
         """Answer a Metadata service request. Raises WormError subclasses; a retry repeats its reply."""

@@ -22,6 +22,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import types_pb2
 
 COMMIT_ENTRIES = 2_000
+"""If so many entries come between two commits of the keeper's thread, the event loop commits them."""
 
 
 class Sequencer:
@@ -32,7 +33,6 @@ class Sequencer:
         self._log = log
         self._epoch = epoch
         self._clock = clock
-        self._uncommitted = 0
         self.gates: list[Callable[[Sequence[Event]], None]] = []
         """See Machine.gate_events."""
         self._first_served = (
@@ -95,7 +95,6 @@ class Sequencer:
             self._keeper.rebuild_state(error)
         except Exception as error:
             self._replace_half_applied(f"log entry {entry.sequence} was applied in part: {error!r}")
-        self._uncommitted += 1
         self._commit_if_due()
 
     def _replace_half_applied(self, problem: str) -> None:
@@ -105,8 +104,8 @@ class Sequencer:
             raise FatalError(problem) from error
 
     def _commit_if_due(self) -> None:
-        if self._uncommitted >= COMMIT_ENTRIES and self._log.settled_sequence == self.sequence:
-            self._uncommitted = 0
+        state = self._keeper.state
+        if state.committed_sequence + COMMIT_ENTRIES <= state.head.applied == self._log.settled_sequence:
             self._keeper.commit()
 
     def together(self) -> AbstractContextManager[None]:
@@ -145,4 +144,3 @@ class Sequencer:
                 self._log.append(entry.sequence, pack_entry(entry), session_id)
             except TooLargeError as error:
                 raise UnusableEntryError(error.message) from error
-        self._uncommitted += 1

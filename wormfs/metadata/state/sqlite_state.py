@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from wormfs.metadata.background_writes import BackgroundWrite, StateConnection
 from wormfs.metadata.database import connect, connect_first
 from wormfs.metadata.page_checksums import FRAME_HEADER_BYTES, PAGE_BYTES, WAL_HEADER_BYTES, wal_path
 from wormfs.metadata.state.access import SqliteAccess
@@ -113,6 +114,9 @@ class SqliteState:
     def __init__(self, connection: sqlite3.Connection) -> None:
         migrate(connection)
         self.connection = connection
+        self.background = (
+            connection.background if isinstance(connection, StateConnection) else BackgroundWrite()
+        )
         self.head = StateHead(connection)
         self.features = SqliteFeatures(connection, self.head)
         self.policies: SqlitePolicies = SqlitePolicies(
@@ -161,6 +165,7 @@ class SqliteState:
     def _load(self) -> None:
         """Read again what is kept in Python; changes that were not flushed are lost."""
         self.head.load()
+        self.committed_sequence = self.head.applied
         self.features.load()
         self.snapshots.load()
         self.inodes.load()
@@ -188,6 +193,8 @@ class SqliteState:
 
     def begin(self) -> None:
         """Open a transaction unless one is open."""
+        if self.background.must_join:
+            self.background.join()
         if not self._open:
             self.connection.execute("BEGIN")
             self._open = True
@@ -195,17 +202,27 @@ class SqliteState:
     @property
     def is_rolled_back(self) -> bool:
         """Whether SQLite has ended the open transaction by itself, as it may after an error."""
+        try:
+            self.background.join()
+        except sqlite3.Error:
+            return True
         return self._open and not self.connection.in_transaction
 
     def commit(self) -> None:
         """Flush and commit the open transaction, if one is."""
+        self.background.join()
         if self._open:
             self.flush()
-            self.connection.execute("COMMIT")
-            self._open = False
+            self.commit_flushed()
+
+    def commit_flushed(self) -> None:
+        """Commit the open transaction after a `flush`. It leaves alone what is kept in Python."""
+        self.connection.execute("COMMIT")
+        self._open, self.committed_sequence = False, self.head.applied
 
     def rollback(self) -> None:
         """Go back to what was committed last."""
+        self.background.join()
         if self._open:
             self.connection.execute("ROLLBACK")
             self._open = False
@@ -244,7 +261,14 @@ class SqliteState:
         self.connection.execute(f"PRAGMA wal_checkpoint({'TRUNCATE' if truncate else 'RESTART'})")
         self.connection.execute("PRAGMA busy_timeout=5000")
 
+    def begin_write_ahead_log(self) -> None:
+        """After a restart of the log: write its first frame. SQLite syncs then, and in no later commit."""
+        (version,) = self.connection.execute("PRAGMA user_version").fetchone()
+        self.connection.execute(f"PRAGMA user_version={version}")
+
     def close(self) -> None:
         """Close the connection without committing."""
+        with suppress(sqlite3.Error):
+            self.background.join()
         with suppress(sqlite3.Error):
             self.connection.close()

@@ -17,6 +17,7 @@ from typing import Any, TypeAlias
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.placement.stripe_counts import ALL, Layout, StripeCounts
 from wormfs.core.types import Policy
+from wormfs.metadata.cold_pages import misses
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
 from wormfs.metadata.state.head import StateHead
 
@@ -189,7 +190,8 @@ class StripeIndex:
         """Add the noted changes to the tables. Not between a note and its change."""
         notes, place = self._notes, self._place
         if notes and place is not None:
-            self._write([(key, old, self._row(key)) for key, old in notes.items() if key <= place])
+            with misses.uninterrupted():
+                self._write([(key, old, self._row(key)) for key, old in notes.items() if key <= place])
         notes.clear()
 
     def _count(self, counts: StripeCounts, row: _Row | None, sign: int) -> Sequence[int]:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode
 from wormfs.core.model.totals import Totals
+from wormfs.metadata.cold_pages import misses
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.inodes import SqliteInodes
 from wormfs.metadata.state.names import NameChange, SqliteNames
@@ -165,9 +166,12 @@ class TotalsTables:
 
     def settle(self) -> None:
         """Add the noted changes to the tables."""
+        if self._inodes.replaced or self._names.changes:
+            with misses.uninterrupted():
+                self._settle()
+
+    def _settle(self) -> None:
         replaced, changes, place = self._inodes.replaced, self._names.changes, self._place
-        if not replaced and not changes:
-            return
         if place is not None:
             deltas, get = _Deltas(), self._inodes.get
             for inode in changes.keys() - replaced.keys():

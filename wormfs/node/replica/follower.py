@@ -60,6 +60,7 @@ class Follower:
         self._rescue = rescue
         self._queue: deque[pb.Events] = deque()
         self._queued_bytes = 0
+        self._pushed_sequence = 0  # the last entry that came on the stream
         self._gap = False
         self._wake = trio.Event()
         self._applied_bytes = 0
@@ -94,7 +95,7 @@ class Follower:
     async def _stream(self) -> None:
         """Apply pushed entries until the connection ends. Raises UnavailableError then."""
         self._queue.clear()
-        self._queued_bytes = 0
+        self._queued_bytes = self._pushed_sequence = 0
         async with open_connection(self._master, timeout_s=CONNECT_S, on_push=self._take) as connection:
             await connection.call(m.REPLICATION_FOLLOW, pb.FollowRequest(name=self._name), timeout_s=CALL_S)
             self._gap = True  # what was committed before
@@ -111,6 +112,7 @@ class Follower:
     def _take(self, message: Message) -> None:
         if isinstance(message, pb.Events):
             self._queue.append(message)
+            self._pushed_sequence = message.first_sequence + len(message.entries) - 1
             self._queued_bytes += message.ByteSize()
             if self._queued_bytes > QUEUE_MAX_BYTES:  # etcd has it all
                 self._queue.clear()
@@ -125,7 +127,7 @@ class Follower:
                     self._gap = False
                     await self._catch_up()
                 while self._queue:
-                    self._apply(self._queue.popleft())
+                    await self._apply(self._queue.popleft())
                     await trio.lowlevel.checkpoint()
             except GapError:
                 self._gap = True
@@ -140,10 +142,10 @@ class Follower:
                 self._wake = trio.Event()
                 await self._wake.wait()
 
-    def _apply(self, events: pb.Events) -> None:
+    async def _apply(self, events: pb.Events) -> None:
         size_bytes = events.ByteSize()
         self._queued_bytes -= size_bytes
-        self._replica.apply_entries(events.first_sequence, events.entries)
+        await self._replica.apply_in_turns(events.first_sequence, events.entries)
         self._applied_bytes += size_bytes
         if self._applied_bytes > ACKNOWLEDGE_BYTES:
             self._much_applied.set()
@@ -167,7 +169,7 @@ class Follower:
             if following:
                 if not reply.following:
                     raise UnavailableError("the master pushes nothing more on this connection")
-                if reply.sequence > self._replica.sequence and not self._queue:
+                if reply.sequence > max(self._replica.sequence, self._pushed_sequence) and not self._queue:
                     # Pushes arrive before later replies: the entries that the reply counts were never pushed.
                     self._gap = True
                     self._wake.set()
