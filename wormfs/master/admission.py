@@ -45,6 +45,7 @@ class Notes:
     activity: bytes = b""  # of a mount: its last RenewSessionRequest.activity
     features: frozenset[Feature] = ALL_FEATURES  # that the client knows
     gives_way: bool = False  # it gives up read leases for a session that takes a directory over
+    idle_recalls: int = 0  # of exclusive leases, since it last asked for one or sent a delegated command
     closes: int = 0  # number of the last CloseFiles
     allocated: int = 0  # at least as many stripes as it has allocated and not committed
     expired_writes: dict[int, int] = field(default_factory=dict)  # by inode: `change` when its lease expired

@@ -4,6 +4,8 @@ import logging
 from collections.abc import Container
 from typing import cast
 
+import trio
+
 from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.master.admission import SessionAdmission
@@ -20,6 +22,8 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
+TURN_COMMANDS = 16
+"""A confirmation performs so many commands without a pause. Then other sessions have their turn."""
 TIMES_APART_NS = 120 * 10**9
 """A command whose time is further from the master's gets the master's: audits rely on these times."""
 
@@ -55,9 +59,12 @@ class DelegatedCommandService:
         """Perform commands under exclusive leases. After any error the client sends them to `confirm`."""
         session, leases = request.session_id, self._leases
         await self._machine.log.admit()
+        if self._machine.may_block():
+            await self._machine.prepare()
         await self._admission.admit_session(session, context.connection)
         holder_of, now_ns = leases.exclusive.holders.get, self._machine.now_ns()
         waiting = self._queues.sessions
+        self._admission.notes[session].idle_recalls = 0
         with self._machine.together():
             for command in request.commands[:]:  # without a slice, iteration ends by a slow IndexError
                 made = command.made
@@ -66,6 +73,8 @@ class DelegatedCommandService:
                     if inode and holder_of(inode) != session:
                         raise StaleError(f"session {session} has no exclusive lease of inode {inode}")
                 _sign(request, command, now_ns)
+                if command.for_pack:  # only a confirmation names packs
+                    command.ClearField("place")
                 self._gate.admit(command)
                 if command.for_pack or session in waiting:
                     self._queues.add(command)
@@ -86,17 +95,26 @@ class DelegatedCommandService:
         if request.again.commands:
             await self._perform_again(context, request, reply)
             return reply
-        packs = self._gate.packs(session, request.packs)
-        try:
-            self._queues.perform(session, max(request.operations, default=0), packs)
-        except WormError as error:
-            raise UnavailableError(
-                f"session {session} must send its delegated commands again: {error}"
-            ) from error
+        through = max(request.operations, default=0)
+        self._queues.place(session, through, self._gate.packs(session, request.packs))
+        while not self._perform_some(session, through):
+            await trio.lowlevel.checkpoint()
+            await self._machine.log.admit()
+            await self._machine.prepare()
+            self._admission.check(session, context.connection)
         reply.sequences.extend([self._result(session, operation) for operation in request.operations])
         if not all(reply.sequences):
             raise UnavailableError(f"session {session} must send its delegated commands again")
         return reply
+
+    def _perform_some(self, session: int, through: int) -> bool:
+        """Perform waiting commands for one turn. False: more are due."""
+        try:
+            return self._queues.perform(session, through, TURN_COMMANDS)
+        except WormError as error:
+            raise UnavailableError(
+                f"session {session} must send its delegated commands again: {error}"
+            ) from error
 
     def _result(self, session: int, operation: int) -> int:
         """The sequence number of a command's log entry; 0: the command was not performed."""

@@ -12,7 +12,7 @@ from collections import Counter, deque
 from collections.abc import Collection, Iterable, Sequence
 from copy import copy
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 import trio
@@ -110,29 +110,36 @@ class DelegatedQueues:
             return range(0)
         return range(queue.waiting[0].command.operation, queue.waiting[-1].command.operation + 1)
 
-    def perform(
-        self, session: int, through: int = NUMBER_MAX, packs: Iterable[metadata_pb2.OwnPack] = ()
-    ) -> None:
+    def place(self, session: int, through: int, packs: Iterable[metadata_pb2.OwnPack]) -> None:
+        """Note where the bytes of the waiting commands up to an operation lie."""
+        if queue := self._queues.get(session):
+            commands = (each.command for each in queue.waiting)
+            give_places(takewhile(lambda each: each.operation <= through, commands), packs)
+
+    def perform(self, session: int, through: int = NUMBER_MAX, most: int | None = None) -> bool:
         """Perform the waiting commands up to an operation, and those behind it that need no pack.
 
+        Returns False if it has stopped after `most` of them.
         Raises what a command raises. All go on waiting then: those that were performed are remembered.
         """
         queue = self._queues.get(session)
         if queue is None:
-            return
-        commands = [each.command for each in queue.waiting]
+            return True
+        commands = islice((each.command for each in queue.waiting), most)
         due = list(takewhile(lambda each: each.operation <= through or not each.for_pack, commands))
-        give_places(due, packs)
         with self._machine.together():
             for command in due:
                 self._gate.perform(command)
         for _ in due:
             done = queue.waiting.popleft()
-            queue.inodes.subtract(done.inodes)
             queue.size_bytes -= done.size_bytes
-        queue.inodes = +queue.inodes
+            for inode in done.inodes:
+                queue.inodes[inode] -= 1
+                if not queue.inodes[inode]:
+                    queue.inodes.pop(inode)
         if not queue.waiting:
             del self._queues[session]
+        return len(due) != most or not queue.waiting
 
     def drop(self, session: int) -> None:
         """Forget the waiting commands of a session."""

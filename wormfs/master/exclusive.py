@@ -38,6 +38,11 @@ BOUND_HELD_MAX = 250_000
 _NAMING_FIELDS = ("inode", "parent", "new_parent", "source")
 _NAMED_MAX = 2
 """A lookup names a directory and an entry, which may be a directory, too."""
+IDLE_RECALLS_MAX = 8
+"""After so many recalls between which a holder has changed nothing, it loses all its exclusive leases.
+
+Else a reader of a tree that was just written would wait for one recall in each directory.
+"""
 _NO_INODES = (0,)
 """A recall of these takes no lease away. The holder only has its delegated commands confirmed."""
 
@@ -90,6 +95,7 @@ class Exclusive:
         self._leases.end_exclusive(session, request.released)
         reply = metadata_pb2.TakeExclusiveReply()
         notes = self._admission.notes[session]
+        notes.idle_recalls = 0
         numbers = await self._new_numbers(notes, min(request.number_count, GRANTED_NUMBERS_MAX))
         self._admission.check(session, context.connection)
         # No task switch may follow: the result is true only now.
@@ -323,7 +329,17 @@ class Exclusive:
 
     def _recall_with_entries(self, holder: int, inodes: list[int]) -> int:
         pending = self._leases.exclusive_recall(holder)
-        return pending.recall_id if pending else self._recall(holder, self._with_entries(holder, inodes))
+        if pending:
+            return pending.recall_id
+        return self._recall(holder, () if self._stays_idle(holder) else self._with_entries(holder, inodes))
+
+    def _stays_idle(self, holder: int) -> bool:
+        """Count a recall; see IDLE_RECALLS_MAX."""
+        notes = self._admission.notes.get(holder)
+        if notes is None:
+            return False
+        notes.idle_recalls += 1
+        return notes.idle_recalls > IDLE_RECALLS_MAX
 
     def _with_entries(self, holder: int, inodes: list[int]) -> tuple[int, ...]:
         """Add the files in these inodes: who looks at a directory soon looks at them, too."""

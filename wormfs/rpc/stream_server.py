@@ -81,6 +81,8 @@ _DATA_IN_FLIGHT_MAX_BYTES = 64 << 20
 _QUEUED_MAX_BYTES = 16 << 20
 _SPARES_MAX = 32
 _TURN_S = 0.001  # a reader that never waits pauses this often: other tasks run, and its replies leave
+_NOTICES_AT_ONCE = 16
+"""A handler performs its notices without a pause, and other clients wait for that at each of their steps."""
 _GATHER_S = 0.002
 """While a client streams notices, the reader pauses so long between reads. To wake for each notice would cost
 both sides more than the notice itself."""
@@ -243,6 +245,8 @@ class ServerConnection:
         """
         method, messages = first.header.method, [first.message]
         while (frame := self._link.poll()) and frame.header[:2] == (KIND_NOTICE, method):
+            if len(messages) == _NOTICES_AT_ONCE:
+                break
             messages.append(frame.message)
         if method not in NOTICES:
             raise ProtocolError(f"method {method:#x} is no notice")

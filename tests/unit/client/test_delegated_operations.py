@@ -21,6 +21,7 @@ from wormfs.core.errors import DataLossError, NoSpaceError, NotEmptyError, NotFo
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.renaming import RENAME_EXCHANGE
 from wormfs.core.types import Policy
+from wormfs.master.exclusive import IDLE_RECALLS_MAX
 from wormfs.metadata.machine.handover import Handover
 from wormfs.rpc.methods import METADATA_LOOKUP
 
@@ -526,3 +527,17 @@ async def test_the_lookup_of_a_held_directory_in_a_held_one_recalls_its_files_to
         assert {site.folder, below, *files} <= held.keys()
         await site.other.lookup(site.folder, b"below")
         assert files.isdisjoint(held)
+
+
+@pytest.mark.parametrize("is_idle", [True, False])
+async def test_an_idle_holder_loses_all_leases_after_some_recalls(tmp_path: Path, is_idle: bool) -> None:
+    async with holding(tmp_path) as site:
+        folders = [await mkdir(site.fs, site.folder, b"%d" % each) for each in range(IDLE_RECALLS_MAX + 2)]
+        await site.fs.session.confirm_own()
+        held = site.made.service.leases.exclusive.holders
+        for number, folder in enumerate(folders[:-1]):
+            assert folder in held
+            await site.other.getattr(folder)
+            if not is_idle:
+                await mkdir(site.fs, folders[-1], b"%d" % number)
+        assert (not held) == is_idle

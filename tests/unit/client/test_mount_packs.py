@@ -4,6 +4,7 @@ import os
 from contextlib import asynccontextmanager
 
 import pytest
+import trio
 
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
@@ -447,3 +448,18 @@ async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, 
             await mount.flush(handle)
             assert mount.read_now(handle, 0, 1 << 20, bool) is None
             await mount.release(handle)
+
+
+async def test_other_tasks_run_while_the_files_of_a_pack_are_performed(tmp_path):
+    async with mounted(tmp_path) as world:
+        await photos(world, 25, 70_000)
+        await until(lambda: waiting(world) >= 49, "the commands wait for their pack")
+        seen = set()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(world.one.sync)
+            while waiting(world):
+                seen.add(waiting(world))
+                await trio.lowlevel.checkpoint()
+        assert len(seen) > 1
+        assert world.packs == (1, 25)
+        await world.check()

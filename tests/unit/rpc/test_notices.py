@@ -62,3 +62,13 @@ async def test_a_client_that_syncs_after_few_notices_never_waits(autojump_clock)
             began_s = trio.current_time()
             await client.call(METADATA_SYNC, metadata_pb2.SyncRequest(), timeout_s=1)
             assert trio.current_time() == began_s
+
+
+async def test_a_backlog_of_notices_is_served_in_short_turns(autojump_clock):
+    batches = []
+    async with connected(batches) as client:
+        for number in range(200):
+            notify(client, number)
+        await client.call(METADATA_SYNC, metadata_pb2.SyncRequest(), timeout_s=1)
+    assert [number for batch in batches for number in batch] == list(range(200))
+    assert max(map(len, batches)) == 16

@@ -16,6 +16,9 @@ from wormfs.metadata.state.convert import event_record, fill_event
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import event_pb2
 
+UNSETTLED_MAX = 200
+"""So many changed inodes are added to the totals at once. All requests wait for that."""
+
 
 class Done(NamedTuple):
     """The command of a client that an entry is the result of."""
@@ -104,3 +107,5 @@ def apply_entry(state: SqliteState, entry: LogEntry, change: ContentChange | Non
     if done is not None:
         state.sessions.put_reply(*done)
     head.set_applied(sequence, epoch, next_tail(head.tail, place, events))
+    if len(state.inodes.replaced) >= UNSETTLED_MAX:
+        state.totals.settle()
