@@ -67,7 +67,7 @@ def refused(done: subprocess.CompletedProcess[str], text: str) -> None:
 
 def chunks_of(made: Cluster, inode: int) -> list[Path]:
     """Chunk files of an inode on all disks."""
-    return list(made.folder.glob(f"node-*/disk-*/chunks/*/{inode:016x}/*"))
+    return list(made.folder.glob(f"node-*/disk-*/chunks/*/*/{inode:016x}-*"))
 
 
 def no_garbage(made: Cluster) -> bool:

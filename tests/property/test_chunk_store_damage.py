@@ -14,7 +14,6 @@ from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import ChunkHeader, pack_header
 from wormfs.core.errors import ChunkError, InvalidError
 from wormfs.core.types import ChunkKey
-from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_listing import check_chunks
 from wormfs.store.chunk_reader import PATIENCE_S, open_and_read, read_open, read_soon
@@ -76,7 +75,7 @@ def test_reads_are_right_or_refused(
         changed[position % len(changed)] ^= value
     if cut is not None:
         del changed[cut % len(changed) :]
-    path = Path(disk.chunks_path, layout.chunk_path(key))
+    path = Path(disk.find(key))
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(changed)
     for offset, count in ranges:
@@ -102,7 +101,7 @@ def test_a_deep_check_finds_rot_in_every_part_of_a_header(disk: Disk, length: in
     """Reads need no parity of a sound header. But rot there must not stay until the parity is needed."""
     key = ChunkKey(6, length, 1)
     image, data = image_of(key, length)
-    path = Path(disk.chunks_path, layout.chunk_path(key))
+    path = Path(disk.find(key))
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(image)
     assert not check_chunks(disk, [key], True, POOL)

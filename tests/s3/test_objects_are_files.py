@@ -275,7 +275,7 @@ def test_packs_share_folders_are_compressed_and_go_with_their_objects(s3, boto, 
         (stripe,) = _json(s3, "locate", f"/{bucket}/{key}")["stripes"]
         chunks += [Path(each["path"]) for each in stripe["chunks"]]
         assert get(boto, bucket, key) == (root / key).read_bytes() == data
-    assert 1 < len({each.parent.name for each in chunks}) < len(objects)
+    assert 1 < len({each.name.partition("-")[0] for each in chunks}) < len(objects)
     assert sum(each.stat().st_size for each in chunks) < MIB
     for key in objects:
         boto.delete_object(Bucket=bucket, Key=key)

@@ -75,6 +75,7 @@ class Feature(StrEnum):
     NOTIFICATIONS = "notifications", (0, 6), Needs.FINALIZE, "bucket notifications"
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
     RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
+    STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"
 
 
 ALL_FEATURES = frozenset(Feature)

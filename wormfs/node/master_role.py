@@ -121,6 +121,7 @@ class MasterRole:
         self.nodes.touch()
         for disk, given in zip(disks, reply.disks, strict=True):
             take_number(disk, machine.cluster.id, reply.node, given)
+            disk.take_features(self.nodes.map().features)
 
     async def run(
         self,
@@ -317,6 +318,7 @@ class MasterRole:
             if not known or any(disk.online and not disk.number for disk in parts.disks):
                 await self.register_self()
             for disk in parts.disks:
+                disk.take_features(self.nodes.map().features)
                 if told.get(disk.path) != disk.online:
                     told[disk.path] = disk.online
                     tell = (

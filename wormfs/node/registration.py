@@ -280,6 +280,8 @@ class NodeRegistration:
         self.map = (
             await self._peer.call(m.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=CALL_TIMEOUT_S)
         ).message
+        for disk in self._disks:
+            disk.take_features(self.map.features)
         if isinstance(self._peer, MasterContact):
             self._peer.learn(self.map)
 

@@ -82,10 +82,10 @@ def _catalog_keys(disk: Path) -> list[ChunkKey]:
         return []
 
 
-def _path_of(disk: Path, key: ChunkKey, *, catalog: bool) -> str:
+def _paths_of(disk: Path, key: ChunkKey, *, catalog: bool) -> Iterable[str]:
     if catalog:
-        return f"{disk}/{layout.CATALOG_NAME}/{layout.catalog_name(key)}"
-    return f"{disk}/{layout.CHUNKS_NAME}/{layout.chunk_path(key)}"
+        return [f"{disk}/{layout.CATALOG_NAME}/{layout.catalog_name(key)}"]
+    return layout.chunk_paths(f"{disk}/{layout.CHUNKS_NAME}", key)
 
 
 def _identify(path: Path) -> FoundDisk | None:
@@ -99,8 +99,8 @@ def _identify(path: Path) -> FoundDisk | None:
             return FoundDisk(path, identity["cluster_id"], identity["number"])
     chunks = (key for folder in _names(path / layout.CHUNKS_NAME) for key in _chunk_keys(path, folder))
     for keys, catalog in ((_catalog_keys(path), True), (chunks, False)):
-        for key in keys:
-            if header := _header_at(_path_of(path, key, catalog=catalog)):
+        for file in (file for key in keys for file in _paths_of(path, key, catalog=catalog)):
+            if header := _header_at(file):
                 return FoundDisk(path, header.cluster_id, 0)
     return None
 
@@ -158,20 +158,21 @@ class Disks:
     def copies(self, key: ChunkKey, likely: int = 0, *, catalog: bool = False) -> Iterator[ChunkFile]:
         """The files of a chunk, that on disk number `likely` first. The mover may have moved or copied it."""
         for disk in sorted(self.own, key=lambda disk: disk.number != likely):
-            path = _path_of(disk.path, key, catalog=catalog)
-            header = _header_at(path)
-            if header is not None and header.key == key and header.cluster_id == self.cluster_id:
-                yield ChunkFile(path, header)
+            for path in _paths_of(disk.path, key, catalog=catalog):
+                header = _header_at(path)
+                if header is not None and header.key == key and header.cluster_id == self.cluster_id:
+                    yield ChunkFile(path, header)
+                    break
 
     def catalog_keys(self) -> set[ChunkKey]:
         """The chunks of the catalog, as their names say."""
         return {key for disk in self.own for key in _catalog_keys(disk.path)}
 
     def folders(self) -> Sequence[str]:
-        """The top-level folders of chunks. All chunks of a file are in folders of one name."""
+        """The top-level folders of chunks."""
         names = {name for disk in self.own for name in _names(disk.path / layout.CHUNKS_NAME)}
-        return sorted(filter(layout.is_folder_name, names))
+        return sorted(filter(layout.is_top_name, names))
 
-    def chunk_keys(self, folder: str) -> set[ChunkKey]:
+    def chunk_keys(self, folder: str) -> Iterator[ChunkKey]:
         """The chunks in one top-level folder of all disks, as their names say."""
-        return {key for disk in self.own for key in _chunk_keys(disk.path, folder)}
+        return (key for disk in self.own for key in _chunk_keys(disk.path, folder))

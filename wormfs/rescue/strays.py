@@ -5,9 +5,12 @@ what was written over it, cut off or punched out later. So these files hold byte
 these offsets, and may not be the file as it last was.
 """
 
+import errno
 import os
+import sqlite3
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
+from itertools import groupby
 
 from wormfs.codec.chunk_format import ChunkHeader
 from wormfs.codec.compression import decompress_alone
@@ -15,12 +18,14 @@ from wormfs.core.errors import WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, FILE_SIZE_MAX_BYTES
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.types import ChunkKey
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rescue import target
 from wormfs.rescue.content import Copied
 from wormfs.rescue.disks import Disks
 from wormfs.rescue.report import Finding, RescueReport
 from wormfs.rescue.stripes import Shape, StoredStripe, by_stripe, header_of
+from wormfs.store.layout import catalog_name, parse_catalog_name
 
 
 class Strays:
@@ -35,20 +40,38 @@ class Strays:
 
     def write(self) -> None:
         """Raises OSError when the target fails."""
-        folders = self._disks.folders()
-        self._report.begin("looking for newer chunks", len(folders), "folders")
-        for folder in folders:
-            for inode, stripes in by_stripe(self._disks.chunk_keys(folder)).items():
-                headers = (
-                    header_of(self._disks, keys) for number, keys in stripes.items() if self._is_new(number)
-                )
+        for keys in self._new_chunks():
+            for inode, stripes in by_stripe(keys).items():
+                headers = (header_of(self._disks, each) for each in stripes.values())
                 self._write_versions(inode, list(filter(None, headers)))
-            self._report.advance(1)
         if self._state is not None and self._findings:
             paths = _paths(self._state, {each.inode for each in self._findings})
             for each in self._findings:
                 each.path = paths.get(each.inode, b"")
         self._report.findings += self._findings
+
+    def _new_chunks(self) -> Iterator[list[ChunkKey]]:
+        """File by file. A file's chunks lie in many folders, so they are sorted in a temporary database."""
+        folders = self._disks.folders()
+        self._report.begin("looking for newer chunks", len(folders), "folders")
+        with closing(sqlite3.connect("")) as scratch:
+            try:
+                scratch.execute("CREATE TABLE chunks (name TEXT PRIMARY KEY) WITHOUT ROWID")
+                for folder in folders:
+                    new = (key for key in self._disks.chunk_keys(folder) if self._is_new(key.stripe_id))
+                    scratch.executemany(
+                        "INSERT OR IGNORE INTO chunks VALUES (?)", zip(map(catalog_name, new))
+                    )
+                    self._report.advance(1)
+            except sqlite3.OperationalError as error:
+                raise OSError(errno.EIO, f"cannot sort chunks in $TMPDIR: {error}") from error
+            self._report.begin("writing newer chunks", scratch.total_changes, "chunks")
+            keys = (
+                parse_catalog_name(name) for (name,) in scratch.execute("SELECT * FROM chunks ORDER BY 1")
+            )
+            for _, of_file in groupby(filter(None, keys), lambda key: key.file):
+                yield (found := list(of_file))
+                self._report.advance(len(found))
 
     def _is_new(self, stripe_id: int) -> bool:
         """False for the stripes of the catalog's files, and for those that it knows to be garbage."""

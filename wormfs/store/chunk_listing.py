@@ -1,4 +1,4 @@
-"""Walking a disk's chunks in path order, one file's folder in memory at a time. Synchronous."""
+"""Walking a disk's chunks in path order, one folder's names in memory at a time. Synchronous."""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -44,7 +44,7 @@ def list_page(disk: Disk, after: bytes, limit: int, verify: bool, pool: BufferPo
         if info is not None:
             chunks.append(info)
             if len(chunks) >= limit:
-                return ChunkPage(chunks, layout.pack_cursor(key))
+                return ChunkPage(chunks, os.path.relpath(path, disk.chunks_path).encode())
     return ChunkPage(chunks, b"")
 
 
@@ -69,7 +69,7 @@ def check_chunks(disk: Disk, keys: Sequence[ChunkKey], verify: bool, pool: Buffe
     disk.require_online()
     damaged = []
     for key in keys:
-        path = f"{disk.chunks_path}/{layout.chunk_path(key)}"
+        path = disk.find(key)
         info = inspect(disk, key, path, verify, pool)
         if info is None:
             damaged.append(ChunkInfo(key, 0, path, f"{path}: is missing", None))
@@ -78,14 +78,25 @@ def check_chunks(disk: Disk, keys: Sequence[ChunkKey], verify: bool, pool: Buffe
     return damaged
 
 
+def layouts_of(disk: Disk, keys: Sequence[ChunkKey]) -> list[layout.Layout]:
+    """For each chunk the layout in which it lies, or else would be written. Raises DiskError."""
+    disk.require_online()
+    return [
+        layout.Layout.BY_STRIPE
+        if disk.find(key).endswith(layout.catalog_name(key))
+        else layout.Layout.BY_FILE
+        for key in keys
+    ]
+
+
 def _walk(disk: Disk, after: bytes) -> Iterator[tuple[ChunkKey, str]]:
     after_folder, after_file, after_name = layout.parse_cursor(after)
     for folder in _names(disk, disk.chunks_path):
-        if folder < after_folder or not layout.is_folder_name(folder):
+        if folder < after_folder or not layout.is_top_name(folder):
             continue
         at_folder = folder == after_folder
         for file in _names(disk, f"{disk.chunks_path}/{folder}"):
-            if (at_folder and file < after_file) or not layout.is_file_name(file):
+            if (at_folder and file < after_file) or not layout.is_inner_name(file):
                 continue
             at_file = at_folder and file == after_file
             path = f"{disk.chunks_path}/{folder}/{file}"
@@ -118,7 +129,7 @@ def inspect(disk: Disk, key: ChunkKey, path: str, verify: bool, pool: BufferPool
         chunk = open_path(disk, path, uncached=verify)
         header = chunk.header
         check_identity(header, key, disk.cluster_id)
-        if layout.chunk_path(key) != os.path.relpath(path, disk.chunks_path):
+        if path not in disk.paths_of(key):
             problem = f"{path}: lies in the wrong folder"
         elif chunk.repaired_bytes:
             problem = f"{path}: {chunk.repaired_bytes} bytes of the header had to be repaired"

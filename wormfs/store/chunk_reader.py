@@ -10,7 +10,7 @@ import errno
 import fcntl
 import os
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from time import perf_counter
 from typing import Final
@@ -36,7 +36,6 @@ from wormfs.core.errors import (
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
-from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer, round_up
 from wormfs.store.disk import Disk
 from wormfs.system import linux
@@ -120,6 +119,14 @@ def _open_plain(path: str) -> int:
     return descriptor
 
 
+def open_first(paths: Iterator[str], opener: Callable[[str], int]) -> tuple[int, str]:
+    """Open a chunk at the first or else the second of its paths; returns that path, too. Raises OSError."""
+    try:
+        return opener(path := next(paths)), path
+    except FileNotFoundError:
+        return opener(path := next(paths)), path
+
+
 def block_range(chunk_length_bytes: int, offset_bytes: int, length_bytes: int) -> tuple[int, int]:
     """Widen a range to checksum blocks: return its (start, end). Length 0 means to the chunk's end.
 
@@ -195,20 +202,10 @@ def check_header_parity(disk: Disk, chunk: OpenChunk) -> None:
         raise ChunkCorruptError(f"{chunk.path}: the parity of its header is damaged")
 
 
-def open_chunk(disk: Disk, key: ChunkKey) -> OpenChunk:
-    """Open a chunk by its key, read its header and check that it is the right chunk.
-
-    Raises NotFoundError, ChunkCorruptError, ChunkSizeError, WrongChunkError or DiskError.
-    """
-    path = f"{disk.chunks_path}/{layout.chunk_path(key)}"
-    chunk = open_path(disk, path)
-    _check(disk, chunk, key)
-    return chunk
-
-
 def open_path(disk: Disk, path: str, *, uncached: bool = False) -> OpenChunk:
-    """Open any chunk file and read its header. Raises as open_chunk(), but never WrongChunkError.
+    """Open any chunk file and read its header.
 
+    Raises NotFoundError, ChunkCorruptError, ChunkSizeError or DiskError.
     `uncached`: drop the file's cached pages first, so that a check sees what the disk has.
     """
     try:
@@ -226,14 +223,13 @@ def open_and_read(
 ) -> tuple[OpenChunk, ChunkData]:
     """Open a chunk and read a range. A chunk read whole comes with its header in one read.
 
-    Raises as open_chunk() and read_open().
+    Raises WrongChunkError, and as read_open().
     """
     disk.require_online()
-    path = f"{disk.chunks_path}/{layout.chunk_path(key)}"
     try:
-        descriptor = _open_plain(path)
+        descriptor, path = open_first(disk.paths_of(key), _open_plain)
     except OSError as error:
-        raise _read_failure(disk, error, path) from error
+        raise _read_failure(disk, error, next(disk.paths_of(key))) from error
     with _owning(disk, descriptor, path) as size:
         data_bytes = size - HEADER_BYTES
         # Any range from 0 of a chunk of one checksum block is the whole chunk.

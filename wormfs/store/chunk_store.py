@@ -155,8 +155,8 @@ class ChunkStore:
         return [self._lanes[number].disk.status() for number in sorted(self._lanes)]
 
     def chunk_path(self, disk: int, chunk: ChunkKey) -> Path:
-        """Return where a chunk lies, or would. Raises NotFoundError when there is no such disk."""
-        return Path(self._lane(disk).disk.chunks_path, layout.chunk_path(chunk))
+        """Return where a chunk lies, or would. Blocks. Raises NotFoundError when there is no such disk."""
+        return Path(self._lane(disk).disk.find(chunk))
 
     async def check_disks(self, *, probe: bool = True) -> None:
         """Check every disk now; a failed or silent one is taken offline."""
@@ -324,6 +324,11 @@ class ChunkStore:
             limiter=lane.others,
             abandon_on_cancel=True,
         )
+
+    async def layouts(self, disk: int, chunks: Sequence[ChunkKey]) -> Sequence[layout.Layout]:
+        """As chunk_listing.layouts_of(). Raises NotFoundError, too."""
+        lane = self._lane(disk)
+        return await lane.readers.run(chunk_listing.layouts_of, lane.disk, chunks)
 
     def forget(self, disk: int, key: ChunkKey) -> None:
         """Let the next read look for the chunk's file. A cached descriptor also reads a deleted file."""

@@ -49,7 +49,7 @@ from wormfs.system.durable import fsync_folder, sync_file_system
 
 _MKDIR_TRIES: Final = 100
 _FEW_INODES: Final = 100_000
-"""On a file system with fewer inodes, the up to 1,000 top folders count, and empty ones are removed."""
+"""On a file system with fewer inodes, empty top folders of layout 1 are removed, too."""
 _FOLDERS_SYNCED_SINGLY_MAX: Final = 64
 """A delete that changes more folders makes them durable by one syncfs instead."""
 
@@ -233,7 +233,7 @@ class ChunkWriter:
             if put.is_catalog:
                 target = f"{self.disk.path}/{layout.CATALOG_NAME}/{layout.catalog_name(key)}"
             else:
-                target = f"{self.disk.chunks_path}/{layout.chunk_path(key)}"
+                target = self.disk.find(key)
             if os.path.lexists(target):
                 if not put.replace and not self._may_repeat(put, target):
                     raise ExistsError(f"the disk has chunk {key.index} of this stripe already")
@@ -307,8 +307,7 @@ def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> Removal:
     try:
         disk.require_online()
         changed: dict[str, None] = {}
-        for key in keys:
-            path = f"{disk.chunks_path}/{layout.chunk_path(key)}"
+        for path in (path for key in keys for path in disk.paths_of(key)):
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(path)
                 changed[os.path.dirname(path)] = None
@@ -335,7 +334,7 @@ def _remove_if_empty(disk: Disk, folder: str) -> str:
             raise
         return folder
     top = os.path.dirname(folder)
-    if 0 < disk.total_inodes < _FEW_INODES:
+    if disk.layout is layout.Layout.BY_STRIPE or 0 < disk.total_inodes < _FEW_INODES:
         with contextlib.suppress(OSError):  # mostly it is not empty
             os.rmdir(top)
     return top

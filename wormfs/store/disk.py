@@ -8,7 +8,7 @@ import os
 import tempfile
 import uuid as uuids
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,9 +16,11 @@ from time import perf_counter
 from typing import Any, Final, TypedDict
 
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormError, WrongClusterError
+from wormfs.core.features import Feature
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.slow_disks import expected_s
+from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.io_meter import IoMeter
 from wormfs.system import block_devices, spares
@@ -87,6 +89,7 @@ class Disk:
         self.direct = False  # O_DIRECT works here
         self.io_errors = 0  # each took the disk offline
         self.lapses = 0  # how often it went offline or a sync failed: unflushed chunks may be lost
+        self.layout = layout.Layout.BY_FILE  # of new chunks
         self.spins = False  # seeks are slow here
         self.probes_s: deque[float] = deque(maxlen=8)  # how long test writes took; the node takes them out
         self.reads, self.writes = IoMeter(), IoMeter()
@@ -226,6 +229,19 @@ class Disk:
         if self._reserve_bytes is not None:
             return self._reserve_bytes
         return min(_RESERVE_MAX_BYTES, self.total_bytes // _RESERVE_FRACTION)
+
+    def take_features(self, enabled: Collection[str]) -> None:
+        """Learn which features the cluster has enabled. They stay so, even if an older map lacks them."""
+        if Feature.STRIPE_FOLDERS in enabled:
+            self.layout = layout.Layout.BY_STRIPE
+
+    def paths_of(self, key: ChunkKey) -> Iterator[str]:
+        """Where a chunk may lie; first where it would be written."""
+        return layout.chunk_paths(self.chunks_path, key, self.layout)
+
+    def find(self, key: ChunkKey) -> str:
+        """Where a chunk lies, or else would be written."""
+        return next(filter(os.path.lexists, self.paths_of(key)), None) or next(self.paths_of(key))
 
     def take_space(self, length_bytes: int) -> None:
         """Count a chunk of `length_bytes` as stored. Raises NoSpaceError when a reserve would be touched."""

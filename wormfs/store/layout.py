@@ -1,15 +1,20 @@
 """Where things lie on a disk: pure functions between chunk keys and paths.
 
     disk/wormfs-disk.json                                     whose disk this is
-    disk/chunks/{folder:03d}/{file:016x}/{stripe_id:016x}.{index:02d}
+    disk/chunks/{top:011x}/{inner:03x}/{file:016x}-{stripe_id:016x}.{index:02d}    layout 2
+    disk/chunks/{top:03d}/{file:016x}/{stripe_id:016x}.{index:02d}                 layout 1
     disk/catalog/{series:016x}-{number:016x}.{index:02d}      chunks of the catalog
     disk/tmp/                                                 chunks being written
     disk/metadata/                                            the metadata engine's
 
-A chunk's path follows from its key alone, so the store keeps no index: there is none to lose.
+A chunk's two possible paths follow from its key alone, so the store keeps no index: there is none to lose.
+A chunk lies at one of them, and never moves. To try a layout that a disk does not have costs no seek: the
+lookup ends in `chunks`, which is cached.
 """
 
 import re
+from collections.abc import Iterator
+from enum import IntEnum
 from typing import Final
 
 from xxhash import xxh3_64_intdigest
@@ -23,71 +28,85 @@ CATALOG_NAME: Final = "catalog"
 HEALTH_NAME: Final = "wormfs-health.json"
 TEMPORARY_NAME: Final = "tmp"
 FOLDER_COUNT: Final = 1000
+STRIPES_IN_FOLDER: Final = 256
+"""Of layout 2. The entries of such a folder fit into four blocks, which one index block finds."""
 
-_FOLDER = re.compile(r"\d{3}")
+_TOP = re.compile(r"\d{3}|[0-9a-f]{11}")
+_INNER = re.compile(r"[0-9a-f]{16}|[0-9a-f]{3}")
 _FILE = re.compile(r"[0-9a-f]{16}")
 _CHUNK = re.compile(r"([0-9a-f]{16})\.(\d{2,3})")
 
 
-def folder_name(file: int) -> str:
-    """Top-level folder of a file: XXH3-64 of its number (8 bytes, big endian) modulo 1,000."""
-    return f"{xxh3_64_intdigest(file.to_bytes(8, 'big')) % FOLDER_COUNT:03d}"
+class Layout(IntEnum):
+    """How chunks are sorted into folders."""
+
+    BY_FILE = 1
+    BY_STRIPE = 2  # chunks that are written together share a folder; needs Feature.STRIPE_FOLDERS
 
 
-def file_folder(file: int) -> str:
-    """Folder of a file's chunks, below the disk's `chunks` folder."""
-    return f"{folder_name(file)}/{file:016x}"
+def stripe_folder(stripe_id: int) -> str:
+    """Folder of a stripe in layout 2, below the disk's `chunks` folder: the id's first 14 digits."""
+    digits = f"{stripe_id:016x}"
+    return f"{digits[:11]}/{digits[11:14]}"
 
 
 def chunk_name(key: ChunkKey) -> str:
-    """Name of a chunk file in its file's folder."""
+    """Name of a chunk file in layout 1."""
     return f"{key.stripe_id:016x}.{key.index:02d}"
 
 
-def chunk_path(key: ChunkKey) -> str:
+def chunk_path(key: ChunkKey, layout: Layout) -> str:
     """Path of a chunk file below the disk's `chunks` folder."""
-    return f"{file_folder(key.file)}/{chunk_name(key)}"
+    if layout is Layout.BY_STRIPE:
+        return f"{stripe_folder(key.stripe_id)}/{catalog_name(key)}"
+    top = xxh3_64_intdigest(key.file.to_bytes(8, "big")) % FOLDER_COUNT
+    return f"{top:03d}/{key.file:016x}/{chunk_name(key)}"
 
 
-def is_folder_name(name: str) -> bool:
-    """Tell whether `name` is one of the 1,000 top-level folders."""
-    return _FOLDER.fullmatch(name) is not None
+def chunk_paths(chunks: str, key: ChunkKey, first: Layout = Layout.BY_STRIPE) -> Iterator[str]:
+    """Where a chunk may lie in the folder `chunks`."""
+    yield f"{chunks}/{chunk_path(key, first)}"
+    yield f"{chunks}/{chunk_path(key, Layout.BY_FILE if first is Layout.BY_STRIPE else Layout.BY_STRIPE)}"
 
 
-def is_file_name(name: str) -> bool:
-    """Tell whether `name` is a file's folder."""
-    return _FILE.fullmatch(name) is not None
+def is_top_name(name: str) -> bool:
+    """Tell whether `name` is that of a folder in `chunks`."""
+    return _TOP.fullmatch(name) is not None
 
 
-def parse_chunk_name(file_name: str, name: str) -> ChunkKey | None:
-    """Return the key of chunk file `name` in the folder `file_name`, None for anything else."""
+def is_inner_name(name: str) -> bool:
+    """Tell whether `name` is that of a folder with chunk files."""
+    return _INNER.fullmatch(name) is not None
+
+
+def parse_chunk_name(inner: str, name: str) -> ChunkKey | None:
+    """Return the key of chunk file `name` in the folder `inner`, None for anything else."""
+    return parse_catalog_name(name) if len(inner) == 3 and is_inner_name(inner) else _parse(inner, name)
+
+
+def _parse(file: str, name: str) -> ChunkKey | None:
     match = _CHUNK.fullmatch(name)
-    if match is None or not is_file_name(file_name):
+    if match is None or not _FILE.fullmatch(file):
         return None
-    key = ChunkKey(int(file_name, 16), int(match[1], 16), int(match[2]))
+    key = ChunkKey(int(file, 16), int(match[1], 16), int(match[2]))
     return key if chunk_name(key) == name else None
 
 
 def catalog_name(key: ChunkKey) -> str:
-    """Name of a chunk file in the disk's `catalog` folder. `key.file` is the series."""
+    """Name of a chunk file in layout 2, and in the folder `catalog`, where `key.file` is the series."""
     return f"{key.file:016x}-{chunk_name(key)}"
 
 
 def parse_catalog_name(name: str) -> ChunkKey | None:
-    """Return the key of a chunk file of the catalog, None for anything else."""
+    """Return the key in a name that catalog_name() makes, None for anything else."""
     series, _, rest = name.partition("-")
-    return parse_chunk_name(series, rest)
-
-
-def pack_cursor(key: ChunkKey) -> bytes:
-    """Return the listing position after chunk `key`."""
-    return chunk_path(key).encode()
+    return _parse(series, rest)
 
 
 def parse_cursor(cursor: bytes) -> tuple[str, str, str]:
-    """Return (top-level folder, file folder, chunk name) of a cursor; empty strings for the start.
+    """Return (top folder, inner folder, chunk name) of a cursor; empty strings for the start.
 
-    Raises InvalidError for anything pack_cursor() does not make.
+    A cursor is the path of a page's last chunk, below `chunks`. Raises InvalidError for anything else.
     """
     if not cursor:
         return "", "", ""
@@ -95,6 +114,6 @@ def parse_cursor(cursor: bytes) -> tuple[str, str, str]:
         folder, file, name = cursor.decode("ascii").split("/")
     except ValueError:
         folder = file = name = ""
-    if not is_folder_name(folder) or parse_chunk_name(file, name) is None:
+    if not is_top_name(folder) or parse_chunk_name(file, name) is None:
         raise InvalidError("not a chunk listing's cursor; pass `next` of the page before, or nothing")
     return folder, file, name

@@ -16,13 +16,16 @@ from wormfs.core.limits import CHECKSUM_BLOCK_BYTES as BLOCK
 from wormfs.core.types import ChunkKey, Codec
 from wormfs.rpc.v1 import types_pb2
 from wormfs.store import layout
+from wormfs.store.layout import Layout
 
 INODE, LENGTH = 9, 16 * BLOCK + 64
 STRIPE = types_pb2.Stripe(stripe_id=5, k=2, m=1, chunk_length_bytes=LENGTH)
 KEY = ChunkKey(INODE, STRIPE.stripe_id, 0)
 
 
-def put(disk: Path, index: int, cluster_id: str = "ours") -> tuple[Path, bytes]:
+def put(
+    disk: Path, index: int, cluster_id: str = "ours", kind: Layout = Layout.BY_STRIPE
+) -> tuple[Path, bytes]:
     data = Random(index).randbytes(LENGTH)
     header = ChunkHeader(
         cluster_id=cluster_id,
@@ -38,7 +41,7 @@ def put(disk: Path, index: int, cluster_id: str = "ours") -> tuple[Path, bytes]:
         chunk_length_bytes=LENGTH,
         checksums=block_checksums(data),
     )
-    path = disk / layout.CHUNKS_NAME / layout.chunk_path(ChunkKey(INODE, STRIPE.stripe_id, index))
+    path = disk / layout.CHUNKS_NAME / layout.chunk_path(ChunkKey(INODE, STRIPE.stripe_id, index), kind)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(pack_header(header) + data)
     return path, data
@@ -48,8 +51,9 @@ def read(blocks: LocalBlocks, disk: Path, block: int) -> bytearray | None:
     return blocks.read(str(disk), "ours", INODE, STRIPE, 0, block)
 
 
-def test_all_blocks_are_read_but_some_are_left_to_the_node(tmp_path: Path) -> None:
-    path, data = put(tmp_path, 0)
+@pytest.mark.parametrize("kind", Layout)
+def test_all_blocks_are_read_but_some_are_left_to_the_node(tmp_path: Path, kind: Layout) -> None:
+    path, data = put(tmp_path, 0, kind=kind)
     blocks, descriptors = LocalBlocks(), len(os.listdir("/proc/self/fd"))
     with path.open("rb"):  # other tests drop the kernel's caches: this keeps the path there
         found = [(number % 3, read(blocks, tmp_path, number % 3)) for number in range(10 * NODE_EVERY)]
@@ -99,8 +103,9 @@ def test_a_chunk_of_another_cluster_is_left_to_the_node(tmp_path: Path) -> None:
     assert read(LocalBlocks(), tmp_path, 0) is None
 
 
-async def test_a_whole_chunk_is_read(tmp_path: Path) -> None:
-    _, data = put(tmp_path, 0)
+@pytest.mark.parametrize("kind", Layout)
+async def test_a_whole_chunk_is_read(tmp_path: Path, kind: Layout) -> None:
+    _, data = put(tmp_path, 0, kind=kind)
     chunks, out = LocalChunks(), memoryview(bytearray(LENGTH))
     taken = [await chunks.read(str(tmp_path), "ours", KEY, out) for _ in range(32)]
     assert (taken.count(False), bytes(out)) == (2, data)

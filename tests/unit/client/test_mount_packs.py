@@ -427,7 +427,7 @@ async def test_another_mount_sees_an_overwrite_while_the_file_is_still_open(tmp_
 def read_now_from_disks(tmp_path, monkeypatch):
     def from_disk(_link, _inode, pack, index, start, length_bytes, _patience_ms):
         """The node shares this event loop, so it could not answer."""
-        (path,) = tmp_path.glob(f"chunks-*/chunks/*/*/{pack.stripe_id:016x}.{index:02d}")
+        (path,) = tmp_path.glob(f"chunks-*/chunks/*/*/*{pack.stripe_id:016x}.{index:02d}")
         return bytearray(path.read_bytes()[-pack.chunk_length_bytes :][start : start + length_bytes])
 
     monkeypatch.setattr("wormfs.client.requests.quick_reading.get_block_now", from_disk)

@@ -184,6 +184,7 @@ async def one_node(
         reply = nodes.register(joining)
         for (disk, _), given in zip(own, reply.disks, strict=True):
             disk.assign(cluster_id=machine.cluster.id, node=reply.node, number=given.number)
+            disk.take_features(nodes.map().features)
     store = ChunkStore(disks, cluster_id=machine.cluster.id)
     registry = Registry()
     damaged: list[tuple[int, ChunkKey]] = []

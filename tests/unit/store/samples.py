@@ -5,6 +5,7 @@ from pathlib import Path
 
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import ChunkHeader
+from wormfs.core.features import ALL_FEATURES
 from wormfs.core.types import ChunkKey
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk
@@ -37,6 +38,7 @@ def header_of(key: ChunkKey, data: bytes, cluster_id: str = CLUSTER) -> ChunkHea
 def open_disk(path: Path, number: int = 1, *, reserve_bytes: int | None = None) -> Disk:
     disk = Disk.open(path, cluster_id=CLUSTER, reserve_bytes=reserve_bytes)
     disk.assign(cluster_id=CLUSTER, node=1, number=number)
+    disk.take_features(ALL_FEATURES)
     return disk
 
 

@@ -85,9 +85,14 @@ def test_buffers_are_no_longer_than_chunks(length: int) -> None:
 
 def test_paths_are_what_the_document_says() -> None:
     key = ChunkKey(0xABC, 0x1234, 5)
-    assert layout.chunk_path(key) == "575/0000000000000abc/0000000000001234.05"
-    assert layout.parse_cursor(layout.pack_cursor(key)) == tuple(layout.chunk_path(key).split("/"))
-    assert layout.parse_chunk_name("0000000000000abc", "0000000000001234.05") == key
+    paths = [layout.chunk_path(key, each) for each in layout.Layout]
+    assert paths == [
+        "575/0000000000000abc/0000000000001234.05",
+        "00000000000/012/0000000000000abc-0000000000001234.05",
+    ]
+    for path in paths:
+        assert layout.parse_cursor(path.encode()) == tuple(path.split("/"))
+        assert layout.parse_chunk_name(*path.split("/")[1:]) == key
     for name in (
         "0000000000001234.5",
         "0000000000001234.005",

@@ -9,6 +9,7 @@ import ctypes
 import errno
 import os
 import struct
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from wormfs.client.content.local_folders import LocalFolders
@@ -64,13 +65,12 @@ class LocalBlocks:
         chunk = self._chunks.get(name)
         if chunk is None:
             key = ChunkKey(stripe.file or inode, stripe.stripe_id, index)
-            chunk = _Chunk(os.fsencode(f"{disk_path}/{layout.CHUNKS_NAME}/{layout.chunk_path(key)}"), b"")
-        descriptor = _syscall(_OPENAT2, _AT_FDCWD, chunk.path, _HOW, len(_HOW))
+            paths = map(os.fsencode, layout.chunk_paths(f"{disk_path}/{layout.CHUNKS_NAME}", key))
+            descriptor, path = self._open(disk_path, paths)
+            chunk = _Chunk(path, b"")
+        else:
+            descriptor, _ = self._open(disk_path, (chunk.path,))
         if descriptor < 0:
-            if ctypes.get_errno() == errno.EAGAIN:  # the kernel would have to read a folder first
-                self._folders.missed(disk_path, os.path.dirname(chunk.path))
-            else:
-                self._backoff.failed()
             return None
         header_bytes, start = header_bytes_for(stripe.chunk_length_bytes), block * CHECKSUM_BLOCK_BYTES
         length = min(CHECKSUM_BLOCK_BYTES, stripe.chunk_length_bytes - start)
@@ -91,6 +91,20 @@ class LocalBlocks:
             return None
         self._backoff.worked()
         return data
+
+    def _open(self, disk_path: str, paths: Iterable[bytes]) -> tuple[int, bytes]:
+        """The descriptor and the path of the first that can be opened at once; -1 if none can."""
+        uncached = []
+        for path in paths:
+            if (descriptor := _syscall(_OPENAT2, _AT_FDCWD, path, _HOW, len(_HOW))) >= 0:
+                return descriptor, path
+            if ctypes.get_errno() == errno.EAGAIN:  # the kernel would have to read a folder first
+                uncached.append(os.path.dirname(path))
+        if uncached:
+            self._folders.missed(disk_path, uncached)
+        else:
+            self._backoff.failed()
+        return -1, b""
 
     def _remember(self, name: tuple[str, int, int], chunk: _Chunk) -> _Chunk:
         self._chunks.put(name, chunk)

@@ -16,7 +16,7 @@ from wormfs.core.errors import ChunkSizeError, WormError
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer, round_up
-from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
+from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES, open_first
 
 NODE_EVERY = 16
 """One of so many reads is left to the node. So it sees that users are busy, and how fast its disk is."""
@@ -43,13 +43,12 @@ class LocalChunks:
         self._counts[disk_path] += 1
         if not self._counts[disk_path] % NODE_EVERY or not backoff.allows():
             return False
-        path = f"{disk_path}/{layout.CHUNKS_NAME}/{layout.chunk_path(key)}"
         buffer = self._pool.acquire(len(out))
 
         def read_in_thread() -> None:
             running.add(buffer)
             try:
-                _read_checked(path, cluster_id, key, buffer)
+                _read_checked(disk_path, cluster_id, key, buffer)
             finally:
                 running.discard(buffer)
 
@@ -69,11 +68,12 @@ class LocalChunks:
             buffer.release()
 
 
-def _read_checked(path: str, cluster_id: str, key: ChunkKey, buffer: ChunkBuffer) -> None:
+def _read_checked(disk_path: str, cluster_id: str, key: ChunkKey, buffer: ChunkBuffer) -> None:
     """Raises OSError, ChunkError."""
     header_bytes = header_bytes_for(buffer.length_bytes)
     region = buffer.region(header_bytes, round_up(buffer.length_bytes))
-    descriptor = os.open(path, _FLAGS)
+    paths = layout.chunk_paths(f"{disk_path}/{layout.CHUNKS_NAME}", key)
+    descriptor, path = open_first(paths, lambda path: os.open(path, _FLAGS))
     try:
         read_bytes = os.preadv(descriptor, [region], 0)
     finally:

@@ -1,4 +1,4 @@
-"""Brings the names of a file's chunks into the kernel's cache, so that local_blocks.py can open the chunks.
+"""Brings the names of chunks into the kernel's cache, so that local_blocks.py can open the chunks.
 
 That module must not wait for a disk, so it opens only chunks whose names are cached. Without this one, the
 first random read of each chunk would go to the node.
@@ -6,6 +6,7 @@ first random read of each chunk would go to the node.
 
 import os
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
 
@@ -26,16 +27,18 @@ class LocalFolders:
         self._misses = Counter[bytes]()  # by folder, since all its names were looked up
         self._busy_disks: set[str] = set()
 
-    def missed(self, disk_path: str, folder: bytes) -> None:
-        """The name of a chunk in this folder was not cached. Returns at once."""
+    def missed(self, disk_path: str, folders: Sequence[bytes]) -> None:
+        """The name of a chunk, which is in one of these folders, was not cached. Returns at once."""
         if len(self._misses) >= FOLDERS_MAX:
             self._misses.clear()
-        count = self._misses[folder] = self._misses[folder] + 1
+        self._misses.update(folders)
+        counts = {folder: self._misses[folder] for folder in folders}
         # Only at powers of two: in a folder with more than NAMES_MAX names the misses go on.
-        if count >= MISSES_FIRST and count.bit_count() == 1 and disk_path not in self._busy_disks:
+        due = [folder for folder, count in counts.items() if count >= MISSES_FIRST and count.bit_count() == 1]
+        if due and disk_path not in self._busy_disks:
             self._busy_disks.add(disk_path)
             trio.lowlevel.start_thread_soon(
-                lambda: self._look_up(folder), lambda _: self._busy_disks.discard(disk_path)
+                lambda: list(map(self._look_up, due)), lambda _: self._busy_disks.discard(disk_path)
             )
 
     def _look_up(self, folder: bytes) -> None:

@@ -1,12 +1,16 @@
 """Where the chunks of files are, who locks files, and whether metadata and disks agree."""
 
-from collections.abc import AsyncIterator
+from collections import defaultdict
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
+from itertools import chain, repeat
 from typing import cast
 
 import trio
 
 from wormfs.core.auth.access import Permission, Principal
-from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError
+from wormfs.core.errors import NotFoundError, ReadOnlyError, RefusedError, WormError
+from wormfs.core.features import Feature
 from wormfs.core.leases.locks import LAST_BYTE
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.types import ChunkKey
@@ -15,16 +19,19 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
 from wormfs.node.admin.paths import check_path, path_filter, row_at
 from wormfs.rpc import methods as m
+from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.hidden_paths import HIDDEN_LINE
+from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
 from wormfs.rpc.v1 import cluster_pb2 as pb
-from wormfs.rpc.v1 import metadata_pb2
 from wormfs.store import layout
+from wormfs.store.layout import Layout
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.metadata_scrub import scrub_metadata
 from wormfs.workers.moved_chunks import MovedChunks
 
 LOCATE_DEFAULT = 256
 LOCATE_MAX = 4096
+LAYOUTS_S = 2.0
 PROGRESS_S = 5.0
 
 
@@ -41,13 +48,15 @@ async def locate(cluster: Cluster, principal: Principal, request: pb.LocateReque
     with naming(request.path):
         page = cast("metadata_pb2.FileMapReply", machine.execute(query).reply)
     reply = pb.LocateReply(attributes=page.attributes, inline_bytes=machine.content.inline_bytes(inode))
+    layouts = await _layouts(cluster, inode, page.stripes)
     names = {node.number: node.name for node in nodes.map().nodes}
     disks = {disk.number: disk for disk in nodes.map().disks}
     for stripe in page.stripes:
         place = reply.stripes.add(stripe=stripe)
         for index, number in enumerate(stripe.disks):
             disk = disks.get(number, pb.DiskInfo(number=number))
-            chunk = layout.chunk_path(ChunkKey(stripe.file or inode, stripe.stripe_id, index))
+            key = ChunkKey(stripe.file or inode, stripe.stripe_id, index)
+            chunk = layout.chunk_path(key, layouts[key])
             place.chunks.add(
                 index=index,
                 node=names.get(disk.node, ""),
@@ -59,6 +68,34 @@ async def locate(cluster: Cluster, principal: Principal, request: pb.LocateReque
     stripe_size = page.attributes.stripe_size_bytes
     reply.end = not stripe_size or (request.after_index + count) * stripe_size >= page.attributes.size_bytes
     return reply
+
+
+async def _layouts(
+    cluster: Cluster, inode: int, stripes: Sequence[types_pb2.Stripe]
+) -> dict[ChunkKey, Layout]:
+    """Only its node knows the layout of a chunk. For a silent one, the rest of the stripe decides."""
+    by_disk: defaultdict[int, list[ChunkKey]] = defaultdict(list)
+    for stripe in stripes:
+        for index, disk in enumerate(stripe.disks):
+            by_disk[disk].append(ChunkKey(stripe.file or inode, stripe.stripe_id, index))
+    told: dict[ChunkKey, Layout] = {}
+
+    async def ask(disk: int, keys: list[ChunkKey]) -> None:
+        request = chunk_pb2.CheckChunksRequest(disk=disk, chunks=map(id_from, keys), only_layouts=True)
+        with suppress(WormError), trio.move_on_after(LAYOUTS_S):
+            reply = await cluster.links.of_disk(disk).call(
+                m.CHUNKS_CHECK_CHUNKS, request, timeout_s=LAYOUTS_S
+            )
+            for key, number in zip(keys, chain(reply.message.layouts, repeat(1)), strict=False):
+                told[key] = Layout.BY_STRIPE if number == Layout.BY_STRIPE else Layout.BY_FILE
+
+    newest = Layout.BY_STRIPE if cluster.machine.cluster.has(Feature.STRIPE_FOLDERS) else Layout.BY_FILE
+    async with trio.open_nursery() as nursery:
+        for disk, keys in by_disk.items():
+            if newest is Layout.BY_STRIPE and cluster.nodes.is_online(disk):
+                nursery.start_soon(ask, disk, keys)
+    of_stripe = {key.stripe_id: each for key, each in told.items()}
+    return {key: told.get(key) or of_stripe.get(key.stripe_id, newest) for key in chain(*by_disk.values())}
 
 
 @operation(m.CLUSTER_LIST_LOCKS, Permission.READ | Permission.OPERATE)

@@ -282,6 +282,8 @@ class ChunkService:
         if len(request.chunks) > _LIST_MAX:
             raise InvalidError(f"at most {_LIST_MAX} chunks can be checked at once")
         keys = [key_from(chunk) for chunk in request.chunks]
+        if request.only_layouts:
+            return chunk_pb2.CheckChunksReply(layouts=await self._store().layouts(request.disk, keys))
         damaged = await self._store().check(request.disk, keys, verify=request.verify)
         self.counts.damaged += len(damaged)
         return chunk_pb2.CheckChunksReply(

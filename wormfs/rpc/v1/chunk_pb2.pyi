@@ -132,22 +132,26 @@ class ListChunksRequest(_message.Message):
     def __init__(self, disk: _Optional[int] = ..., after: _Optional[bytes] = ..., limit: _Optional[int] = ..., verify: _Optional[bool] = ...) -> None: ...
 
 class CheckChunksRequest(_message.Message):
-    __slots__ = ("disk", "chunks", "verify")
+    __slots__ = ("disk", "chunks", "verify", "only_layouts")
     DISK_FIELD_NUMBER: _ClassVar[int]
     CHUNKS_FIELD_NUMBER: _ClassVar[int]
     VERIFY_FIELD_NUMBER: _ClassVar[int]
+    ONLY_LAYOUTS_FIELD_NUMBER: _ClassVar[int]
     disk: int
     chunks: _containers.RepeatedCompositeFieldContainer[ChunkId]
     verify: bool
-    def __init__(self, disk: _Optional[int] = ..., chunks: _Optional[_Iterable[_Union[ChunkId, _Mapping]]] = ..., verify: _Optional[bool] = ...) -> None: ...
+    only_layouts: bool
+    def __init__(self, disk: _Optional[int] = ..., chunks: _Optional[_Iterable[_Union[ChunkId, _Mapping]]] = ..., verify: _Optional[bool] = ..., only_layouts: _Optional[bool] = ...) -> None: ...
 
 class CheckChunksReply(_message.Message):
-    __slots__ = ("damaged", "users_bytes_s")
+    __slots__ = ("damaged", "users_bytes_s", "layouts")
     DAMAGED_FIELD_NUMBER: _ClassVar[int]
     USERS_BYTES_S_FIELD_NUMBER: _ClassVar[int]
+    LAYOUTS_FIELD_NUMBER: _ClassVar[int]
     damaged: _containers.RepeatedCompositeFieldContainer[ChunkInfo]
     users_bytes_s: int
-    def __init__(self, damaged: _Optional[_Iterable[_Union[ChunkInfo, _Mapping]]] = ..., users_bytes_s: _Optional[int] = ...) -> None: ...
+    layouts: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, damaged: _Optional[_Iterable[_Union[ChunkInfo, _Mapping]]] = ..., users_bytes_s: _Optional[int] = ..., layouts: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ChunkInfo(_message.Message):
     __slots__ = ("chunk", "length_bytes", "path", "problem")
