@@ -57,12 +57,20 @@ class _DiskLife:
     file_system: str
     slowness: float
     is_slow: bool
+    spins: bool
 
 
 def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
     online = disk.state == cluster_pb2.DISK_STATE_ONLINE
     return _DiskLife(
-        online, disk.total_bytes, disk.free_bytes, disk.problem, disk.file_system, disk.slowness, disk.slow
+        online,
+        disk.total_bytes,
+        disk.free_bytes,
+        disk.problem,
+        disk.file_system,
+        disk.slowness,
+        disk.slow,
+        disk.spins,
     )
 
 
@@ -308,7 +316,7 @@ class Nodes:
             was_slow = before is not None and before.is_slow
             if len(disks) == 1 and (was_slow or load <= BUSY_LOAD):  # its node has none to compare it with
                 now.is_slow = self._is_slow(now, was_slow=was_slow)
-            changed |= now.is_slow != was_slow
+            changed |= now.is_slow != was_slow or (before is not None and before.spins != now.spins)
         return changed
 
     def _is_slow(self, disk: _DiskLife, *, was_slow: bool) -> bool:
@@ -451,6 +459,7 @@ class Nodes:
                 disk.problem = disk_life.problem
                 disk.file_system = disk_life.file_system
                 disk.slow = online and disk_life.is_slow
+                disk.spins = disk_life.spins
             if not online and self.is_up(disk.node):
                 why = self._missing.get(disk.node, {}).get(disk.path)
                 disk.problem = why or disk.problem or "its node no longer serves it"
@@ -498,6 +507,7 @@ class Nodes:
                 online=self.is_online(number),
                 suspect=number in doubtful,
                 file_system=life.file_system,
+                spins=life.spins,
             )
             for number, life in self._disks.items()
         ]

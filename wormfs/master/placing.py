@@ -8,7 +8,9 @@ import trio
 
 from wormfs.codec.erasure import codec_for
 from wormfs.core.errors import NotFoundError, TooFewDisksError
+from wormfs.core.lru import LruDict
 from wormfs.core.placement.new_stripes import Placement, place_stripes
+from wormfs.core.placement.runs import Run, in_runs
 from wormfs.core.types import Policy
 from wormfs.master.nodes import Nodes
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -21,6 +23,7 @@ The time does not start anew with each request: a file needs many, and its write
 """
 GONE_S = 60.0
 """A disk that is offline for so long has taken no chunk lately, and may never return."""
+RUNS_MAX = 4096
 _PAUSE_S = 0.1
 
 
@@ -60,15 +63,25 @@ async def place(
     request: metadata_pb2.AllocateStripesRequest,
     random: Random,
     *,
+    runs: LruDict[int, Run] | None = None,
     hosted: bool = False,
 ) -> list[types_pb2.Stripe]:
     """Codec, k, m and disks of the requested stripes. `hosted`: they may go to hosted disks.
+
+    `runs`: by inode, of the files that were placed last; the caller only keeps it.
 
     Raises NoSpaceError, and TooFewDisksError when there have been too few disks for PATIENCE_S.
     """
 
     async def attempt() -> list[Placement]:
-        return place_stripes(nodes.views(request.suspect_disks, hosted=hosted), policy, request.count, random)
+        disks = nodes.views(request.suspect_disks, hosted=hosted)
+        drawn = place_stripes(disks, policy, request.count, random)
+        if runs is None or request.HasField("pack"):  # packs are read at random, which all disks should share
+            return drawn
+        placements, run = in_runs(drawn, runs.pop(request.inode, None), disks, policy)
+        if run is not None:
+            runs.put(request.inode, run)
+        return placements
 
     def failed(error: TooFewDisksError) -> None:
         if not disks_expected_s(nodes):

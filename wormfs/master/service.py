@@ -23,7 +23,9 @@ from wormfs.core.errors import (
 from wormfs.core.features import Feature
 from wormfs.core.leases.table import LeaseTable, first_recall_of
 from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
+from wormfs.core.lru import LruDict
 from wormfs.core.placement.policies import policy_for
+from wormfs.core.placement.runs import Run
 from wormfs.core.shares.membership import share_with
 from wormfs.core.shares.share_keys import is_encrypted
 from wormfs.core.state import Touch
@@ -44,7 +46,7 @@ from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
 from wormfs.master.object_gate import serving_objects
-from wormfs.master.placing import disks_expected_s, is_outdated, lacks_disks, place
+from wormfs.master.placing import RUNS_MAX, disks_expected_s, is_outdated, lacks_disks, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.removed_inodes import RemovedInodes
@@ -91,6 +93,7 @@ class MasterService:
         self._machine = machine
         self._nodes = nodes
         self._random = random
+        self._runs = LruDict[int, Run](RUNS_MAX)
         self.leases = LeaseTable(
             lease_s=lease_s, recall_limit_s=RECALL_LIMIT_S, first_recall=first_recall_of(machine.epoch)
         )
@@ -359,7 +362,9 @@ class MasterService:
                 request.abandoned.extend(notes.left_stripes)
                 notes.left_stripes = []
             number, policy, inode = self._placed_as(request)
-            placed = await place(self._nodes, policy, request, self._random, hosted=self._is_hosted(inode))
+            placed = await place(
+                self._nodes, policy, request, self._random, runs=self._runs, hosted=self._is_hosted(inode)
+            )
             for stripe in placed:
                 stripe.policy = number
             # A retry may have been served while this request waited for disks.

@@ -88,6 +88,7 @@ def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
         problem=status.problem,
         slow=disk.is_slow or disk.holds_up_metadata(),
         slowness=disk.slowness,
+        spins=disk.spins,
         file_system=f"{kernel_id()}:{status.device}" if kernel_id() else "",
     )
 

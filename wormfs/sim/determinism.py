@@ -30,7 +30,7 @@ from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.rpc import stream_server
 from wormfs.sim.processes import current_process
 from wormfs.sim.seams import replaced
-from wormfs.store import chunk_reader, chunk_store, io_meter, speed_watch
+from wormfs.store import chunk_reader, io_meter, read_lane, speed_watch
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.system import clocks
 
@@ -110,8 +110,8 @@ def deterministic(seed: int) -> Iterator[None]:
             (cold_pages, "COLD_S", 0.0),  # the kernel's cache is not simulated
             (stream_server, "perf_counter", trio.current_time),
             (DiskThreads, "run", staticmethod(in_no_thread)),
-            (chunk_store, "perf_counter", trio.current_time),
-            (chunk_store, "PATIENCE_S", 0.0),
+            (read_lane, "perf_counter", trio.current_time),
+            (read_lane, "PATIENCE_S", 0.0),
             (io_meter, "perf_counter", trio.current_time),
             (speed_watch, "SAMPLE_S", 3600.0),  # simulated disks take no time
             (chunk_reader, "perf_counter", trio.current_time),

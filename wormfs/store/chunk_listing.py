@@ -1,7 +1,8 @@
 """Walking a disk's chunks in path order, one folder's names in memory at a time. Synchronous."""
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from wormfs.codec.chunk_format import ChunkHeader, check_identity
@@ -11,6 +12,9 @@ from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_reader import check_header_parity, open_path, read_open
 from wormfs.store.disk import Disk
+
+Pause = Callable[[], object]
+"""Is called before each chunk, and may wait for more urgent work."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +36,9 @@ class ChunkPage:
     next: bytes
 
 
-def list_page(disk: Disk, after: bytes, limit: int, verify: bool, pool: BufferPool) -> ChunkPage:
+def list_page(
+    disk: Disk, after: bytes, limit: int, verify: bool, pool: BufferPool, pause: Pause = bool
+) -> ChunkPage:
     """Return up to `limit` chunks that follow the cursor `after`; with `verify` their data is read, too.
 
     Raises InvalidError for a bad cursor, DiskError.
@@ -40,6 +46,7 @@ def list_page(disk: Disk, after: bytes, limit: int, verify: bool, pool: BufferPo
     disk.require_online()
     chunks: list[ChunkInfo] = []
     for key, path in _walk(disk, after):
+        pause()
         info = inspect(disk, key, path, verify, pool)
         if info is not None:
             chunks.append(info)
@@ -61,7 +68,9 @@ def scan(disk: Disk, *, verify: bool = False) -> Iterator[ChunkInfo]:
             yield info
 
 
-def check_chunks(disk: Disk, keys: Sequence[ChunkKey], verify: bool, pool: BufferPool) -> list[ChunkInfo]:
+def check_chunks(
+    disk: Disk, keys: Sequence[ChunkKey], verify: bool, pool: BufferPool, pause: Pause = bool
+) -> list[ChunkInfo]:
     """Those of the chunks that have a problem, missing ones too; with `verify` their data is read.
 
     Raises DiskError.
@@ -69,6 +78,7 @@ def check_chunks(disk: Disk, keys: Sequence[ChunkKey], verify: bool, pool: Buffe
     disk.require_online()
     damaged = []
     for key in keys:
+        pause()
         path = disk.find(key)
         info = inspect(disk, key, path, verify, pool)
         if info is None:
@@ -87,6 +97,20 @@ def layouts_of(disk: Disk, keys: Sequence[ChunkKey]) -> list[layout.Layout]:
         else layout.Layout.BY_FILE
         for key in keys
     ]
+
+
+def following(disk: Disk, header: ChunkHeader, after_id: int, count: int) -> list[ChunkKey]:
+    """The next data chunks of the header's file on this disk, as far as two folders of layout 2 have them."""
+    found: list[ChunkKey] = []
+    prefix = f"{header.file:016x}-"
+    for stripe_id in (after_id, after_id + layout.STRIPES_IN_FOLDER):
+        with suppress(OSError):
+            names = os.listdir(f"{disk.chunks_path}/{layout.stripe_folder(stripe_id)}")
+            keys = (layout.parse_catalog_name(name) for name in sorted(names) if name.startswith(prefix))
+            found += [key for key in keys if key and key.stripe_id > after_id and key.index < header.k]
+        if len(found) >= count:
+            break
+    return found[:count]
 
 
 def _walk(disk: Disk, after: bytes) -> Iterator[tuple[ChunkKey, str]]:

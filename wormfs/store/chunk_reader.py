@@ -46,6 +46,8 @@ INLINE_READ_MAX_BYTES: Final = DIRECT_READ_MIN_BYTES - CHECKSUM_BLOCK_BYTES
 """Reads up to this length of a cached chunk are tried without a thread."""
 PATIENCE_S: Final = 300e-6
 """How long such a read waits for the disk: about as long as a switch to a thread and back takes."""
+_ADVICE_BYTES: Final = 128 * 1024
+"""The kernel reads only so much for one WILLNEED, or more if the device takes longer requests."""
 
 _opening = threading.Lock()
 
@@ -99,6 +101,11 @@ class OpenChunk:
                     found = (_open_direct if direct else _open_plain)(path)
                     self.adopt(found, direct)
         return found
+
+    def drop_pages(self) -> None:
+        """Take the file out of the page cache."""
+        with contextlib.suppress(OSError):
+            os.posix_fadvise(max(self._plain, self._direct), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def adopt(self, descriptor: int, direct: bool) -> None:
         """Take over an open descriptor."""
@@ -170,14 +177,16 @@ def read_cached(descriptor: int, position: int, length: int, patience_s: float) 
             return None
 
 
-def read_open(disk: Disk, chunk: OpenChunk, offset: int, length: int, pool: BufferPool) -> ChunkData:
-    """Read and verify a range of an open chunk.
+def read_open(
+    disk: Disk, chunk: OpenChunk, offset: int, length: int, pool: BufferPool, *, cached: bool = False
+) -> ChunkData:
+    """Read and verify a range of an open chunk. `cached`: it was read ahead into the page cache.
 
     Raises ChunkCorruptError, ChunkSizeError, NotFoundError, InvalidError or DiskError.
     """
     header = chunk.header
     start, end = block_range(header.chunk_length_bytes, offset, length)
-    direct = disk.direct and end - start >= DIRECT_READ_MIN_BYTES
+    direct = disk.direct and not cached and end - start >= DIRECT_READ_MIN_BYTES
     buffer = pool.acquire(end - start)
     try:
         target = buffer.region(0, round_up(end - start)) if direct else buffer.data
@@ -219,7 +228,7 @@ def open_path(disk: Disk, path: str, *, uncached: bool = False) -> OpenChunk:
 
 
 def open_and_read(
-    disk: Disk, key: ChunkKey, offset: int, length: int, pool: BufferPool
+    disk: Disk, key: ChunkKey, offset: int, length: int, pool: BufferPool, *, cached: bool = False
 ) -> tuple[OpenChunk, ChunkData]:
     """Open a chunk and read a range. A chunk read whole comes with its header in one read.
 
@@ -234,23 +243,36 @@ def open_and_read(
         data_bytes = size - HEADER_BYTES
         # Any range from 0 of a chunk of one checksum block is the whole chunk.
         whole = offset == 0 and (not length or length >= data_bytes or data_bytes <= CHECKSUM_BLOCK_BYTES)
-        if whole and 0 < data_bytes <= ONE_BLOCK_CHUNK_MAX_BYTES and length >= 0:
+        if whole and 0 < data_bytes <= ONE_BLOCK_CHUNK_MAX_BYTES and length >= 0 and not cached:
             return _read_whole(disk, key, descriptor, path, data_bytes, pool)
         _read_ahead(descriptor, offset, length or data_bytes, data_bytes)
         chunk = _open_header(descriptor, path, size)
     _check(disk, chunk, key)
-    return chunk, read_open(disk, chunk, offset, length, pool)
+    return chunk, read_open(disk, chunk, offset, length, pool, cached=cached)
 
 
-def read_each(disk: Disk, keys: Sequence[ChunkKey], pool: BufferPool) -> list[ChunkData | WormError]:
+def read_each(
+    disk: Disk, keys: Sequence[ChunkKey], pool: BufferPool, pause: Callable[[], object]
+) -> list[ChunkData | WormError]:
     """Read whole chunks, and close them again. An error stands for each chunk that cannot be read."""
     found: list[ChunkData | WormError] = []
     for key in keys:
+        pause()
         try:
             found.append(open_and_read(disk, key, 0, 0, pool)[1])
         except WormError as error:
             found.append(error)
     return found
+
+
+def read_into_cache(disk: Disk, key: ChunkKey) -> None:
+    """Have the kernel read a whole chunk, and wait for it. Errors are left to the read that follows."""
+    with contextlib.suppress(OSError), open(disk.find(key), "rb", buffering=0) as file:
+        size = os.fstat(descriptor := file.fileno()).st_size
+        with disk.reads.timing(expected_s(1, size)):
+            for start in range(0, size, _ADVICE_BYTES):
+                os.posix_fadvise(descriptor, start, 0, os.POSIX_FADV_WILLNEED)
+            os.pread(descriptor, 1, max(0, size - 1))
 
 
 def _read_ahead(descriptor: int, offset: int, length: int, data_bytes: int) -> None:

@@ -10,13 +10,11 @@ import resource
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from time import perf_counter
 from typing import Final
 
 import trio
 
 from wormfs.codec.chunk_format import ChunkHeader
-from wormfs.core.backoff import Backoff
 from wormfs.core.errors import (
     ChunkSizeError,
     InvalidError,
@@ -32,10 +30,10 @@ from wormfs.store import chunk_listing, chunk_reader, chunk_writer, layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
 from wormfs.store.catalog_folder import trim_catalog
 from wormfs.store.chunk_listing import ChunkInfo, ChunkPage
-from wormfs.store.chunk_reader import PATIENCE_S, ChunkData, OpenChunk
+from wormfs.store.chunk_reader import ChunkData, OpenChunk
 from wormfs.store.chunk_writer import Put
 from wormfs.store.disk import Disk, DiskStatus
-from wormfs.store.disk_threads import DiskThreads
+from wormfs.store.read_lane import ReadLane
 from wormfs.store.speed_watch import SpeedWatch
 from wormfs.store.write_lane import WriteLane
 from wormfs.system.worker import NodeWorker
@@ -63,28 +61,18 @@ class StoreOptions:
 class _Lane:
     """One disk's queues and threads."""
 
-    def __init__(self, disk: Disk, options: StoreOptions) -> None:
+    def __init__(self, disk: Disk, pool: BufferPool, options: StoreOptions) -> None:
         self.disk = disk
         self.writes = WriteLane(disk, options.disk_timeout_s)
-        # A read may be cancelled: its thread holds the descriptors' owner, and its buffer is then freed by
-        # reference count instead of going back to the pool.
-        self.readers = DiskThreads(options.readers_per_disk)
+        self.reads = ReadLane(disk, pool, options.readers_per_disk)
         self.others = trio.CapacityLimiter(2)  # deletes and lists, which must not wait for reads
         self.checks = trio.CapacityLimiter(1)  # health checks: a busy disk must not look like a hanging one
         self.catalog = trio.CapacityLimiter(1)  # its trims, which must not wait for lists
         self.deletes = 0  # count of delete calls: shows a read that its chunk may be gone
-        self._patient = Backoff()
 
-    def read_soon(self, chunk: OpenChunk, offset: int, length: int) -> ChunkData | None:
-        """As chunk_reader.read_soon(), but waits for a disk only while the disk is fast."""
-        patience_s = PATIENCE_S if self._patient.allows() else 0.0
-        began_s = perf_counter()
-        found = chunk_reader.read_soon(chunk, offset, length, patience_s)
-        if patience_s and found is not None:
-            self._patient.worked()
-        elif 0 < patience_s <= perf_counter() - began_s:
-            self._patient.failed()
-        return found
+    def start(self, nursery: trio.Nursery) -> None:
+        nursery.start_soon(self.writes.run)
+        nursery.start_soon(self.reads.run)
 
 
 class ChunkStore:
@@ -120,9 +108,9 @@ class ChunkStore:
             )
         if disk.number < 1 or disk.number in self._lanes:
             raise InvalidError(f"{disk.path}: disk number {disk.number} is not free")
-        lane = self._lanes[disk.number] = _Lane(disk, self._options)
+        lane = self._lanes[disk.number] = _Lane(disk, self.pool, self._options)
         if self._nursery is not None:
-            self._nursery.start_soon(lane.writes.run)
+            lane.start(self._nursery)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Write and watch disks until cancelled. Then waiting puts fail, and deferred ones are flushed."""
@@ -132,7 +120,7 @@ class ChunkStore:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 for lane in self._lanes.values():
-                    nursery.start_soon(lane.writes.run)
+                    lane.start(nursery)
                 nursery.start_soon(self._watch_disks, nursery)
                 nursery.start_soon(SpeedWatch(lambda: [lane.disk for lane in self._lanes.values()]).run)
                 task_status.started()
@@ -215,7 +203,13 @@ class ChunkStore:
         await self._lane(disk).writes.flush(tickets)
 
     async def get(
-        self, disk: int, chunk: ChunkKey, offset_bytes: int = 0, length_bytes: int = 0
+        self,
+        disk: int,
+        chunk: ChunkKey,
+        offset_bytes: int = 0,
+        length_bytes: int = 0,
+        *,
+        upkeep: bool = False,
     ) -> ChunkData:
         """Read a range of a chunk's data, widened to whole 16 KiB blocks; length 0: to the end.
 
@@ -229,26 +223,22 @@ class ChunkStore:
         lane.disk.require_online()
         name = (disk, chunk.file, chunk.stripe_id, chunk.index)
         opened = self._opened.get(name)
-        if opened is None:
-            deletes = lane.deletes
-            found, data = await lane.readers.run(
-                chunk_reader.open_and_read, lane.disk, chunk, offset_bytes, length_bytes, self.pool
-            )
-            if lane.deletes == deletes:
-                self._remember(name, found)
-            return data
-        self._opened.move_to_end(name)
-        soon = lane.read_soon(opened, offset_bytes, length_bytes)
-        if soon is not None:
-            return soon
-        return await lane.readers.run(
-            chunk_reader.read_open, lane.disk, opened, offset_bytes, length_bytes, self.pool
-        )
+        if opened is not None:
+            self._opened.move_to_end(name)
+            if (soon := lane.reads.read_soon(opened, offset_bytes, length_bytes)) is not None:
+                return soon
+        deletes = lane.deletes
+        found, data = await lane.reads.read(chunk, opened, offset_bytes, length_bytes, upkeep=upkeep)
+        if opened is None and lane.deletes == deletes:
+            self._opened.put(name, found)
+        return data
 
     async def get_whole(self, disk: int, chunks: Sequence[ChunkKey]) -> Sequence[ChunkData | WormError]:
         """For each chunk what `get` returns or raises; the cache stays as it is. Raises NotFoundError."""
         lane = self._lane(disk)
-        return await lane.readers.run(chunk_reader.read_each, lane.disk, chunks, self.pool)
+        return await lane.reads.background.run(
+            chunk_reader.read_each, lane.disk, chunks, self.pool, lane.reads.pauses()
+        )
 
     async def let_writers_pass(self, disk: int) -> None:
         """Wait some seconds at most for a burst of writes, unless space is short. Raises NotFoundError."""
@@ -303,6 +293,7 @@ class ChunkStore:
             limit or LISTING_PAGE_DEFAULT,
             verify,
             self.pool,
+            lane.reads.pauses(),
             limiter=lane.others,
             abandon_on_cancel=True,
         )
@@ -321,6 +312,7 @@ class ChunkStore:
             chunks,
             verify,
             self.pool,
+            lane.reads.pauses(),
             limiter=lane.others,
             abandon_on_cancel=True,
         )
@@ -328,7 +320,7 @@ class ChunkStore:
     async def layouts(self, disk: int, chunks: Sequence[ChunkKey]) -> Sequence[layout.Layout]:
         """As chunk_listing.layouts_of(). Raises NotFoundError, too."""
         lane = self._lane(disk)
-        return await lane.readers.run(chunk_listing.layouts_of, lane.disk, chunks)
+        return await lane.reads.threads.run(chunk_listing.layouts_of, lane.disk, chunks)
 
     def forget(self, disk: int, key: ChunkKey) -> None:
         """Let the next read look for the chunk's file. A cached descriptor also reads a deleted file."""
@@ -345,9 +337,6 @@ class ChunkStore:
         if lane is None:
             raise NotFoundError(f"this node has no disk {disk}")
         return lane
-
-    def _remember(self, name: _Name, opened: OpenChunk) -> None:
-        self._opened.put(name, opened)
 
     def _forget_disk(self, disk: int) -> None:
         for name in [name for name in self._opened if name[0] == disk]:

@@ -35,6 +35,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.lru import LruDict
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
@@ -43,6 +44,7 @@ from wormfs.store.buffer_pool import PAGE_BYTES, BufferPool, ChunkBuffer, round_
 from wormfs.store.chunk_listing import inspect
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
 from wormfs.store.disk import Disk
+from wormfs.store.reserved_runs import FILES_MAX, FIRST_STRIPE, RUN_MAX_BYTES
 from wormfs.store.turns import Rank
 from wormfs.system import linux
 from wormfs.system.durable import fsync_folder, sync_file_system
@@ -50,6 +52,7 @@ from wormfs.system.durable import fsync_folder, sync_file_system
 _MKDIR_TRIES: Final = 100
 _FEW_INODES: Final = 100_000
 """On a file system with fewer inodes, empty top folders of layout 1 are removed, too."""
+_RUNS_FREE_BYTES: Final = 2 * FILES_MAX * RUN_MAX_BYTES
 _FOLDERS_SYNCED_SINGLY_MAX: Final = 64
 """A delete that changes more folders makes them durable by one syncfs instead."""
 
@@ -92,11 +95,6 @@ class Put:
         return self.length_bytes >= DIRECT_READ_MIN_BYTES and not is_pack(self.header.stripe_index)
 
     @property
-    def continues_a_file(self) -> bool:
-        """Whether it is a long chunk behind the first stripe of a file."""
-        return self.is_long and 0 < self.header.stripe_index < OVERLAY_FIRST_INDEX
-
-    @property
     def rank(self) -> Rank:
         """How urgent it is."""
         if self.is_upkeep or self.is_catalog:
@@ -118,16 +116,29 @@ class ChunkWriter:
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
         self._names = itertools.count()
+        self._heads = LruDict[int, list[str]](FILES_MAX)  # by file: the paths of its first deferred chunks
         self._placing = threading.Lock()  # held to add a name below `chunks`, and for `_parents`
         self._parents: dict[str, None] = {}  # folders with new folders in them that are not durable yet
 
     def place_unflushed(self, arriving: Iterable[Put]) -> None:
         """Put chunks under their names, for a later round. Each put's `error` has the result."""
         for put in arriving:
+            if put.header.stripe_index >= FIRST_STRIPE and put.is_long:
+                self._allocate_head(put.header.file)
             self._attempt(put, self._write, "writing a chunk", put.length_bytes)
             self._attempt(put, self._place, "placing a chunk")
             if put.error is not None:
                 self._clean_up(put)
+            elif put.header.stripe_index < FIRST_STRIPE and put.is_long and not put.is_direct:
+                self._heads.put(
+                    put.header.file, [*self._heads.get(put.header.file, [])[-FIRST_STRIPE:], put.path]
+                )
+
+    def _allocate_head(self, file: int) -> None:
+        """Have the first chunks of a file take their blocks now, so that they lie before its first run."""
+        for path in sorted(self._heads.pop(file, ())):
+            with contextlib.suppress(OSError), open(path, "rb", buffering=0) as chunk:
+                linux.write_out(chunk.fileno(), wait=False)  # errors stay for the chunk's own descriptor
 
     def write_round(
         self, arriving: Iterable[Put], placed: Sequence[Put] = (), removals: Sequence[Removal] = ()
@@ -198,9 +209,10 @@ class ChunkWriter:
         self.disk.take_space(padded)
         region = buffer.region(len(packed), padded - len(packed))
         region[: len(packed)] = packed
-        put.temporary = f"{self.disk.temporary_path}/{next(self._names):x}"
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        # In the page cache, chunks get their blocks only in their round, which sorts them by file.
+        reserved = self._reserved(put)  # it is gone if the disk was offline meanwhile
+        put.temporary = reserved or f"{self.disk.temporary_path}/{next(self._names):x}"
+        flags = os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | (0 if reserved else os.O_EXCL)
+        # From the page cache, chunks reach a spinning disk together and sorted, and not between its syncs.
         put.is_direct = self.disk.direct and put.is_long and not (put.is_deferred and self.disk.spins)
         direct_bytes = length - length % PAGE_BYTES if put.is_direct else 0
         put.descriptor = os.open(put.temporary, flags | (os.O_DIRECT if direct_bytes else 0), 0o600)
@@ -208,6 +220,11 @@ class ChunkWriter:
         if 0 < direct_bytes < length:  # to pad and truncate would make the kernel read the last block back
             fcntl.fcntl(put.descriptor, fcntl.F_SETFL, os.O_WRONLY)
         self._write_all(put.descriptor, region[:length], direct_bytes)
+
+    def _reserved(self, put: Put) -> str:
+        disk = self.disk
+        in_runs = disk.spins and put.rank is Rank.STREAM and put.header.stripe_index < OVERLAY_FIRST_INDEX
+        return disk.runs.take(put.header) if in_runs and disk.usable_bytes > _RUNS_FREE_BYTES else ""
 
     def _write_all(self, descriptor: int, region: memoryview, done: int) -> None:
         while done < len(region):

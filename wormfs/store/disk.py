@@ -23,6 +23,7 @@ from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.io_meter import IoMeter
+from wormfs.store.reserved_runs import ReservedRuns
 from wormfs.system import block_devices, spares
 from wormfs.system.durable import NO_SPACE, new_name, spare_name, sync_file_system, write_file
 
@@ -83,6 +84,7 @@ class Disk:
         self.path = path
         self.chunks_path = f"{path}/{layout.CHUNKS_NAME}"
         self.temporary_path = f"{path}/{layout.TEMPORARY_NAME}"
+        self.runs = ReservedRuns(self.temporary_path)
         self.online = True
         self.problem = ""
         self.may_return = False
@@ -313,6 +315,7 @@ class Disk:
                     return
                 self.online, self.problem = True, ""
                 logger.warning("disk %d (%s) is back", self.number, self.path)
+            self.runs.expire()
             self._measure_space()
             if probe:
                 began_s = perf_counter()

@@ -24,8 +24,6 @@ CHUNKS_MAX: Final = 256
 MAX_BYTES: Final = 64 << 20
 """At either limit deferred puts wait. At half of it a flush begins."""
 _DESCRIPTOR_SHARE: Final = 16  # each chunk keeps its descriptor, because write errors are reported to it
-_ARRIVING_S: Final = 0.2
-"""A long file that got a chunk so recently will get more."""
 
 
 @dataclass(slots=True, eq=False)
@@ -103,21 +101,14 @@ class Unflushed:
         """Rank and time of all that was asked for."""
         return [(each.rank, each.since_s) for each in self._chunks.values() if each.rank is not None]
 
-    def choose(self, rank: Rank, limit_bytes: int, now_s: float) -> list[Deferred]:
+    def choose(self, rank: Rank, limit_bytes: int) -> list[Deferred]:
         """The chunks for a round of this rank, in the order in which they are to lie on the disk.
 
-        A round for streams also takes chunks that nobody has asked for. But on a spinning disk it leaves out
-        long files that are still arriving: their own flush writes them in a longer run.
+        A round for streams also takes chunks that nobody has asked for.
         """
         chunks = [each for each in self._chunks.values() if each.rank is not None and each.rank <= rank]
         if rank is Rank.STREAM:
-            unasked = [each for each in self._chunks.values() if each.rank is None]
-            arriving = {
-                each.put.header.file
-                for each in unasked
-                if self._disk.spins and each.put.continues_a_file and now_s < each.since_s + _ARRIVING_S
-            }.difference(each.put.header.file for each in chunks)
-            chunks += [each for each in unasked if each.put.header.file not in arriving]
+            chunks += [each for each in self._chunks.values() if each.rank is None]
         places = {file: at for at, file in enumerate(dict.fromkeys(each.put.header.file for each in chunks))}
         chunks.sort(key=lambda each: (places[each.put.header.file], each.put.header.stripe_id))
         for count, each in enumerate(chunks):

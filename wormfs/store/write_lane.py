@@ -261,7 +261,7 @@ class WriteLane:
         is_shared = self._disk.spins and now_s < self._shared_until_s
         flushed, removals = [], []
         if rank is not Rank.BACKGROUND:
-            flushed = self._unflushed.choose(rank, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES, now_s)
+            flushed = self._unflushed.choose(rank, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES)
         if rank is not Rank.SMALL:
             removals, self._removals = self._removals, []
         placed, removed = [each.put for each in flushed], [each.removal for each in removals]

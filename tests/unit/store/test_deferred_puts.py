@@ -207,17 +207,11 @@ async def test_a_simulated_power_cut_harms_only_unflushed_chunks(
 
 
 async def test_files_that_arrive_together_are_written_one_after_the_other(
-    folder: Path, syncs: Syncs, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+    store: ChunkStore, syncs: Syncs
 ) -> None:
-    monkeypatch.setattr(unflushed, "_ARRIVING_S", 3600)
-    disk = open_disk(folder)
-    disk.spins = True
-    store = ChunkStore([disk], cluster_id=CLUSTER, options=QUIET)
-    await nursery.start(store.run)
     tickets = {stripe: await defer(store, stripe, LONG, stripe // 10) for stripe in (12, 21, 31, 11, 22, 32)}
     await store.flush(1, [tickets[12], tickets[21]])
-    assert syncs.of("data") == [11, 12, 21, 22]
-    store.close()
+    assert syncs.of("data") == [11, 12, 21, 22, 31, 32]
 
 
 async def test_small_puts_go_first_and_background_work_last(

@@ -10,10 +10,8 @@ import trio
 from tests.unit.store.samples import CLUSTER, content_of, get, open_disk, put
 from wormfs.core.types import ChunkKey
 from wormfs.store import chunk_listing
-from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_listing import ChunkPage
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
-from wormfs.store.disk import Disk
 
 KEY, LENGTH_BYTES = ChunkKey(1, 1, 0), 1000
 LISTINGS = 3
@@ -24,10 +22,10 @@ def held(
 ) -> Callable[..., ChunkPage]:
     """`list_page`, but each call takes until `end` is set."""
 
-    def listing(disk: Disk, after: bytes, limit: int, verify: bool, pool: BufferPool) -> ChunkPage:
+    def listing(*arguments: object) -> ChunkPage:
         trio.from_thread.run_sync(began)
         assert end.wait(10)
-        return list_page(disk, after, limit, verify, pool)
+        return list_page(*arguments)
 
     return listing
 

@@ -2,6 +2,7 @@
 
 That saves the way through a socket, and the node's work. As local_blocks.py, it checks the header and all
 checksums, and reports no failure: the caller then asks the node, which has the damage repaired.
+It is not for spinning disks: there the node must put all reads in order.
 """
 
 import os

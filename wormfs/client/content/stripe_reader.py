@@ -66,7 +66,7 @@ class StripeReader:
         if self._local is None or len(out) != stripe.chunk_length_bytes:
             return False
         link = peers.connection_of_disk(disk)
-        if link is None or not link.opens_chunk_files:
+        if link is None or not link.opens_chunk_files or disk in peers.spinning_disks:
             return False
         key = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk)
         with trio.move_on_after(self._options.chunk_read_s):

@@ -261,6 +261,7 @@ class PeerTable:
         self.disk_paths: dict[int, str] = {}
         """The folder of each disk, on its node's machine."""
         self.offline_disks: frozenset[int] = frozenset()
+        self.spinning_disks: frozenset[int] = frozenset()
         self._avoided_disks: frozenset[int] = frozenset()  # offline or slow
         self._late_until_s: dict[int, float] = {}  # by disk
         self._refreshed_s = -1e9
@@ -367,6 +368,7 @@ class PeerTable:
             for disk in new.disks
             if disk.node in offline_nodes or disk.state == cluster_pb2.DISK_STATE_OFFLINE
         )
+        self.spinning_disks = frozenset(disk.number for disk in new.disks if disk.spins)
         self._avoided_disks = self.offline_disks.union(disk.number for disk in new.disks if disk.slow)
         # A new master takes the last one's server for sound at first, and would place stripes there.
         if (last := master_of(self.map).number) != master_of(new).number and last in self._peers:

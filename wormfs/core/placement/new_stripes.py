@@ -38,6 +38,7 @@ class DiskView:
     file_system: str = ""
     owner: str = ""
     weight: float = 1.0
+    spins: bool = False
 
     @property
     def domain(self) -> int | str:

@@ -214,9 +214,9 @@ class ChunkService:
     ) -> Answer[chunk_pb2.GetChunkReply]:
         self._check_capability(context.principal, request)
         key = key_from(request.chunk)
-        store = self._store()
+        get = partial(self._store().get, upkeep=True) if request.upkeep else self._store().get
         try:
-            found = await store.get(request.disk, key, request.offset_bytes, request.length_bytes)
+            found = await get(request.disk, key, request.offset_bytes, request.length_bytes)
         except (ChunkError, NotFoundError):
             self._note_unreadable(request.disk, key)
             raise

@@ -26,7 +26,7 @@ DISK_STATE_ONLINE: DiskState
 DISK_STATE_OFFLINE: DiskState
 
 class DiskInfo(_message.Message):
-    __slots__ = ("number", "uuid", "node", "path", "state", "total_bytes", "free_bytes", "problem", "file_system", "slow", "slowness")
+    __slots__ = ("number", "uuid", "node", "path", "state", "total_bytes", "free_bytes", "problem", "file_system", "slow", "spins", "slowness")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class DiskInfo(_message.Message):
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     FILE_SYSTEM_FIELD_NUMBER: _ClassVar[int]
     SLOW_FIELD_NUMBER: _ClassVar[int]
+    SPINS_FIELD_NUMBER: _ClassVar[int]
     SLOWNESS_FIELD_NUMBER: _ClassVar[int]
     number: int
     uuid: str
@@ -48,8 +49,9 @@ class DiskInfo(_message.Message):
     problem: str
     file_system: str
     slow: bool
+    spins: bool
     slowness: float
-    def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., slowness: _Optional[float] = ...) -> None: ...
+    def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., spins: _Optional[bool] = ..., slowness: _Optional[float] = ...) -> None: ...
 
 class NodeInfo(_message.Message):
     __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load", "owner", "silent_s")

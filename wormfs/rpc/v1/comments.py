@@ -794,6 +794,7 @@ COMMENTS = {
     'DiskInfo.problem': 'why it is offline',
     'DiskInfo.file_system': "disks with the same value share one file system's space; empty: unknown",
     'DiskInfo.slow': 'much slower than the others, or hanging: writers and readers avoid it',
+    'DiskInfo.spins': 'a spinning disk: files get runs of stripes on it, and its node orders all reads',
     'DiskInfo.slowness': 'only from nodes: how many times slower than a spinning disk; 0: unknown',
     'NodeInfo': 'A node. Only the master sets online, master, suspected and load; registrations leave them out.',
     'NodeInfo.number': 'given by the master when it first registers',

@@ -1,0 +1,121 @@
+"""What the store does to save a spinning disk its seeks."""
+
+import os
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put_as
+from tests.waiting import until
+from wormfs.core.errors import ChunkCorruptError
+from wormfs.core.types import ChunkKey
+from wormfs.store import chunk_reader, reserved_runs
+from wormfs.store.chunk_store import ChunkStore, StoreOptions
+from wormfs.store.read_lane import Arm
+from wormfs.store.turns import Rank
+
+LONG = 256 << 10
+
+
+@pytest.fixture
+async def spinning(folder: Path, nursery: trio.Nursery, monkeypatch) -> AsyncIterator[ChunkStore]:
+    monkeypatch.setattr("wormfs.store.chunk_writer._RUNS_FREE_BYTES", 0)
+    disk = open_disk(folder)
+    disk.spins = True
+    store = ChunkStore([disk], cluster_id=CLUSTER, options=StoreOptions(health_interval_s=3600))
+    await nursery.start(store.run)
+    yield store
+    nursery.cancel_scope.cancel()
+    store.close()
+
+
+def key_of(index: int, file: int = 1) -> ChunkKey:
+    """The ids cross the border of a folder. Stripe 6 has its parity here."""
+    return ChunkKey(file, 250 + 2 * index + file, 5 if index == 6 else 0)
+
+
+async def write(store: ChunkStore, index: int, file: int = 1, length: int = LONG) -> None:
+    data = content_of(key := key_of(index, file), length)
+    header = replace(header_of(key, data), stripe_index=index, stripe_size_bytes=4 * LONG)
+    await put_as(store, header, data, defer=True)
+
+
+async def test_a_long_file_gets_its_temp_files_ahead_and_gives_back_the_rest(spinning, folder, monkeypatch):
+    for index in range(4):
+        assert os.listdir(folder / "tmp") == []
+        await write(spinning, index)
+    ahead = [os.stat(folder / "tmp" / name).st_ino for name in sorted(os.listdir(folder / "tmp"))]
+    assert len(ahead) == 7
+    for index in (5, 4):
+        await write(spinning, index)
+    await write(spinning, 6, length=LONG + 64)
+    assert [spinning.chunk_path(1, key_of(index)).stat().st_ino for index in (4, 5)] == ahead[:2]
+    monkeypatch.setattr(reserved_runs, "IDLE_S", 0)
+    await spinning.check_disks(probe=False)
+    assert os.listdir(folder / "tmp") == []
+    await spinning.flush(1)
+    assert [each.problem for each in (await spinning.list(1, verify=True)).chunks] == [""] * 7
+
+
+async def test_only_a_sequential_reader_gets_its_data_chunks_read_ahead(spinning, monkeypatch):
+    ahead, real = [], chunk_reader.read_into_cache
+    monkeypatch.setattr(
+        chunk_reader, "read_into_cache", lambda disk, key: real(disk, key) or ahead.append(key)
+    )
+    for index in range(10):
+        await write(spinning, index)
+        await write(spinning, index, file=2)
+    for key in (key_of(8, 2), key_of(1, 2), key_of(0), key_of(1)):
+        assert await get(spinning, key) == content_of(key, LONG)
+    wanted = [key_of(index) for index in (2, 3, 4, 5, 7, 8, 9)]
+    await until(lambda: len(ahead) >= len(wanted), "the chunks are read ahead")
+    with spinning.chunk_path(1, wanted[-1]).open("r+b") as file:
+        os.pwrite(file.fileno(), b"rot", 5000)
+    for key in wanted[:-1]:
+        assert await get(spinning, key) == content_of(key, LONG)
+    with pytest.raises(ChunkCorruptError):
+        await get(spinning, wanted[-1])
+    assert ahead == wanted
+    assert spinning.pool.used_bytes == 0
+
+
+async def served(arm: Arm, asked: list[tuple[Rank, int, int]]) -> list[tuple[int, int]]:
+    """Each read takes 10 ms, and all wait behind the first."""
+    order = []
+
+    async def read(rank: Rank, file: int, stripe: int) -> None:
+        async with arm.turn(rank, file, stripe):
+            order.append((file, stripe))
+            await trio.sleep(0.01)
+
+    async with trio.open_nursery() as nursery:
+        for each in asked:
+            nursery.start_soon(read, *each)
+            await trio.sleep(0.0001)
+    assert arm.idle.is_set()
+    return order
+
+
+async def test_small_reads_go_first_and_long_ones_file_by_file(autojump_clock):
+    long = [(Rank.STREAM, *each) for each in ((1, 10), (2, 21), (1, 12), (2, 20), (1, 11))]
+    order = await served(Arm(4), [*long, (Rank.SMALL, 3, 30)])
+    assert order == [(1, 10), (3, 30), (1, 11), (1, 12), (2, 20), (2, 21)]
+
+
+@pytest.mark.parametrize("rank", [Rank.SMALL, Rank.STREAM])
+async def test_no_long_read_starves(autojump_clock, rank):
+    others = [(rank, 1, stripe) for stripe in range(60)]
+    assert (await served(Arm(4), [others[0], (Rank.STREAM, 2, 0), *others[1:]])).index((2, 0)) < 30
+
+
+async def test_a_cancelled_read_leaves_the_queue(autojump_clock):
+    arm = Arm(4)
+    async with arm.turn(Rank.STREAM, 1, 1):
+        with trio.move_on_after(1):
+            async with arm.turn(Rank.SMALL, 2, 2):
+                pytest.fail("it went beside a long read")
+    assert await served(arm, [(Rank.STREAM, 3, 3)]) == [(3, 3)]
