@@ -18,6 +18,7 @@ from typing import Any, Final, TypedDict
 from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormError, WrongClusterError
 from wormfs.core.features import Feature
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
+from wormfs.core.placement.fast_disks import SPINNING_S
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
@@ -38,8 +39,7 @@ _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 """So much of the metadata's need is covered by the space that placement keeps free on every disk."""
 _PROBE_NAME: Final = "probe"
 _FIRST_PROBES: Final = 3
-_SPINNING_SYNC_MIN_S: Final = 0.002
-"""Half a turn of the fastest drives. Many virtual and USB disks say that they rotate, and sync sooner."""
+"""Many virtual and USB disks say that they rotate. One quick sync refutes that."""
 _TEST_SYNCS: Final = 2
 _TEST_BYTES: Final = 1 << 20  # for each sync
 _GONE: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ESTALE})
@@ -362,7 +362,8 @@ class Disk:
         for name in os.listdir(self.temporary_path):
             with suppress(FileNotFoundError):  # a write that hung may be ending just now
                 os.unlink(f"{self.temporary_path}/{name}")
-        self.spins = block_devices.rotates(os.stat(self.path).st_dev)
+        drive = block_devices.drive_of(self.path)
+        self.spins = drive.kind == "hdd" and not drive.device.startswith("/dev/vd")  # virtio always says so
         try:
             self._probe()  # a disk that cannot be written is not opened, unless it is only full
             for _ in range(_FIRST_PROBES):
@@ -401,7 +402,7 @@ class Disk:
             os.write(descriptor, b"probe")
             began_s = perf_counter()
             os.fsync(descriptor)
-            self.spins &= perf_counter() - began_s >= _SPINNING_SYNC_MIN_S
+            self.spins &= perf_counter() - began_s >= SPINNING_S
         finally:
             os.close(descriptor)
             os.unlink(path)

@@ -26,17 +26,6 @@ def completed(device: int) -> Completed | None:
     return Completed(reads, writes, (read_sectors + written_sectors) * _SECTOR_BYTES)
 
 
-def rotates(device: int) -> bool:
-    """Whether the kernel takes the device for a spinning disk. `device`: st_dev. False if that is unknown."""
-    node = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve()
-    if (node / "partition").exists():
-        node = node.parent
-    try:  # virtio disks say 1, whatever is behind them
-        return not node.name.startswith("vd") and (node / "queue/rotational").read_bytes().strip() == b"1"
-    except OSError:
-        return False
-
-
 class Drive(NamedTuple):
     """A whole block device. The fields are empty if a folder is not on exactly one."""
 
