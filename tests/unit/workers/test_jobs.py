@@ -199,6 +199,7 @@ async def test_a_scrub_counts_chunks_that_no_file_has(tmp_path: Path) -> None:
         inode = await world.write_file(CONTENT, [1, 2, 3])
         of = world.store.chunk_path(2, ChunkKey(inode, world.stripes(inode)[0].stripe_id, 1))
         stray = world.store.chunk_path(2, ChunkKey(inode, 9999, 1))
+        stray.parent.mkdir()
         stray.write_bytes(of.read_bytes())
         found = (await until_ended(world, jobs.start(JobKind.SCRUB).number)).found
         assert [line.partition(":")[0] for line in found] == ["unknown-chunks"]
