@@ -127,7 +127,7 @@ spec:
         - {name: tokens, secret: {secretName: wormfs-tokens, optional: true, defaultMode: 256}}
   volumeClaimTemplates:
     - metadata:
-        name: home  # keys, etcd's log, the audit trail
+        name: home  # keys, etcd's log, the audit trail; the metadata, too, if its class is faster than the disks'
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}

@@ -11,6 +11,7 @@ import yaml
 from tests.cluster.test_quorum_lost import lose
 from tests.harness import run, run_well, wait_until
 from tests.monitoring.watched import prepared
+from tests.small_disks import take_bytes, take_inodes
 from tests.storm.disks import LoopDisk, tool
 from wormfs.dev.layout import DevSize
 
@@ -98,7 +99,7 @@ def test_a_replica_is_healed_after_its_fast_disk_is_emptied_and_rescue_needs_no_
 
 
 @pytest.mark.unsampled
-@pytest.mark.parametrize("fault", ["hangs", "fails"])
+@pytest.mark.parametrize("fault", ["hangs", "fails", "is full"])
 def test_nodes_go_on_with_their_data_disks_when_the_fast_one(short_folder, tmp_path, fault):
     with ExitStack() as stack, with_fast_homes(short_folder(), ON_ETCD) as three:
         ssds = {node: LoopDisk(tmp_path / f"{node}.img", tmp_path / f"ssd-{node}") for node in (1, 2, 3)}
@@ -112,7 +113,13 @@ def test_nodes_go_on_with_their_data_disks_when_the_fast_one(short_folder, tmp_p
         content, master = put(three, tmp_path, "before"), three.master()
         with ExitStack() as faults:
             for node in (master % 3 + 1, master):
-                faults.enter_context(ssds[node].frozen()) if fault == "hangs" else ssds[node].cut_power()
+                if fault == "is full":
+                    faults.callback(take_bytes(ssds[node].path).unlink)
+                    faults.callback(shutil.rmtree, take_inodes(ssds[node].path))
+                elif fault == "hangs":
+                    faults.enter_context(ssds[node].frozen())
+                else:
+                    ssds[node].cut_power()
                 wait_until(
                     lambda: not run("mkdir", "-p", "--cluster", three.addresses, f"/{node}").returncode,  # noqa: B023
                     "the cluster takes a change",

@@ -669,6 +669,7 @@ class StateKeeper:
     async def care(self) -> None:
         """One round: lost files, missing copies, checkpoints, the length of the write-ahead log."""
         _require_descriptors()
+        self.mover.watch_lone_copy()
         guarded.guard_reads(self._guard, self.disk)
         self._log.copies.check()
         if self.is_about_to_step_down and time.monotonic() < self._scrub_failed_s + REPORT_S:
@@ -694,13 +695,13 @@ class StateKeeper:
         try:
             if joining:
                 await self.checkpoint(joining)
+            await self.mover.mind()
             await self._move_wal()
             await self._store_changes()
         except (WormError, OSError, sqlite3.Error):  # the disk may be full
             await self.mind_space()
             raise
         await self.mind_space()
-        await self.mover.mind()
         if await self.count_totals(COUNTING_S) and not self.space.shortage:  # the index takes space
             await self.index_stripes(COUNTING_S)
             await self._derive(

@@ -50,6 +50,13 @@ class Mover:
         self._emptied: set[Path] = set()
         self._rest_until_s = 0.0
 
+    def watch_lone_copy(self) -> None:
+        """Name a data disk that takes over if a replica's only copy hangs or is full."""
+        if self._log.copy_disks():
+            is_lone = self._has_peers and self._log.copies_wanted == 1
+            is_lone |= bool(self._log.copies.standby) and len(self._log.copy_disks()) == 1
+            self._log.copies.set_standby(self._spares.unused()[:1] if is_lone else [])
+
     async def mind(self) -> None:
         """Take the steps that are possible now. Raises as `checkpoint` and `relocate_state`."""
         log, plan = self._log, self.plan
@@ -57,8 +64,6 @@ class Mover:
             return
         if plan is not None:
             log.copies_wanted = plan.copies
-        is_lone = self._has_peers and log.copies_wanted == 1
-        log.copies.set_standby(self._spares.unused()[:1] if is_lone else [])
         self._emptied -= {*log.used_disks()}
         if plan is None or time.monotonic() < self._rest_until_s:
             return
@@ -67,6 +72,7 @@ class Mover:
             await self._add_copies(plan)
             await self._move_state(plan)
             await self._drop_copies(plan)
+            self.watch_lone_copy()
             await self._empty_others(plan)
         except (OSError, sqlite3.Error, WormError):  # each try copies the state
             self._rest_until_s = time.monotonic() + max(RETRY_S, 4 * (time.monotonic() - began_s))

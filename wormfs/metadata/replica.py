@@ -33,8 +33,10 @@ from wormfs.metadata.log.checkpoints import read_header
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.etcd import PAGE_BATCHES, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.metadata.log.evacuation import evacuate
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.salvage import remove_set_aside
+from wormfs.metadata.log.spare_disks import free_bytes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.state.files import apply_record, state_path
@@ -264,16 +266,30 @@ class Replica:
 
     @property
     def has_lost_its_disk(self) -> bool:
-        """Whether its only copy is gone with its state, and there are data disks for `begin_again`."""
-        return bool(self.log.copies.standby) and not self.log.copy_disks() and self.keeper.is_lost
+        """Whether the disk of its only copy is gone or full, and there is a data disk for `begin_again`."""
+        standby, keeper = self.log.copies.standby, self.keeper
+        if not standby or len(copies := self.log.copy_disks()) > 1:
+            return False
+        if not copies:
+            return keeper.is_lost
+        is_full = not files.has_space_to_start(copies[0]) or (
+            keeper.is_lost and not keeper.space.budget.fits(copies[0])
+        )
+        needed_bytes = 4 * keeper.space.budget.size.used_bytes + keeper.space.budget.reserve_bytes
+        with suppress(OSError):
+            return is_full and any(free_bytes(disk) > needed_bytes for disk in standby)
+        return False
 
     async def begin_again(self, disks: Sequence[Path]) -> None:
-        """Replace this replica by a new one on these data disks, which other servers then fill.
+        """Replace this replica by one on these data disks: a copy, or an empty one that other servers fill.
 
         After an error the replica is closed.
         """
+        left = next(iter(self.log.copy_disks()), self.keeper.disk)
+        disks = [disk for disk in disks if disk != left]
 
         def reopen() -> tuple[EmbeddedLog, StateKeeper]:
+            evacuate(left, disks, self.log.guard)
             self.keeper.close()
             # The spill folder may lie on the disk that hangs.
             places = replace(self.keeper.space.places, fast=(), spill=None)

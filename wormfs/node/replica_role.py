@@ -34,9 +34,11 @@ from wormfs.master.nodes import Nodes
 from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history
 from wormfs.metadata.etcd_trim import LogTrimmer
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.election import Mastership, campaign, current_leader
 from wormfs.metadata.log.etcd import EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.metadata.log.evacuation import evacuate
 from wormfs.metadata.log.replica_table import ReplicaTable
 from wormfs.metadata.log.stand_in import standing_in
 from wormfs.metadata.replica import Replica, TrimmedError, read_floor
@@ -84,6 +86,7 @@ def open_replica(parts: NodeParts) -> Replica:
             raise
         for folder in places.fast:
             parts.fast_disks.fail(folder, str(error))
+            evacuate(folder, disks, DiskGuard())
     return Replica.open(disks, places=replace(places, fast=()), has_peers=True)
 
 
@@ -385,6 +388,7 @@ class ReplicaRole:
         if parts.credentials is not None and was_formed(parts.credentials.folder):
             cluster = parts.credentials.identity.cluster_id
             kept = f", and move {parts.credentials.folder} away"
+        kept += "".join(f", and move {folder} away" for folder in self._replica.keeper.space.places.fast)
         # The head first: a restore may write both between the two reads, and no floor must be missed.
         has_head = bool((await self._client.range(self._keys.head, keys_only=True)).kvs)
         floor = await read_floor(self._client, self._keys)

@@ -120,7 +120,6 @@ class MetadataConfig:
     """`metadata:`. All but `engine` and `fast_disks` is for the engine etcd."""
 
     engine: str = setting(choice("embedded", "etcd"), default="embedded")
-    fast_disks: tuple[Path, ...] = setting(FOLDERS, default=(_AUTO,))
     endpoints: tuple[str, ...] = setting(list_of(address(ETCD_PORT)), default=())
     managed: bool = setting(BOOLEAN, default=False)
     member: str = setting(optional(address(ETCD_PORT)), default="")
@@ -133,6 +132,7 @@ class MetadataConfig:
     key_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
     user: str = setting(optional(FULL_TEXT), default="")
     password_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    fast_disks: tuple[Path, ...] = setting(FOLDERS, default=(_AUTO,))
 
     def __post_init__(self) -> None:
         for name in ("folder", "binary", "ca_file", "cert_file", "key_file", "password_file"):

@@ -22,6 +22,7 @@ from wormfs.metadata.page_checksums import wal_path
 from wormfs.metadata.replica import Replica, TrimmedError
 from wormfs.node.offline.recovery import begin_anew
 from wormfs.rpc.v1.replication_pb2 import LogBatch
+from wormfs.settings.node import ClusterConfig, NodeConfig
 
 pytestmark = pytest.mark.process
 
@@ -161,7 +162,8 @@ async def test_a_recovery_reports_all_entries_behind_a_damaged_batch_as_lost(pai
     for kv in (await two.client.range(two.keys.log, prefix_end(two.keys.log))).kvs:
         await two.client.txn([], [put(kv.key, kv.value.replace(b"damaged", b"Damaged"))])
     two.replica.close()
-    config = SimpleNamespace(name=two.name, cluster=SimpleNamespace(name=two.keys.cluster_name))
+    cluster = ClusterConfig(name=two.keys.cluster_name)
+    config = NodeConfig(disks=tuple(two.disks), home=None, name=two.name, cluster=cluster)
     recovered = await begin_anew(config, two.disks, two.client)
     assert recovered.lacking == one.replica.sequence >= recovered.sequence + 3
 

@@ -3,15 +3,16 @@
 import os
 import shutil
 import sqlite3
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
 
 import pytest
 
+from tests.small_disks import small_disk, take_bytes
 from tests.storm.disks import LoopDisk, tool
-from tests.unit.metadata.test_metadata_copies import make
+from tests.unit.metadata.test_metadata_copies import formed, make, names_on
 from wormfs.core.errors import ConfigError, DataLossError, DiskError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.placement.fast_disks import SYNCS_NEEDED, Speed, is_faster, is_one_copy_enough
@@ -286,7 +287,7 @@ async def test_a_fast_disk_that_fails_is_left_alone_for_a_while(moved):
 
 async def test_a_namesake_keeps_out_of_the_folder(moved):
     async with moved.running():
-        other = FastDisks(moved.config, [])
+        other = FastDisks(moved.config, [SimpleDisk(moved.disks[0])])
         await other.open()
         assert (other.with_copies(), other.has_failed(moved.fast)) == ((), True)
 
@@ -384,3 +385,24 @@ async def test_a_power_cut_at_any_step_of_a_move_loses_nothing(tmp_path, monkeyp
             await check_after_crash(server, is_back=is_back)
             for folder in (*server.disks, server.fast):
                 shutil.rmtree(folder, ignore_errors=True)
+
+
+@pytest.mark.process
+async def test_a_lone_copy_on_a_full_disk_goes_to_a_data_disk_without_other_servers(tmp_path):
+    disks = [tmp_path / "disk"]
+    disks[0].mkdir()
+    with small_disk(tmp_path / "ssd", 16) as ssd:
+        with closing(formed([ssd], 1, SEGMENT)) as machine:
+            make(machine, b"a")
+            await machine.keeper.checkpoint()
+            make(machine, b"b")
+            sequence = machine.sequence
+        replica = Replica.open(disks, segment_bytes=SEGMENT, places=NodeFolders(fast=(ssd,)), has_peers=True)
+        await replica.keeper.care()
+        assert not replica.has_lost_its_disk
+        take_bytes(ssd)
+        assert replica.has_lost_its_disk
+        await replica.begin_again(disks)
+        assert (replica.sequence, replica.log.copy_disks()) == (sequence, disks)
+        replica.close()
+        assert names_on(ssd, *disks) == [b"a", b"b"]

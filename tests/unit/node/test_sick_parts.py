@@ -34,7 +34,7 @@ async def test_an_error_is_forgiven_while_a_member_is_replaced(monkeypatch, auto
 
 
 async def test_a_frozen_disk_holds_up_neither_the_scrub_nor_other_spares(tmp_path, monkeypatch):
-    thawed, entered, keeper = threading.Event(), [], AsyncMock()
+    thawed, entered, keeper = threading.Event(), [], AsyncMock(copy_disks=list)
 
     def keep(path):
         entered.append(path.parent.name)

@@ -23,6 +23,7 @@ from wormfs.metadata.log.disks import free_inodes, read_copy_list
 from wormfs.metadata.log.pointers import Pointer
 from wormfs.metadata.mover import Plan
 from wormfs.metadata.replica import REPLICA_COPIES
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.fast_disks import folders
 from wormfs.node.fast_disks.survey import Calls, Survey
 from wormfs.rpc.v1.cluster_pb2 import MetadataPlace
@@ -83,7 +84,8 @@ class FastDisks:
             except (FileNotFoundError, NotADirectoryError):
                 continue
             except OSError as error:
-                self.fail(folder, error.strerror or str(error))
+                if folder in self._fast:  # else it was never used
+                    self.fail(folder, error.strerror or str(error))
 
     def _claim(self, folder: Path) -> None:
         self._locks.take(folder)
@@ -149,6 +151,8 @@ class FastDisks:
         if refusal := self._refusal(keeper):
             self._notes = dict.fromkeys(candidates[:1], refusal)
             candidates = []
+        elif not candidates:
+            self._notes = {}
         if not candidates and not self._outside and not self._fast:
             return
         policy_m = keeper.state.policies.root.m
@@ -159,7 +163,7 @@ class FastDisks:
         fast = [each for each in usable[:copies] if await self._is_made(each)]
         self._fast = tuple(fast)
         await self._forget_emptied(keeper)
-        plan = Plan(copies, self._fast, tuple(each for each in self._outside if each not in fast))
+        plan = Plan(copies, self._fast, tuple(self._unwanted(keeper)))
         if await self._point(keeper, POINTER_S, copies) or not fast:
             keeper.mover.plan = plan
 
@@ -186,6 +190,7 @@ class FastDisks:
         """Those that work and have space, one of each device outside of the data disks."""
         usable: dict[object, Path] = {}
         notes = {}
+        size_bytes, segment_bytes = keeper.read(SqliteState.size).used_bytes, keeper.log.segment_bytes
         disks = {disk.path: disk for disk in self._disks}
         for folder in candidates:
             disk, has_copy = disks.get(folder), folder in keeper.log.used_disks()
@@ -194,7 +199,6 @@ class FastDisks:
             if disk is not None and (not disk.online or disk.is_slow):
                 continue
             if not self.has_failed(folder):
-                size_bytes, segment_bytes = keeper.space.budget.size.used_bytes, keeper.log.segment_bytes
                 needed_bytes = needed_free_bytes(size_bytes, segment_bytes, has_copy=has_copy)
                 try:
                     device, lacking = await self._calls.on(folder, self._space, folder, needed_bytes, disk)
@@ -257,9 +261,14 @@ class FastDisks:
             self._outside.append(folder)
         return True
 
+    def _unwanted(self, keeper: StateKeeper) -> list[Path]:
+        """The folders to empty. One that has just failed may hang, and is left alone."""
+        left = [each for each in self._outside if each not in self._fast]
+        return [each for each in left if each in keeper.log.used_disks() or not self.has_failed(each)]
+
     async def _forget_emptied(self, keeper: StateKeeper) -> None:
-        for folder in [each for each in self._outside if each not in self._fast]:
-            if folder not in keeper.log.used_disks() and not keeper.log.guard.hangs(folder):
+        for folder in self._unwanted(keeper):
+            if folder not in keeper.log.used_disks():
                 with suppress(OSError):  # it is not empty yet
                     await self._calls.on(folder, folders.remove_if_emptied, folder)
                     self._outside.remove(folder)

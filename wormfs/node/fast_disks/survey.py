@@ -66,10 +66,9 @@ class Survey:
         await self._each([each for each in folders if each not in self._speeds], speed.describe)
         known = {folder: self._speeds[folder] for folder in folders if folder in self._speeds}
         if len({each.drive for each in known.values()}) > 1:
-            slowest = max(known.values(), key=lambda each: each.best_s)
-            ideal = Speed(-1, best_s=0.0)
+            has_slow = any(is_faster(Speed(-1, best_s=0.0), each) for each in known.values())
             # Load may have hidden the speed of the system disk. Tries on the data disks would cost seeks.
-            is_hidden = is_faster(ideal, slowest) and self._home is not None and not self.is_fast(self._home)
+            is_hidden = has_slow and self._home is not None and not self.is_fast(self._home)
             unknown = [
                 folder
                 for folder, each in known.items()

@@ -75,6 +75,8 @@ function Metadata({ status }) {
       : `${status.metadata_disks.length} (${status.metadata_copies_wanted} needed)`,
     "Last backup": +status.backup_ns ? backup : html`<a href="#/integrity">none yet: make one</a>`,
   };
+  const fast = status.metadata_places.filter((place) => place.is_fast).length;
+  if (fast) facts["On fast disks"] = `${fast} of ${status.metadata_places.length}`;
   if (status.waiting_features.length) facts.Upgrade = html`waits for <code>wormfs upgrade finalize</code>`;
   return html`<${Card} title="Metadata"><${Facts} of=${facts} /><//>`;
 }
