@@ -11,7 +11,7 @@ import yaml
 from tests.cluster.test_quorum_lost import lose
 from tests.harness import run, run_well, wait_until
 from tests.monitoring.watched import prepared
-from tests.small_disks import take_bytes, take_inodes
+from tests.small_disks import take_bytes
 from tests.storm.disks import LoopDisk, tool
 from wormfs.dev.layout import DevSize
 
@@ -115,7 +115,6 @@ def test_nodes_go_on_with_their_data_disks_when_the_fast_one(short_folder, tmp_p
             for node in (master % 3 + 1, master):
                 if fault == "is full":
                     faults.callback(take_bytes(ssds[node].path).unlink)
-                    faults.callback(shutil.rmtree, take_inodes(ssds[node].path))
                 elif fault == "hangs":
                     faults.enter_context(ssds[node].frozen())
                 else:

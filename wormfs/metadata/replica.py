@@ -271,7 +271,7 @@ class Replica:
         if not standby or len(copies := self.log.copy_disks()) > 1:
             return False
         if not copies:
-            return keeper.is_lost
+            return keeper.is_lost or not self.log.used_disks()  # else the open state makes a new copy
         is_full = not files.has_space_to_start(copies[0]) or (
             keeper.is_lost and not keeper.space.budget.fits(copies[0])
         )

@@ -346,7 +346,7 @@ async def test_a_kill_at_any_step_of_a_move_loses_nothing(server, tmp_path, monk
 
 @pytest.mark.unsampled
 @pytest.mark.process
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_back", [False, True], ids=["there", "back"])
 async def test_a_power_cut_at_any_step_of_a_move_loses_nothing(tmp_path, monkeypatch, is_back):
     drives = [
@@ -380,6 +380,9 @@ async def test_a_power_cut_at_any_step_of_a_move_loses_nothing(tmp_path, monkeyp
                 return
             for drive in reversed(drives):
                 drive.unmount()
+            for image in tmp_path.glob("*.img"):  # else `mount` may find the old file system still attached
+                tool("cp", "--sparse=always", image, tmp_path / "copy")
+                (tmp_path / "copy").replace(image)
             for drive in drives:
                 drive.mount()
             await check_after_crash(server, is_back=is_back)

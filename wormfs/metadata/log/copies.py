@@ -193,8 +193,10 @@ class LogCopies:
 
     def _problem(self, copy: LogCopy) -> str:
         try:
+            if self.standby:  # a replica whose state is lost appends nothing, and would never notice
+                self.guard.call(copy.disk, _require_writable, copy)
             return self.guard.call(copy.disk, copy.problem)
-        except DiskHangError as error:
+        except OSError as error:
             return str(error)
 
     def begin_join(self, disk: Path, first_sequence: int) -> bool:
@@ -254,6 +256,8 @@ class LogCopies:
             self._drop_hung(self._on_each(self.all, _append, bytes(length_bytes)))
             if reason.errno in NO_SPACE:
                 raise NoSpaceError(f"the metadata log: {reason}") from reason
+            if self.standby:
+                self._drop_failed(failed)
             raise UnavailableError(f"the metadata log: {reason}") from reason
         self._drop_failed(failed)
         self.need_any()
@@ -343,6 +347,15 @@ class LogCopies:
 
 def _first(failed: _Failed) -> OSError:
     return next(iter(failed.values()))
+
+
+def _require_writable(copy: LogCopy) -> None:
+    """Raise OSError if the file system was shut down, or has become read-only."""
+    try:
+        os.utime(copy.folder)
+    except OSError as error:
+        if error.errno in (errno.EIO, errno.EROFS):
+            raise
 
 
 def _append(copy: LogCopy, data: bytes) -> None:
