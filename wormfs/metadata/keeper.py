@@ -392,7 +392,7 @@ class StateKeeper:
         )
         try:
             self._state.rollback()
-            if self._state.head.applied <= self._log.last_sequence:
+            if self._state.head.applied <= self._log.last_sequence and self._log.copy_disks():
                 replay = partial(state_files.replay, self._state, self._log)
                 guarded.write(self._guard, self.disk, self._state, replay)
                 return
