@@ -2,6 +2,7 @@
 
 import os
 import sys
+import threading
 from types import TracebackType
 from typing import Self
 
@@ -71,11 +72,13 @@ class CopyObserver:
 
     def __init__(self, progress: Progress) -> None:
         self._progress = progress
+        self._lock = threading.Lock()  # short files are uploaded by several threads
 
     def begin_file(self, name: bytes, size_bytes: int) -> None:
         """The next file is about to be copied."""
-        self._progress.describe(os.fsdecode(name))
-        self._progress.grow(size_bytes)
+        with self._lock:
+            self._progress.describe(os.fsdecode(name))
+            self._progress.grow(size_bytes)
 
     def advance(self, amount: int) -> None:
         """So many more bytes are copied."""

@@ -56,6 +56,7 @@ from wormfs.client.requests.quick_reading import QuickReader
 from wormfs.client.requests.reading import ReadRequests
 from wormfs.client.requests.sharing import StripeSharer
 from wormfs.client.requests.sparse_files import SparseFiles
+from wormfs.client.requests.upload_packs import UploadPacks
 from wormfs.client.requests.writing import WriteRequests
 from wormfs.core.errors import WormError
 
@@ -214,6 +215,7 @@ class FileSystem:
             self.losses,
             self.own,
             self.pages,
+            UploadPacks(self.shared_packs, self.commits, writer),
             options,
             is_heard=self._kernel.is_heard,
         )

@@ -4,23 +4,20 @@ from typing import Any
 
 from wormfs.core.auth.access import Permission, Principal, authorize, user_with
 from wormfs.core.auth.bucket_rights import bucket_rights
-from wormfs.core.errors import StaleError
-from wormfs.core.lru import LruDict
 from wormfs.core.objects.buckets import check_manager
 from wormfs.core.shares.share_access import grant_for
+from wormfs.master.pack_writers import PackWriters
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.objects import ObjectRequest, needs_admin
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1.objects_pb2 import ConfigureBucketRequest, PutObjectRequest
 
-_PACKS_MAX = 4096
-"""The master remembers who wrote so many packs. An object of a forgotten one is stored again."""
 
-
-def serving_objects(machine: Machine, operation: Operation[Any, Any], handler: Any) -> Any:
+def serving_objects(
+    machine: Machine, writers: PackWriters, operation: Operation[Any, Any], handler: Any
+) -> Any:
     """Serve an operation with `by_keys` by `handler`."""
-    writers = LruDict[int, int](_PACKS_MAX)
 
     async def handle(context: RequestContext, request: ObjectRequest, data: DataBuffer | None) -> Any:
         if isinstance(request, ConfigureBucketRequest):
@@ -29,7 +26,7 @@ def serving_objects(machine: Machine, operation: Operation[Any, Any], handler: A
         if needs_admin(request):
             authorize(context.principal, Permission.ADMINISTER)
         if isinstance(request, PutObjectRequest) and request.HasField("pack"):
-            _check_writer(machine, writers, request)
+            writers.check(request, request.pack.stripe_id)
         _set_user(machine, context.principal, request)
         reply = await handler(context, request, data)
         if operation.decide is not None:
@@ -37,18 +34,6 @@ def serving_objects(machine: Machine, operation: Operation[Any, Any], handler: A
         return reply
 
     return handle
-
-
-def _check_writer(machine: Machine, writers: LruDict[int, int], request: PutObjectRequest) -> None:
-    """Only the session that wrote a pack may make objects of it: others could read files by that.
-
-    `writers`: sessions by stripe id. The state forgets them when a pack gets its first file.
-    """
-    stripe_id = request.pack.stripe_id
-    if (allocation := machine.read(lambda state: state.allocations.get(stripe_id))) is not None:
-        writers.put(stripe_id, allocation.session_id)
-    if writers.get(stripe_id) != request.caller.session_id and machine.remembered(request) is None:
-        raise StaleError(f"the pack {stripe_id} was written in another session, or under another master")
 
 
 def _set_user(machine: Machine, principal: Principal, request: ObjectRequest) -> None:

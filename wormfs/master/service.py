@@ -46,6 +46,7 @@ from wormfs.master.locks import LockService
 from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
 from wormfs.master.object_gate import serving_objects
+from wormfs.master.pack_writers import PackWriters
 from wormfs.master.placing import RUNS_MAX, disks_expected_s, is_outdated, lacks_disks, place
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
@@ -114,6 +115,7 @@ class MasterService:
         self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
         self.formats: FormatGate = FormatGate(machine, nodes, self._admission)
+        self._pack_writers = PackWriters(machine)
         capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
         own_gate = DelegatedGate(machine, self._admission, capabilities, self._unpaid, self.formats, nodes)
         self.delegated_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
@@ -216,7 +218,7 @@ class MasterService:
                 if operation.decide is not None:
                     handler = self.quotas.guarded(handler)
                 if operation.by_keys:
-                    handler = serving_objects(self._machine, operation, handler)
+                    handler = serving_objects(self._machine, self._pack_writers, operation, handler)
                 if confirmed and operation.shows_state:
                     handler = confirming(self._machine, handler, self._speculative_reply(operation))
                 self._serve(registry, operation, handler)
@@ -321,6 +323,8 @@ class MasterService:
         if reply.created and self.leases.writers.get(inode) == session:
             reply.write_lease = True
             self.quotas.add_reservation(session, reply)
+            if request.unnamed:
+                self._pack_writers.offer(reply)
             return reply
         # The file existed before, or this is a retry: get its write lease and its newest map first.
         query = metadata_pb2.AcquireWriteLeaseRequest(caller=request.caller, inode=inode)
@@ -337,6 +341,8 @@ class MasterService:
             await self._admission.admit(request.caller.session_id, context.connection)
             if self._machine.remembered(request) is None:
                 raise StaleError(f"inode {request.inode}: disks of a new stripe have left: store it again")
+        if content.names_pack(request):
+            self._pack_writers.check(request, request.stripes[0].stripe_id)
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
             with suppress(WormError):  # the commit is done; the client's Sync gets the error

@@ -1,5 +1,6 @@
-"""Concurrent PUTs share packs, and no failure of a pack or of another PUT loses an object."""
+"""Concurrent PUTs and uploads share packs, and no failure of a pack or of another PUT loses bytes."""
 
+import threading
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -7,21 +8,34 @@ from functools import partial
 import pytest
 import trio
 
-from tests.unit.node.space_world import World, space_world
+from tests.unit.node.space_world import OPTIONS, World, space_world
 from tests.waiting import until
 from wormfs.client.content import shared_packs
+from wormfs.client.filesystem import open_filesystem
+from wormfs.client.master import pack_files
+from wormfs.client.user_filesystem import UserFileSystem
+from wormfs.core.auth.permissions import User
 from wormfs.core.content.packs import FILES_MIN
 from wormfs.core.errors import ConditionError, NoSpaceError, StaleError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.patches import PACK_NUMBER, pack
+from wormfs.core.namespace.replacement import Destination
 from wormfs.core.objects.buckets import decide_create_bucket
 from wormfs.core.objects.records import ObjectRecord, pack_record
 from wormfs.core.objects.tree import BucketTree
 from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.state import At
 from wormfs.core.types import Policy
+from wormfs.fs.async_filesystem import AsyncFileSystem
+from wormfs.fs.directory_cache import DirectoryCache
+from wormfs.fs.namespace import Namespace
 from wormfs.fs.objects import inline_extents, pack_kind, read_object
+from wormfs.fs.replacing import NewFile
+from wormfs.fs.tree import Tree
+from wormfs.fs.trees.transfers import upload
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import objects_pb2 as pb
+from wormfs.rpc.v1.types_pb2 import RangePatches
 
 pytestmark = pytest.mark.timeout(120)
 INLINE = FILES_MIN - 1
@@ -144,3 +158,89 @@ async def test_another_session_cannot_make_an_object_of_a_pack(tmp_path, monkeyp
         place = shared_packs.PackPlace((await bucket.find(b"secret", with_content=True)).stripes[0], 0)
         with pytest.raises(StaleError):
             await bucket.commit(bucket.world.other, b"stolen", bytes(1000), {}, place)
+
+
+async def written_upload(world, fs, directory, size_bytes):
+    name, data = b"%d" % len(world.files), world.random.randbytes(size_bytes)
+    new = await NewFile.begin(fs, Destination(directory, name), 0o644, (0, 0))
+    await fs.write(new.handle, 0, data)
+    world.files[new.made.inode] = data
+    return new
+
+
+@pytest.mark.parametrize("how", [{}, {"encrypted": True}, {"dedup": "on"}], ids=str)
+async def test_uploads_that_are_published_together_share_a_pack(tmp_path, monkeypatch, patient, how):
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        world, fs = bucket.world, bucket.world.one
+        directory = await world.directory(b"d", dedup=how.get("dedup", "off"))
+        if "encrypted" in how:
+            await world.share(directory, encrypted=True)
+        lone = await written_upload(world, fs, directory, 70_000)
+        await lone.publish()
+        assert world.packs == (0, 0)
+        uploads = [await written_upload(world, fs, directory, 3000) for _ in range(INLINE + FILES_MIN)]
+        async with trio.open_nursery() as nursery:
+            for new in uploads:
+                nursery.start_soon(new.publish)
+        assert world.packs == ((0, 0) if "dedup" in how else (1, FILES_MIN))
+        for new in (lone, *uploads):
+            await fs.write(new.handle, 5, b"new")
+            data = world.files[new.made.inode]
+            world.files[new.made.inode] = data = data[:5] + b"new" + data[8:]
+            assert await fs.read(new.handle, 0, 1 << 20) == data
+            await new.aclose()
+
+
+async def test_a_commit_gives_a_pack_only_to_an_empty_file_of_its_writer(tmp_path, monkeypatch):
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        world = bucket.world
+        await bucket.put(b"secret", 70_000)
+        (stripe,) = (await bucket.find(b"secret", with_content=True)).stripes
+        patch = RangePatches(packed=pack([(0, 1000, PACK_NUMBER, 0)]))
+        for fs, size_bytes in ((world.other, 0), (world.one, 1000)):
+            new = await written_upload(world, fs, bucket.root, size_bytes)
+            await new.publish()
+            with pytest.raises(StaleError):
+                await fs.commits.send(new.handle.state, [stripe], [], [patch])
+            await new.aclose()
+
+
+async def test_the_library_packs_the_files_that_an_ordinary_user_writes_and_renames(tmp_path, monkeypatch):
+    monkeypatch.setattr(pack_files, "BURST_BYTES", 0)
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        world, cache = bucket.world, DirectoryCache()
+        await world.one.make_node(ROOT_INODE, b"home", 0o40755, 1000, 1000)
+        async with open_filesystem(world.addresses, label="python", options=OPTIONS, kernel=cache) as client:
+            backend = UserFileSystem(client, User(1000, 1000, frozenset({1000})), None)
+            library = AsyncFileSystem(Namespace(backend, 1000, 1000, cache=cache), 0o022)
+            written = {f"/home/{number}": world.random.randbytes(3000) for number in range(30)}
+            for path, data in written.items():
+                await library.write_bytes(path + ".new", data)
+                await library.rename(path + ".new", path)
+            await library.sync()
+            world.files |= {(await library.stat(path)).st_ino: data for path, data in written.items()}
+        pack_count, file_count = world.packs
+        assert file_count >= 20
+        assert pack_count <= file_count // 3
+
+
+async def test_a_tree_is_uploaded_side_by_side_with_its_times(tmp_path, monkeypatch):
+    local = tmp_path / "local"
+    (local / "20.d").mkdir(parents=True)
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        world, token, threads = bucket.world, trio.lowlevel.current_trio_token(), set()
+        written = {f"{number:02}": world.random.randbytes(3000) for number in range(24)} | {"20.d/x": b"x"}
+        for name, data in written.items():
+            (local / name).write_bytes(data)
+
+        def run(function, *arguments):
+            threads.add(threading.get_ident())
+            return trio.from_thread.run(function, *arguments, trio_token=token)
+
+        files = Namespace(world.one)
+        await trio.to_thread.run_sync(upload, Tree(files, run), str(local), "/tree")
+        assert len(threads) > 1
+        for name, data in written.items():
+            found = await files.resolve(f"/tree/{name}".encode())
+            assert found.mtime_ns == (local / name).stat().st_mtime_ns
+            world.files[found.inode] = data

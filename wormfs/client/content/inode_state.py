@@ -112,6 +112,7 @@ class InodeState:
         "taking_bytes",
         "turn",
         "unanswered",
+        "upload_kind",
         "version",
         "wants_sync",
     )
@@ -137,6 +138,7 @@ class InodeState:
         # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
         self.unanswered: dict[int, int] = {}
         self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
+        self.upload_kind: PackKind | None = None  # the same, if it has no name: requests/upload_packs.py
         self.version = 0
         self.map_version = 0
         self.wants_sync = False  # an fsync holds the lock, and waits for one small commit

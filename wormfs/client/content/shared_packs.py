@@ -65,7 +65,7 @@ class SharedPacks:
         self._nursery = nursery
         self._filling: dict[PackKind, _Batch] = {}
         self._changed = trio.lowlevel.ParkingLot()
-        self._small = 0  # files under way that could go into a pack, or into the metadata
+        self._small = 0  # files under way that go into a pack only with others
         self._arriving = 0  # files that are finding out their kind
         self._writing = 0
         self._crowded_until_s = self._paused_until_s = -inf
@@ -78,13 +78,15 @@ class SharedPacks:
         commit: Callable[[PackPlace | None], Awaitable[None]],
         *,
         alone: bool = False,
+        only_shared: bool = False,
     ) -> None:
         """Put a file into a pack if that pays, and commit it. `inode`, `data`: as for PackBuilder.write.
 
         `commit(None)` must store the file in another way; it also follows if the master refuses the place.
-        `alone`: the master takes no pack with several files. Raises what `commit` and PackBuilder raise.
+        `alone`: the master takes no pack with several files. `only_shared`: also a file that is too long for
+        the metadata goes into a pack only with others. Raises what `commit` and PackBuilder raise.
         """
-        is_long = len(data) > INLINE_MAX_BYTES
+        is_long = len(data) > INLINE_MAX_BYTES and not only_shared
         is_small = not is_long and len(data) >= FILE_MIN_BYTES
         self._count(is_small)
         try:
@@ -92,7 +94,8 @@ class SharedPacks:
             kind = await self._kind(find_kind) if is_crowded or is_long else None
             # A pack without parity is less safe than the metadata.
             may_pack = kind is not None and (is_long or kind.has_parity)
-            if not (kind and may_pack and await self._pack(kind, data, inode, commit, alone=alone)):
+            batch = self._join(kind, data, inode, alone=alone) if kind and may_pack else None
+            if batch is None or not await self._pack(batch, commit, is_long=is_long):
                 await commit(None)
         finally:
             self._count(-is_small)
@@ -111,15 +114,9 @@ class SharedPacks:
             self._changed.unpark_all()
 
     async def _pack(
-        self,
-        kind: PackKind,
-        data: Buffer,
-        inode: int,
-        commit: Callable[[PackPlace], Awaitable[None]],
-        *,
-        alone: bool,
+        self, batch: _Batch, commit: Callable[[PackPlace], Awaitable[None]], *, is_long: bool
     ) -> bool:
-        batch, is_long = self._join(kind, data, inode, alone=alone), len(data) > INLINE_MAX_BYTES
+        """Wait for the pack of the batch's last file, and commit that file. False: it has no place."""
         position = len(batch.contents) - 1
         try:
             with trio.move_on_after(inf if is_long else PACK_WAIT_S):
@@ -135,6 +132,8 @@ class SharedPacks:
                     return True
             return False
         finally:
+            if not batch.is_written.is_set():  # the caller may reuse its buffer for other files
+                batch.contents[position] = bytes(len(batch.contents[position]))
             batch.users -= 1
             self._give_up_unused(batch)
 

@@ -16,6 +16,7 @@ from wormfs.client.leases.page_leases import PageLeases
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
+from wormfs.client.requests.upload_packs import UploadPacks
 from wormfs.core.errors import DataLossError, WormError
 from wormfs.core.limits import OWN_PART_MAX_BYTES
 
@@ -32,6 +33,7 @@ class FlushRequests:
         losses: LostChanges,
         own: DelegatedOperations,
         pages: PageLeases,
+        uploads: UploadPacks,
         options: ClientOptions,
         is_heard: Callable[[], bool] = lambda: True,
     ) -> None:
@@ -44,6 +46,7 @@ class FlushRequests:
         self._losses = losses
         self._own = own
         self._pages = pages
+        self._uploads = uploads
         self._options = options
 
     async def flush(self, handle: Handle) -> None:
@@ -83,10 +86,8 @@ class FlushRequests:
         async with locked_for_writing(state):
             is_synced = False
             try:
-                if sync:
-                    is_synced = await self._leases.flush_durably(state)
-                else:
-                    await self._leases.flush(state)
+                flush = self._leases.flush_durably if sync else self._leases.flush
+                is_synced = await self._uploads.flush(state, flush)
             except WormError as error:
                 if not self._is_heard():
                     raise

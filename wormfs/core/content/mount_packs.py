@@ -76,8 +76,11 @@ def decide_own_pack(
     stripe: WrittenStripe,
     size_bytes: int,
     offset_bytes: int = 0,
+    mtime_ns: int = 0,
 ) -> Decision:
     """Give a new file bytes of a pack that the session wrote. StaleError: they must be written again."""
+    if row.allocated_bytes or row.size_bytes > size_bytes:
+        raise StaleError(f"inode {row.inode} is not empty, so no pack takes it")
     whole = _pack_for(view, row, session_id, stripe)
     if whole is None:
         raise StaleError(f"the pack {stripe.stripe_id} is gone, or is of another session, policy or share")
@@ -90,7 +93,7 @@ def decide_own_pack(
         inode=row.inode,
         extents=(),
         size_bytes=size_bytes,
-        mtime_ns=0,
+        mtime_ns=mtime_ns,
         stripe=stripe,
         offset_bytes=offset_bytes,
     )

@@ -32,6 +32,8 @@ def entry_of(name: bytes, has: types_pb2.Attributes) -> TreeEntry:
 class ClusterDirectory(Directory):
     """Start with `above`."""
 
+    is_remote = True
+
     def __init__(self, parent: Self | None, name: bytes, tree: Tree, inode: int) -> None:
         super().__init__(parent, name)
         self._tree = tree

@@ -2,6 +2,7 @@
 
 import os
 import stat
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Protocol
 
@@ -15,10 +16,15 @@ from wormfs.core.errors import (
 )
 from wormfs.core.model.inline_xattrs import ACCESS_ACL, DEFAULT_ACL
 from wormfs.core.namespace.xattrs import inline_values
+from wormfs.fs.tree import PIECE_BYTES
 from wormfs.fs.trees.directory import Directory, FileContent, TreeEntry, TreeInode
 from wormfs.fs.trees.walk import Visit, walk
 
 _SET_ID = stat.S_ISUID | stat.S_ISGID
+TOGETHER_MIN = 16
+"""So many short files in a row are uploaded side by side, and then share packs and commits."""
+TOGETHER_MAX = 1024
+THREADS = 64
 
 
 class Observer(Protocol):
@@ -86,6 +92,16 @@ class TreeCopier:
         with source.reading(entry, self._observer.advance) as content:
             self.write(content, target, name)
 
+    def _copy_files(self, source: Directory, entries: list[TreeEntry], target: Directory) -> None:
+        """Copy these files, and empty the list. After an error, those under way are finished."""
+        if len(entries) < TOGETHER_MIN:
+            for each in entries:
+                self._copy_file(source, each, target, each.name)
+        else:
+            with ThreadPoolExecutor(THREADS, "upload") as threads:
+                list(threads.map(lambda each: self._copy_file(source, each, target, each.name), entries))
+        entries.clear()
+
     def _copy_symlink(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
         target.lookup(name)  # refuses a name that no file may have
         with target.changing(target.put_symlink(name, source.read_link(entry))) as made:
@@ -97,8 +113,14 @@ class TreeCopier:
         made = _writable_directory(target, name)
         self._top = self._top or (target, made)
         with source.enter(entry) as inside, target.enter(made) as into:
+            uploads, short = into.is_remote and not inside.is_remote, list[TreeEntry]()
             for each in inside.entries():
-                if each.is_directory:
+                is_short = uploads and stat.S_ISREG(each.mode) and each.size_bytes <= PIECE_BYTES
+                if not is_short or len(short) == TOGETHER_MAX:
+                    self._copy_files(inside, short, into)
+                if is_short:
+                    short.append(each)
+                elif each.is_directory:
                     yield self._copy_directory(inside, each, into, each.name)
                 elif stat.S_ISREG(each.mode):
                     self._copy_file(inside, each, into, each.name)
@@ -106,6 +128,7 @@ class TreeCopier:
                     self._copy_symlink(inside, each, into, each.name)
                 else:
                     self._observer.leave_out(inside.shown(each.name))
+            self._copy_files(inside, short, into)
         with target.changing(made) as directory:
             _preserve(directory, entry, self._sets_owners)
 

@@ -71,6 +71,9 @@ class FileContent:
 class Directory(ABC):
     """An open directory. Its methods raise WormError or OSError, with the path of the entry."""
 
+    is_remote = False
+    """Whether its operations wait for a cluster."""
+
     def __init__(self, parent: Self | None, name: bytes) -> None:
         """`name`: without a parent, the whole path."""
         self._parent = parent

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.content.copying import decide_copy
+from wormfs.core.content.mount_packs import decide_own_pack
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.content.writing import (
     WrittenStripe,
     decide_commit_write,
@@ -13,10 +15,12 @@ from wormfs.core.content.writing import (
     decide_replace_stripe,
     decide_truncate,
 )
+from wormfs.core.errors import InvalidError
 from wormfs.core.events import RangeCopied
 from wormfs.core.layout.owners import owners_of
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
+from wormfs.core.model.patches import PACK_NUMBER, PATCH_BYTES, newest
 from wormfs.core.namespace.changes import check_content, existing_inode
 from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_chunks
 from wormfs.core.state import At, Decision
@@ -117,7 +121,25 @@ def written_stripe(stripe: types_pb2.Stripe) -> WrittenStripe:
     return WrittenStripe(stripe.index, stripe.stripe_id, *lengths, hole_records(stripe.holes), *form)
 
 
+def names_pack(request: md.CommitWriteRequest) -> bool:
+    """Whether a commit gives an empty file a part of a pack. An overlay of its own has no `file`."""
+    stripes = request.stripes
+    return len(stripes) == 1 and stripes[0].index == PACK_INDEX and stripes[0].file != 0
+
+
+def _commit_packed(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
+    row, patches = existing_inode(state, request.inode), patch_records(request.patches)
+    if len(patches) == 1 and len(patches[0].packed) == PATCH_BYTES and not request.extents:
+        *patch, offset_bytes = newest(patches[0].packed)
+        if (patches[0].index, *patch) == (0, 0, request.size_bytes, PACK_NUMBER):
+            place = written_stripe(request.stripes[0]), request.size_bytes, offset_bytes
+            return decide_own_pack(state, at, row, request.caller.session_id, *place, request.mtime_ns)
+    raise InvalidError(f"inode {row.inode}: a pack comes with one patch for the whole file, and nothing else")
+
+
 def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
+    if names_pack(request):
+        return _commit_packed(state, at, request)
     return decide_commit_write(
         state,
         at,

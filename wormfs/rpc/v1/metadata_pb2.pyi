@@ -380,7 +380,7 @@ class GetFileMapRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ...) -> None: ...
 
 class FileMapReply(_message.Message):
-    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent")
+    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent", "packs")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -392,6 +392,7 @@ class FileMapReply(_message.Message):
     CREDIT_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
+    PACKS_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     first_index: int
     count: int
@@ -403,7 +404,20 @@ class FileMapReply(_message.Message):
     credit: Credit
     created: bool
     parent: _types_pb2.Attributes
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ...) -> None: ...
+    packs: PackOffer
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., packs: _Optional[_Union[PackOffer, _Mapping]] = ...) -> None: ...
+
+class PackOffer(_message.Message):
+    __slots__ = ("policy", "k", "has_parity", "compress")
+    POLICY_FIELD_NUMBER: _ClassVar[int]
+    K_FIELD_NUMBER: _ClassVar[int]
+    HAS_PARITY_FIELD_NUMBER: _ClassVar[int]
+    COMPRESS_FIELD_NUMBER: _ClassVar[int]
+    policy: int
+    k: int
+    has_parity: bool
+    compress: bool
+    def __init__(self, policy: _Optional[int] = ..., k: _Optional[int] = ..., has_parity: _Optional[bool] = ..., compress: _Optional[bool] = ...) -> None: ...
 
 class DirectoriesReply(_message.Message):
     __slots__ = ("parent", "new_parent", "touched", "published")

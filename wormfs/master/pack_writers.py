@@ -1,0 +1,45 @@
+"""Offers packs to uploads, and lets only the session that wrote a pack give its bytes to files.
+
+Anybody else could read the pack's files by that. Delegated commands have their own check (delegated_gate.py).
+"""
+
+from wormfs.core.errors import StaleError
+from wormfs.core.features import Feature
+from wormfs.core.lru import LruDict
+from wormfs.core.namespace.space_settings import OFF, settings_for
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest, FileMapReply
+from wormfs.rpc.v1.objects_pb2 import PutObjectRequest
+
+_PACKS_MAX = 4096
+"""The master remembers who wrote so many packs. A file of a forgotten one is stored again."""
+
+
+class PackWriters:
+    """Sessions by the stripe ids of their packs. The state forgets them when a pack gets its first file."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._sessions = LruDict[int, int](_PACKS_MAX)
+
+    def offer(self, reply: FileMapReply) -> None:
+        """Say which kind of pack a new file may go into, if any."""
+
+        def fill(state: SqliteState) -> None:
+            row = state.inodes.get(reply.attributes.inode)
+            if row is not None and (settings := settings_for(state, row)).dedup == OFF:  # dedup skips packs
+                offer, policy = reply.packs, state.policies.all[row.policy]
+                offer.policy, offer.k, offer.has_parity = row.policy, policy.k, policy.m > 0
+                offer.compress = settings.compression != OFF
+
+        if self._machine.cluster.has(Feature.PACKS):
+            self._machine.read(fill)
+
+    def check(self, request: CommitWriteRequest | PutObjectRequest, stripe_id: int) -> None:
+        """Raise StaleError unless the request's session wrote the pack, or the request is a retry."""
+        machine = self._machine
+        if (allocation := machine.read(lambda state: state.allocations.get(stripe_id))) is not None:
+            self._sessions.put(stripe_id, allocation.session_id)
+        if self._sessions.get(stripe_id) != request.caller.session_id and machine.remembered(request) is None:
+            raise StaleError(f"the pack {stripe_id} was written in another session, or under another master")
