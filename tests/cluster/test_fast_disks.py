@@ -176,3 +176,23 @@ def test_one_server_is_backed_up_restored_and_moved_back(short_folder, tmp_path)
         one.start(1)
         wait_for_copies(one, {1: (0, 2)})
         assert get(one, tmp_path, "file") == content
+
+
+@pytest.mark.unsampled
+def test_a_home_from_an_old_image_is_refused_until_a_newer_copy_is_back(short_folder, tmp_path):
+    with with_fast_homes(short_folder(), DevSize(1, 3, 2, 1, "embedded")) as one:
+        one.up()
+        wait_for_copies(one, {1: (1, 1)})
+        one.stop(1)
+        shutil.copytree(home(one, 1), tmp_path / "image")
+        one.start(1)
+        content = put(one, tmp_path, "file")
+        one.stop(1)
+        shutil.rmtree(home(one, 1))
+        shutil.copytree(tmp_path / "image", home(one, 1))
+        one.disk(1).rename(tmp_path / "away")
+        assert run("dev", "start", "--dir", one.folder, "--node", "1").returncode
+        assert f"{fast(one, 1)} is out of date" in (one.folder / "node-1/log").read_text()
+        (tmp_path / "away").rename(one.disk(1))
+        one.start(1)
+        assert get(one, tmp_path, "file") == content
