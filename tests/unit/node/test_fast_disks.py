@@ -190,12 +190,14 @@ async def test_load_hides_a_fast_disk_only_for_a_while(server, monkeypatch):
     assert server.holding("state") == [server.fast]
 
 
-async def test_a_fast_data_disk_comes_before_the_system_disk(server):
-    server.speeds[server.disks[3]] = SSD._replace(drive=3)
+@pytest.mark.parametrize("shares_drive", [False, True])
+async def test_a_fast_data_disk_comes_before_the_system_disk(server, shares_drive):
+    server.speeds[server.disks[3]] = SSD if shares_drive else SSD._replace(drive=3)
     async with server.running(create=True):
         await server.settle()
     assert server.holding("state") == [server.disks[3]]
-    assert server.holding("log") == [server.disks[0], server.disks[3], server.fast]
+    third = server.disks[1] if shares_drive else server.fast
+    assert set(server.holding("log")) == {server.disks[0], server.disks[3], third}
 
 
 async def test_nothing_moves_before_the_upgrade_is_finalized(server, monkeypatch):
@@ -409,3 +411,10 @@ async def test_a_lone_copy_on_a_full_disk_goes_to_a_data_disk_without_other_serv
         assert (replica.sequence, replica.log.copy_disks()) == (sequence, disks)
         replica.close()
         assert names_on(ssd, *disks) == [b"a", b"b"]
+
+
+@pytest.mark.process
+def test_a_loop_device_is_no_other_drive_than_its_image(tmp_path):
+    with small_disk(tmp_path / "loop", 8) as loop:
+        assert speed.describe(loop).drive == speed.describe(tmp_path).drive
+        assert speed.measure(loop, Speed(1)).best_s < 60

@@ -27,13 +27,21 @@ def describe(folder: Path, system: Path = Path("/sys")) -> Speed:
     is_virtual = name.startswith(_VIRTUAL_DEVICES) or any(
         each in drive.model.lower() for each in _VIRTUAL_MODELS
     )
-    device = folder.stat().st_dev
-    if image := _setting(system / "block" / name / "loop/backing_file"):
-        with suppress(OSError):
-            device = os.stat(image).st_dev
     is_local = file_system in _LOCAL_FILE_SYSTEMS
     is_suitable = is_local and not is_removable and not name.startswith(_UNSUITABLE_DEVICES)
-    return Speed(device, "" if is_virtual else drive.kind, is_suitable)
+    return Speed(_drive_number(folder, system), "" if is_virtual else drive.kind, is_suitable)
+
+
+def _drive_number(path: Path, system: Path) -> int:
+    """Equal for the partitions of a drive, and for loop devices whose images lie on it."""
+    if not (device := drive_of(path, system / "dev/block").device):
+        return path.stat().st_dev
+    facts = system / "block" / Path(device).name
+    if image := _setting(facts / "loop/backing_file"):
+        with suppress(OSError, RecursionError):  # in a container, the image's path may mean another file
+            return _drive_number(Path(image), system)
+    major, _, minor = _setting(facts / "dev").partition(":")
+    return os.makedev(int(major), int(minor)) if minor else path.stat().st_dev
 
 
 def _setting(path: Path) -> str:

@@ -51,10 +51,12 @@ class Survey:
         self._next_s = 0.0
 
     def is_fast(self, folder: Path) -> bool:
-        """Whether it is faster than one of the data disks."""
+        """Whether it is faster than one of the data disks. A home on a data disk's drive adds nothing."""
         own = self._speeds.get(folder)
         others = [self._speeds[disk] for disk in self._disks if disk in self._speeds]
-        return own is not None and any(is_faster(own, other) for other in others)
+        if own is None or (folder not in self._disks and any(own.drive == each.drive for each in others)):
+            return False
+        return any(is_faster(own, other) for other in others)
 
     async def look(self, disks: Sequence[Path]) -> None:
         """Measure some more, if that is due. Folders on one drive are never measured."""
