@@ -8,6 +8,7 @@ A writer is held back after its change is made, by a late reply. So the bound re
 order of requests.
 """
 
+import threading
 from collections.abc import Callable
 from math import inf
 from typing import Any, NamedTuple
@@ -45,6 +46,7 @@ class InlineBuffer:
 
     def __init__(self, leases: LeaseTable) -> None:
         self._leases = leases
+        self._thread = threading.get_ident()
         self.bound_bytes = INLINE_BUFFER_DEFAULT_BYTES
         self.waiting_bytes = 0
         self.held_s = 0.0
@@ -73,6 +75,8 @@ class InlineBuffer:
 
     def note(self, inode: int, added_bytes: int) -> None:
         """A file has more inline data, or less. If all of it is replaced, the file counts as new."""
+        if threading.get_ident() != self._thread:  # a helper applies entries again, which were counted
+            return
         listed = self._files.get(inode)
         if added_bytes > 0:
             self._added_bytes += added_bytes

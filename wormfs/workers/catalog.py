@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 WAITING_MAX_BYTES = 64 << 20
 """Beyond this, records that wait for the disks are dropped, and a new copy of the state takes their place."""
-SLACK_BYTES = 64 << 20
+SLACK_BYTES = 16 << 20
 """A new copy is made when the catalog is longer than this plus twice the state. Mere growth causes none."""
 STRIPE_MIN_BYTES = 32 << 10
 """A shorter stripe of records counts as this long: each of its chunks takes 8 KiB of a disk."""

@@ -274,3 +274,11 @@ async def test_delegated_commands_are_performed_at_the_bound_and_confirmed_late(
         assert inline_bytes(world) == before_bytes + 6000
         await until(lambda: buffer.held_s, "a confirmation was held back")
         await world.check()
+
+
+async def test_a_helper_thread_may_apply_entries_again(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        world.drain.watch()
+        report = world.node.machine.keeper.state.content.on_inline
+        await trio.to_thread.run_sync(report, 99, 1 << 30)
+        assert world.node.master.inline.waiting_bytes == 0
