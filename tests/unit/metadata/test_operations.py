@@ -105,6 +105,7 @@ OTHER_NUMBERS = frozenset(
         "first_index",
         "stripe_id",
         "stripe_ids",
+        "pack_offset_bytes",
         "old_stripe_id",
         "new_stripe_id",
         "abandoned",
