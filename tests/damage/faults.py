@@ -20,7 +20,7 @@ def harm_any(folder, random, spared):
             for path in (os.path.join(parent, name) for name in names):
                 name = os.path.relpath(path, folder)
                 if os.path.isfile(path) and not re.search(spared, name):
-                    kinds[re.sub(r".*(?=\.spare)|[0-9a-f-]{16,}|\d+", "N", name)].append(path)
+                    kinds[re.sub(r".*(?=\.spare)|(?<=chunks/).*|[0-9a-f-]{16,}|\d+", "N", name)].append(path)
         weights = [
             4 if re.search(r"state\.db|log/N|N\.snapshot|snap/db|\.wal", kind) else 1
             for kind in sorted(kinds)

@@ -32,6 +32,7 @@ _AHEAD_CHUNKS_MAX: Final = 32
 _AHEAD_LEFT: Final = 3
 """The next run begins when fewer chunks than this are left of the last."""
 _NEAR_STRIPES: Final = 4  # a mount asks for so many at once, in any order
+_AHEAD: Final = inf  # the stripe id of readahead: it follows the reads of its file
 _STREAMS_MAX: Final = 256
 _OVERTAKEN_S: Final = 0.1
 """A long read that has waited so long is overtaken no more."""
@@ -82,8 +83,9 @@ class Arm:
                 self.idle.set()
 
     def waited_s(self, rank: Rank) -> float:
-        """How long the oldest read of this rank has waited; negative if there is none."""
-        return trio.current_time() - self._waiting[rank][0].since_s if self._waiting[rank] else -inf
+        """How long a user has waited for a read of this rank; negative if none does."""
+        since_s = (each.since_s for each in self._waiting[rank] if each.stripe_id != _AHEAD)
+        return trio.current_time() - next(since_s, inf)
 
     def _grant(self) -> None:
         while since_s := {rank: each[0].since_s for rank, each in self._waiting.items() if each}:
@@ -100,9 +102,10 @@ class Arm:
     def _next_long(self) -> _Waiter:
         waiting, last = self._waiting[Rank.STREAM], self._last
         onward = [each for each in waiting if each.file == last.file and each.stripe_id >= last.stripe_id]
-        if not onward or self.waited_s(Rank.STREAM) > _OVERTAKEN_S:
+        waited_s = trio.current_time() - waiting[0].since_s
+        if not onward or waited_s > _OVERTAKEN_S:
             onward = [each for each in waiting if each.file == waiting[0].file]
-        if self.waited_s(Rank.STREAM) > 2 * _OVERTAKEN_S:  # another reader of its file keeps passing it
+        if waited_s > 2 * _OVERTAKEN_S:  # another reader of its file keeps passing it
             return waiting[0]
         return min(onward, key=lambda each: each.stripe_id)
 
@@ -226,7 +229,7 @@ class ReadLane:
     async def _read_ahead(self, stream: _Stream) -> None:
         arm, header = self._arm, stream.last
         count = max(1, min(_AHEAD_CHUNKS_MAX, stream.run_bytes // header.chunk_length_bytes))
-        async with arm.turn(Rank.STREAM, header.file, inf):
+        async with arm.turn(Rank.STREAM, header.file, _AHEAD):
             found = await self.threads.run(
                 chunk_listing.following, self._disk, header, stream.until_id, count
             )

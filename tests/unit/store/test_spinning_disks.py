@@ -1,6 +1,7 @@
 """What the store does to save a spinning disk its seeks."""
 
 import os
+import threading
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +14,7 @@ from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_d
 from tests.waiting import until
 from wormfs.core.errors import ChunkCorruptError
 from wormfs.core.types import ChunkKey
-from wormfs.store import chunk_reader, reserved_runs
+from wormfs.store import chunk_reader, read_lane, reserved_runs
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
 from wormfs.store.read_lane import Arm
 from wormfs.store.turns import Rank
@@ -81,6 +82,35 @@ async def test_only_a_sequential_reader_gets_its_data_chunks_read_ahead(spinning
         await get(spinning, wanted[-1])
     assert ahead == wanted
     assert spinning.pool.used_bytes == 0
+
+
+async def test_a_scrub_pauses_while_users_read_but_not_for_ever(spinning, monkeypatch):
+    for index in range(3):
+        await write(spinning, index)
+    pauses, begun, end = [], threading.Event(), threading.Event()
+    real, wait = chunk_reader.open_and_read, threading.Event.wait
+
+    def held(*arguments, **named):
+        begun.set()
+        wait(end, 30)
+        return real(*arguments, **named)
+
+    def counted(event, timeout=None):
+        if timeout == read_lane._PAUSE_S:
+            pauses.append(timeout)
+        return wait(event, timeout)
+
+    monkeypatch.setattr(threading.Event, "wait", counted)
+    monkeypatch.setattr(read_lane, "_PAUSES_S", read_lane._PAUSE_S / 2)
+    keys = [key_of(index) for index in range(3)]
+    assert (await spinning.check(1, keys, verify=True), len(pauses)) == ([], 0)
+    monkeypatch.setattr(chunk_reader, "open_and_read", held)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(get, spinning, keys[0])
+        await until(begun.is_set, "a user reads")
+        damaged = await spinning.check(1, keys, verify=True)
+        end.set()
+    assert (damaged, len(pauses)) == ([], 1)
 
 
 async def served(arm: Arm, asked: list[tuple[Rank, int, int]]) -> list[tuple[int, int]]:
