@@ -45,6 +45,11 @@ class BackgroundWrite:
         if self._error is not None:
             raise self._error
 
+    @property
+    def is_running(self) -> bool:
+        """Whether a write is under way."""
+        return self.must_join and self._ended is not None
+
     async def wait(self) -> None:
         """Return when no write is under way; without a task switch if none is."""
         while self.must_join and self._ended is not None:

@@ -57,7 +57,9 @@ def committed_names(owner):
 
 async def test_requests_wait_for_a_slow_commit_and_the_loop_does_not(owner, slow_commit):
     machine, events = owner.machine, []
-    owner.make(b"before")
+    size = machine.keeper.state.size()
+    owner.fill(0, 200)
+    machine.cluster.nodes(), machine.cluster.disks()
 
     async def request():
         await machine.prepare()
@@ -67,12 +69,14 @@ async def test_requests_wait_for_a_slow_commit_and_the_loop_does_not(owner, slow
         nursery.start_soon(machine.keeper.commit_when_settled)
         await until(slow_commit.has_begun.is_set, "the commit begins")
         assert machine.may_block()
+        assert machine.keeper.state.size() > size
+        assert machine.cluster.nodes() == machine.cluster.disks() == []
         nursery.start_soon(request)
         await trio.sleep(0.05)
         events.append("the loop runs")
         slow_commit.may_end.set()
     assert events == ["the loop runs", "served"]
-    assert committed_names(owner) == [b"before"]
+    assert len(committed_names(owner)) == 200
 
 
 async def test_a_change_that_does_not_wait_stays_out_of_the_commit_under_way(owner, slow_commit):

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import AsyncIterator, Iterator
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,10 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions
 from wormfs.metadata.log.election import GIVE_UP_S, LEASE_TTL_S, RESIGN_TIMEOUT_S, Mastership, campaign
 from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.metadata.log.stand_in import standing_in
 from wormfs.rpc.v1 import replication_pb2
+from wormfs.system import block_devices
+from wormfs.system.disk_waits import waiting_for_helper
 
 pytestmark = pytest.mark.process
 
@@ -72,3 +76,16 @@ async def test_a_short_silence_of_etcd_does_not_end_a_mastership(
         assert not mastership.ended
         assert mastership.is_sure()
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.unsampled
+@pytest.mark.parametrize("does_disk_work", [True, False])
+async def test_a_master_outlasts_its_lease_only_while_its_disk_works(
+    client: EtcdClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, does_disk_work: bool
+) -> None:
+    writes = count(step=int(does_disk_work))
+    monkeypatch.setattr(block_devices, "completed", lambda _: block_devices.Completed(0, next(writes), 0))
+    mastership = await elect(client, tmp_path)
+    with standing_in(mastership, client, lambda: {0}), waiting_for_helper():
+        time.sleep(2 * LEASE_TTL_S)  # noqa: ASYNC251 - the loop is held up
+    assert await mastership.extend(client, _WAIT_S) == does_disk_work

@@ -15,9 +15,13 @@ class SqliteCluster:
         self._index = index
         self._execute = connection.execute
         self._head = head
+        # Heartbeats and workers ask for these often, and must not wait for a commit. None: read them again.
+        self._nodes: list[NodeRecord] | None = None
+        self._disks: list[DiskRecord] | None = None
 
     def load(self) -> None:
         """Raise the highest numbers in the head to those in the tables."""
+        self._nodes = self._disks = None
         for table in ("node", "disk"):
             (last,) = self._execute(f"SELECT coalesce(max(number), 0) FROM {table}s").fetchone()
             self._head.numbers[f"last_{table}"] = max(self._head.numbers[f"last_{table}"], last)
@@ -61,22 +65,28 @@ class SqliteCluster:
 
     def nodes(self) -> list[NodeRecord]:
         """All nodes, by number."""
-        rows = self._execute("SELECT * FROM nodes ORDER BY number")
-        return [NodeRecord(row[0], row[1], tuple(row[2].splitlines()), row[3], row[4]) for row in rows]
+        if self._nodes is None:
+            rows = self._execute("SELECT * FROM nodes ORDER BY number")
+            self._nodes = [NodeRecord(row[0], row[1], tuple(row[2].splitlines()), *row[3:5]) for row in rows]
+        return self._nodes[:]
 
     def put_node(self, node: NodeRecord) -> None:
         """Make or replace."""
         self._head.raise_to("last_node", node.number)
         values = (node.number, node.name, "\n".join(node.addresses), node.grpc_address, node.machine_id)
+        self._nodes = None
         self._execute("INSERT OR REPLACE INTO nodes VALUES (?, ?, ?, ?, ?)", values)
 
     def delete_node(self, node: int) -> None:
         """Remove a node's row."""
+        self._nodes = None
         self._execute("DELETE FROM nodes WHERE number = ?", (node,))
 
     def disks(self) -> list[DiskRecord]:
         """All disks, by number."""
-        return [DiskRecord._make(row) for row in self._execute("SELECT * FROM disks ORDER BY number")]
+        if self._disks is None:
+            self._disks = list(map(DiskRecord._make, self._execute("SELECT * FROM disks ORDER BY number")))
+        return self._disks[:]
 
     def disk_owners(self) -> dict[int, str]:
         """The owner of each hosted disk."""
@@ -87,9 +97,11 @@ class SqliteCluster:
         """Make or replace."""
         self._head.raise_to("last_disk", disk.number)
         self._index.note_disk(disk.number, disk.node)
+        self._disks = None
         self._execute("INSERT OR REPLACE INTO disks VALUES (?, ?, ?, ?)", disk)
 
     def delete_disk(self, disk: int) -> None:
         """Remove a disk's row."""
         self._index.note_disk(disk, None)
+        self._disks = None
         self._execute("DELETE FROM disks WHERE number = ?", (disk,))

@@ -53,6 +53,7 @@ async def commit_apart(
     is_open = state.connection.in_transaction
     if is_open:
         state.flush()
+    state.size()  # for those who ask meanwhile
 
     def change() -> None:
         _touch_if_guarded(guard, disk)

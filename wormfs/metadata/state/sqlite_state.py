@@ -160,6 +160,7 @@ class SqliteState:
         self.ledger = LedgerRows(connection, self.head)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)
         self._open = False
+        self._size: StateSize | None = None  # as measured last
         self._load()
 
     def _load(self) -> None:
@@ -244,12 +245,15 @@ class SqliteState:
         self.connection.execute("RELEASE body")
 
     def size(self) -> StateSize:
-        """With the changes that are not committed yet."""
+        """With the changes that are not committed yet. It does not wait for a commit in the background."""
+        if self._size is not None and self.background.is_running:
+            return self._size
         page_bytes, pages, free_pages = (
             self.connection.execute(f"PRAGMA {name}").fetchone()[0]
             for name in ("page_size", "page_count", "freelist_count")
         )
-        return StateSize(pages * page_bytes, (pages - free_pages) * page_bytes)
+        self._size = StateSize(pages * page_bytes, (pages - free_pages) * page_bytes)
+        return self._size
 
     def restart_write_ahead_log(self, *, truncate: bool = False) -> None:
         """After `move_wal`: move the changes made since, so that the next write begins the log's file anew.
