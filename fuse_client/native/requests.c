@@ -19,6 +19,7 @@
 #include <string.h>
 #include <sys/uio.h>
 #include <time.h>
+#include <unistd.h>
 
 #define OPCODES 128
 #define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
@@ -43,6 +44,7 @@ static int is_passive;  /* libfuse reads the requests itself */
 static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
 
 static int is_unanswered; /* the request in `input` has no reply yet, as far as this file knows */
+static int is_repeated;   /* an earlier process has read it */
 static int is_offered;    /* Python's handlers are looking at it */
 static PyObject *repeated, *on_repeated; /* see `repeat` */
 
@@ -126,7 +128,7 @@ static void read_input(void)
     if (is_unanswered)
         journal_keep_request(device, header);
     do {
-        if (repeated && PyList_GET_SIZE(repeated))
+        if ((is_repeated = repeated && PyList_GET_SIZE(repeated)))
             request = PyObject_CallMethod(repeated, "pop", "i", 0);
         else {
             read_device();
@@ -343,6 +345,38 @@ int fuse_session_receive_buf(struct fuse_session *session, struct fuse_buf *buff
     return 0;
 }
 
+/* Have libfuse answer INIT, and add that lookups in one directory may run side by side.
+ *
+ * libfuse 3.14 cannot pass this flag to the kernel. So its reply goes into a pipe, and is sent from here. No
+ * other thread uses the device yet. */
+static void process_init(struct fuse_session *session, const struct fuse_buf *request,
+                         void (*process)(struct fuse_session *, const struct fuse_buf *))
+{
+    uint32_t offered = ((const struct fuse_init_in *)(header + 1))->flags;
+    struct {
+        struct fuse_out_header head;
+        struct fuse_init_out body;
+        char of_newer_versions[1024];
+    } reply = {0};
+    int ends[2] = {-1, -1}, flags = fcntl(device, F_GETFD), kept = fcntl(device, F_DUPFD_CLOEXEC, 0);
+    int is_diverted = kept >= 0 && !pipe2(ends, O_CLOEXEC | O_NONBLOCK) && dup2(ends[1], device) >= 0;
+    ssize_t size;
+
+    process(session, request);
+    if (is_diverted) {
+        if (dup2(kept, device) < 0)
+            Py_FatalError("the FUSE device cannot be restored");
+        fcntl(device, F_SETFD, flags);
+        size = read(ends[0], &reply, sizeof reply) - (ssize_t)sizeof reply.head;
+        reply.body.flags |= offered & FUSE_PARALLEL_DIROPS;
+        if (size >= 0)
+            send_answer(reply.head.unique, -reply.head.error, &reply.body, size);
+    }
+    close(ends[0]);
+    close(ends[1]);
+    close(kept);
+}
+
 void fuse_session_process_buf(struct fuse_session *session, const struct fuse_buf *buffer)
 {
     static void (*next)(struct fuse_session *, const struct fuse_buf *);
@@ -359,7 +393,10 @@ void fuse_session_process_buf(struct fuse_session *session, const struct fuse_bu
     if (header->opcode == FUSE_INIT)
         journal_keep_init(header);
     is_bulk = header->opcode == FUSE_READ || header->opcode == FUSE_WRITE;
-    next(session, &ours);
+    if (header->opcode == FUSE_INIT && !is_repeated)
+        process_init(session, &ours, next);
+    else
+        next(session, &ours);
 }
 
 /* ENOENT means that the request was interrupted. This is no error, but pyfuse3 would log it as one. */

@@ -36,6 +36,9 @@ class NextFiles:
 
     def opened(self, found: Fetched) -> None:
         """A program opened a file of a page, and the kernel has none of its bytes."""
+        if len(found.page.entries) == 1:  # the reply to a lookup must not evict the walks of real pages
+            self._in_order += 1
+            return
         walk = self._walks.get(found.page) or self._begin(found.page)
         position = bisect_right(walk.names, found.entry.name)
         self._in_order = self._in_order + 1 if 0 <= position - walk.position <= 1 else 0
