@@ -32,7 +32,7 @@ class Disks:
         cache = StripeCache(pool, 16 * SIZE, 0)
         ahead, packs = StripesAhead(self, nursery, SIZE), PacksAhead(16 * SIZE)
         content = StripeContent(self, ahead, packs, cache, pool, None)
-        self.reader = FileReader(content, cache, pool, nursery, ClientOptions())
+        self.reader = FileReader(content, cache, pool, nursery, ClientOptions(cache_bytes=16 * SIZE))
 
     def stripe(self, index, length=SIZE):
         chunk = chunk_length_bytes(length, K)
@@ -127,3 +127,26 @@ async def test_a_packed_tail_is_read_ahead_with_one_request_and_without_its_pack
                 assert disks.requests[-1] == (packed.stripe_id, tail)
             assert await disks.read(state, pattern, first * SIZE + start, step) == content[start:][:step]
     assert [length for each, length in disks.requests if each == packed.stripe_id] == [tail] * 5
+
+
+async def test_readers_that_share_the_cache_fetch_each_stripe_once(nursery, autojump_clock):
+    disks, count, step, fetched = Disks(nursery), 24, SIZE // 4, []
+    shape = {"k": K, "chunk_length_bytes": SIZE // K, "length_bytes": SIZE, "valid_bytes": SIZE}
+
+    async def read_full(_inode, stripe, _out):
+        fetched.append(stripe.stripe_id)
+        await trio.sleep(disks.random.expovariate(30))
+
+    async def read_film(inode):
+        reply, pattern = empty_map(inode, count * SIZE), ReadPattern()
+        reply.stripes.extend(Stripe(index=n, stripe_id=inode * count + n, **shape) for n in range(count))
+        state = InodeState.of_map(reply, ())
+        for start in range(0, count * SIZE, step):
+            await disks.read(state, pattern, start, step)
+            await trio.sleep(0.0005)
+
+    disks.read_full = read_full
+    async with trio.open_nursery() as readers:
+        for inode in range(1, 5):
+            readers.start_soon(read_film, inode)
+    assert len(fetched) == 4 * count

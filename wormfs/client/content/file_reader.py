@@ -58,14 +58,18 @@ class ReadPattern:
 
     def note(self, offset_bytes: int, length_bytes: int) -> bool:
         """Record a read; return whether it continues a sequential run."""
-        near, distance_bytes = self.is_near(offset_bytes), abs(offset_bytes - self.next_offset_bytes)
-        self.run_bytes = self.run_bytes + length_bytes if near else 0
-        self._near_reads = self._near_reads + 1 if near else 0
-        self.next_offset_bytes = max(offset_bytes + length_bytes, self.next_offset_bytes if near else 0)
+        if not self.is_near(offset_bytes):
+            self.run_bytes = self._near_reads = 0
+            self.next_offset_bytes = offset_bytes + length_bytes
+            return False
+        expected_bytes = self.next_offset_bytes
+        self.run_bytes += length_bytes
+        self._near_reads += 1
+        self.next_offset_bytes = max(offset_bytes + length_bytes, expected_bytes)
         if self._near_reads >= SEQUENTIAL_READS:
             return True
         is_long = length_bytes >= WHOLE_STRIPE_READ_BYTES
-        return near and is_long and distance_bytes <= REORDERED_READS * length_bytes
+        return is_long and abs(offset_bytes - expected_bytes) <= REORDERED_READS * length_bytes
 
 
 class FileReader:
@@ -149,16 +153,19 @@ class FileReader:
     ) -> bytes | bytearray | memoryview:
         """Committed content of the part."""
         index, start, end = part.index, part.start_bytes, part.end_bytes
-        if sequential:
-            self.read_ahead(state, index, pattern)
-            sequential = pattern.run_bytes > PEEK_BYTES or state.size_bytes <= MOUNT_PACKED_MAX_BYTES
+        is_peek = pattern.run_bytes <= PEEK_BYTES and state.size_bytes > MOUNT_PACKED_MAX_BYTES
+        if sequential and state.size_bytes <= (index + 2) * state.stripe_size_bytes:
+            self.read_ahead(state, index, pattern)  # the tail comes beside the last stripe
         is_cached = self._cache.get(state.inode, index, state.map_version) is not None
-        wanted = [None] if is_cached else _worth_caching(state, part, sequential)
+        wanted = [None] if is_cached else _worth_caching(state, part, sequential and not is_peek)
+        whole = None
         for bare in wanted:
             whole = await self._whole(state, index, bare)
-            if bare is None:  # the range has only zeros after its buffer's end
-                found = whole[start:end]
-                return found if len(found) == end - start else bytes(found).ljust(end - start, b"\0")
+        if sequential:  # only now: the kernel reads ahead, too
+            self.read_ahead(state, index, pattern)
+        if whole is not None and wanted[0] is None:  # the range has only zeros after its buffer's end
+            found = whole[start:end]
+            return found if len(found) == end - start else bytes(found).ljust(end - start, b"\0")
         if wanted:
             segment, *others = state.segments(index, start, end)
             if not others and (view := self.segments.in_memory(state.inode, segment)) is not None:
@@ -219,6 +226,8 @@ class FileReader:
         if pattern.looked_ahead == (index, window, state.map_version):
             return
         pattern.looked_ahead = index, window, state.map_version
+        if index >= 2:  # the kernel may still ask for the one before, out of order
+            self._cache.passed(state.inode, index - 2)
         absent: dict[tuple[int, int, int], tuple[int, types_pb2.Stripe | None]] = {}
         for ahead in range(index + 1, index + window + 1):
             if not absent and ahead > index + window // 2 + 1:

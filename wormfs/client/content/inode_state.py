@@ -39,7 +39,7 @@ RETRY_MAX_S = 30.0
 COUNTED_MAX = 64
 """At most this many dirty stripes count as allocated: some programs call stat(2) after each write."""
 MapSegment: TypeAlias = Segment[types_pb2.Stripe | Piece]
-_NO_PAGE = PatchPage()
+_no_overlay = PatchPage().overlays.__getitem__
 
 
 @dataclass(slots=True)
@@ -311,9 +311,9 @@ class InodeState:
 
     def segments(self, index: int, start_bytes: int, end_bytes: int) -> list[MapSegment]:
         """Where the committed bytes [start, end) of a stripe's range are now."""
-        page = self.patch_pages.get(index // FILE_MAP_PAGE_DEFAULT, _NO_PAGE)
-        packed, extents = page.ranges.get(index, NO_PATCHES).packed, self.extents.get(index, ())
-        overlay_of = page.overlays.__getitem__
+        packed, overlay_of, extents = b"", _no_overlay, self.extents.get(index, ())
+        if self.patch_pages and (page := self.patch_pages.get(index // FILE_MAP_PAGE_DEFAULT)):
+            packed, overlay_of = page.ranges.get(index, NO_PATCHES).packed, page.overlays.__getitem__
         return resolve_range(self.stripes.get(index), packed, overlay_of, extents, start_bytes, end_bytes)
 
     def has_map(self, index: int) -> bool:

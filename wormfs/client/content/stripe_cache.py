@@ -76,6 +76,12 @@ class StripeCache:
             self._used_bytes -= len(buffer)
             self._pool.release(buffer)
 
+    def passed(self, inode: int, index: int) -> None:
+        """A sequential reader has left a stripe behind: evict it before those that were read ahead."""
+        entry = self._stripes.get((inode, index))
+        if entry is not None and entry.buffer is not None:
+            self._stripes.move_to_end((inode, index), last=False)
+
     def drop_inode(self, inode: int) -> None:
         """Forget all stripes of an inode."""
         for key in [key for key in self._stripes if key[0] == inode]:
