@@ -13,6 +13,7 @@ from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.next_files import NextFiles
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
+from wormfs.client.content.deferred_flushes import DeferredFlushes
 from wormfs.client.content.entries import DirPage, Entry, Handle, KernelCache, NoKernelCache
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import FileReader
@@ -28,6 +29,7 @@ from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.content.stripes_ahead import StripesAhead
+from wormfs.client.delegated.closed_stripes import ClosedStripes
 from wormfs.client.delegated.grants import Grants
 from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.delegated.packs import PackStore
@@ -91,7 +93,7 @@ class FileSystem:
         self.access_times = caches.access_times
 
         # The bytes of files.
-        pool = BytesPool(options.cache_bytes)
+        pool = BytesPool(options.cache_bytes + options.dirty_bytes // 2)
         self._cache = cache = StripeCache(pool, options.cache_bytes, options.block_cache_bytes)
         stripe_reader = StripeReader(self.peers, pool, options)
         self.keys = keys = Keyring(session)
@@ -102,10 +104,13 @@ class FileSystem:
         self.stripe_content = stripe_content
         self.reader = reader = FileReader(stripe_content, cache, pool, nursery, options)
         self.maps = maps = FileMaps(session, reader, keys)
+        flushes = DeferredFlushes(self.peers, nursery, options)
         self.stripe_writer = StripeWriter(self.peers, session, pool, options)
         self.merger = StripeMerger(self.stripe_writer, reader, session, pool, maps, keys)
         self.commits = commits = Commits(session, reader, keys)
-        self.writer = writer = FileWriter(self.merger, commits, reader, session, pool, nursery, options)
+        self.writer = writer = FileWriter(
+            self.merger, flushes, commits, reader, session, pool, nursery, options
+        )
 
         # Open files, and the leases that they are held under.
         self.losses = losses = LostChanges(is_mount=kernel.has_kernel)
@@ -122,6 +127,7 @@ class FileSystem:
         self.pack_builder = PackBuilder(self.stripe_writer, keys, pool)
         self.shared_packs = SharedPacks(self.pack_builder, nursery)
         session.own.packs = packs = PackStore(self.pack_builder, wanted=options.packs and options.overlays)
+        session.own.stripes = ClosedStripes(self.peers, losses, options)
         self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
         self.own = DelegatedOperations(
             session, grants, caches, inodes.states, writer, keys, packs, losses, credits

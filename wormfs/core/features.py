@@ -76,6 +76,7 @@ class Feature(StrEnum):
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
     RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
     STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"
+    LONG_DELEGATED = "long-delegated", (0, 6), Needs.FINALIZE, "long files that share flushes and packs"
 
 
 ALL_FEATURES = frozenset(Feature)

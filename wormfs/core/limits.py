@@ -36,6 +36,8 @@ INLINE_BUFFER_DEFAULT_BYTES = 64 << 20
 """The bound on the inline data of a whole cluster that waits for the drain."""
 MOUNT_PACKED_MAX_BYTES = 2 << 20
 """A mount puts new files up to this length into packs. Their bytes go to the master, too."""
+DELEGATED_STRIPES_MAX = 8
+"""A delegated command commits a new file with at most so many stripes of its own."""
 OWN_PART_MAX_BYTES = 768 * 1024
 """One delegated command carries so much of such a file: a log entry must be able to take it."""
 SCATTERED_MAX_BYTES = 512 * 1024

@@ -8,6 +8,7 @@ import trio
 
 from wormfs.core.errors import NoSpaceError, StaleError, UnavailableError, WormError
 from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import NUMBER_MAX
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.delegated_gate import DelegatedGate
 from wormfs.master.delegated_queue import DelegatedQueues, give_places
@@ -15,6 +16,7 @@ from wormfs.master.dirty_data import DirtyDataReports
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.recalls import Recalls
 from wormfs.master.share_gate import ShareGate
+from wormfs.master.unflushed_stripes import replace_failed, waits_for_mount
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.delegated import change_of
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -76,7 +78,7 @@ class DelegatedCommandService:
                 if command.for_pack:  # only a confirmation names packs
                     command.ClearField("place")
                 self._gate.admit(command)
-                if command.for_pack or session in waiting:
+                if session in waiting or waits_for_mount(command):
                     self._queues.add(command)
                 else:
                     self._gate.perform(command)
@@ -94,17 +96,32 @@ class DelegatedCommandService:
         reply = metadata_pb2.ConfirmOwnReply(has_credit=self._exclusive.has_credit)
         if request.again.commands:
             await self._perform_again(context, request, reply)
-            return reply
+            return self._with_failed(request, reply)
         through = max(request.operations, default=0)
-        self._queues.place(session, through, self._gate.packs(session, request.packs))
+        unflushed = self._queues.place(
+            session, through, self._gate.packs(session, request.packs), request.failed
+        )
         while not self._perform_some(session, through):
             await trio.lowlevel.checkpoint()
             await self._machine.log.admit()
             await self._machine.prepare()
             self._admission.check(session, context.connection)
+        self._queues.unflushed.check(unflushed)
         reply.sequences.extend([self._result(session, operation) for operation in request.operations])
         if not all(reply.sequences):
             raise UnavailableError(f"session {session} must send its delegated commands again")
+        return self._with_failed(request, reply)
+
+    def _with_failed(
+        self, request: metadata_pb2.ConfirmOwnRequest, reply: metadata_pb2.ConfirmOwnReply
+    ) -> metadata_pb2.ConfirmOwnReply:
+        """The mount gives up no stripe of an unconfirmed command. So one that is not allocated is in use."""
+        if ids := [each.stripe_id for each in request.failed if each.stripe_id <= NUMBER_MAX]:
+            reply.failed_in_use.extend(
+                self._machine.read(
+                    lambda state: [each for each in ids if state.allocations.get(each) is None]
+                )
+            )
         return reply
 
     def _perform_some(self, session: int, through: int) -> bool:
@@ -143,6 +160,7 @@ class DelegatedCommandService:
         notes.changed_by_others = {last: changed}
         self._queues.drop(session)  # they all came again
         give_places(commands, self._gate.packs(session, request.packs))
+        self._queues.unflushed.check(replace_failed(commands, request.failed))
         try:
             for command in commands:
                 sequence = self._result(session, command.operation)

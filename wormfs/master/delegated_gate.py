@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import NoSpaceError, RefusedError, StaleError
 from wormfs.core.features import Feature
-from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
+from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, DELEGATED_STRIPES_MAX
 from wormfs.core.namespace.renaming import RENAME_WHITEOUT
 from wormfs.core.placement.policies import policy_below
 from wormfs.master.admission import Notes, SessionAdmission
@@ -70,6 +70,8 @@ class DelegatedGate:
             raise RefusedError(f"inode number {command.made} was not granted for this operation")
         if command.for_pack and not notes.numbers:
             self._formats.require(Feature.DELEGATION, RefusedError)
+        if command.commit_write.stripes:
+            self._formats.require(Feature.LONG_DELEGATED, RefusedError)
         self._check_space(notes, command, grows=operation.grows)
 
     def _check_space(self, notes: Notes, command: metadata_pb2.OwnCommand, *, grows: bool) -> None:
@@ -96,6 +98,13 @@ class DelegatedGate:
         grants = self._notes[command.caller.session_id].grants
         if grants is not None:
             self._machine.read(lambda state: self._check(state, grants, command))
+        stripes = command.commit_write.stripes
+        if (
+            stripes
+            and any(is_outdated(self._nodes, each) for each in stripes)
+            and not self._machine.remembered(command)
+        ):
+            raise StaleError(f"inode {command.commit_write.inode}: disks of a new stripe have left")
         return self._machine.execute(command, now_ns=command.time_ns)
 
     def _check(
@@ -120,5 +129,7 @@ def _needs_more_than_leases(command: metadata_pb2.OwnCommand) -> bool:
     return (
         attributes.size_bytes != 0
         or attributes.HasField("flags")
-        or bool(commit.stripes or commit.patches or command.rename.flags & RENAME_WHITEOUT)
+        or len(commit.stripes) > DELEGATED_STRIPES_MAX
+        or any(stripe.holes for stripe in commit.stripes)
+        or bool(commit.patches or command.rename.flags & RENAME_WHITEOUT)
     )

@@ -2,7 +2,7 @@
 
 The command that closes such a file has the file's bytes, and waits here with all later commands of its
 session. When the pack has come, they are performed in order. If it does not come, they are performed all the
-same, and the bytes go into the log.
+same, and the bytes go into the log. The command that closes a longer file waits for the flush of its stripes.
 
 Invariant: a session keeps the exclusive leases of all inodes that its waiting commands change.
 """
@@ -21,6 +21,13 @@ from wormfs.core.limits import NUMBER_MAX, OWN_PART_MAX_BYTES, PACK_WAIT_S
 from wormfs.core.wording import counted
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.delegated_gate import DelegatedGate, weight_bytes
+from wormfs.master.unflushed_stripes import (
+    StripePlace,
+    UnflushedStripes,
+    places_of,
+    replace_failed,
+    waits_for_mount,
+)
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -28,6 +35,8 @@ log = logging.getLogger(__name__)
 
 DISCONNECTED_WAIT_S = 0.5
 """A mount without a connection may be dead, and then only this process has its last changes."""
+FLUSH_WAIT_S = 1.5
+"""Its stripes wait so long for the flush that the master asks for. By then nodes have begun one anyway."""
 QUEUE_MAX_BYTES = 32 << 20
 QUEUE_MAX = 4096
 """Beyond these limits nothing waits. They are above the credit of a mount."""
@@ -46,6 +55,8 @@ class _Queue:
     inodes: Counter[int] = field(default_factory=Counter)
     size_bytes: int = 0
     bound_identity: str = ""
+    flushed: trio.Event | None = None  # if the master has asked the nodes to flush the stripes
+    flush_due_s: float = 0.0
 
 
 def give_places(commands: Iterable[metadata_pb2.OwnCommand], packs: Iterable[metadata_pb2.OwnPack]) -> None:
@@ -74,6 +85,7 @@ class DelegatedQueues:
         self._queues: dict[int, _Queue] = {}  # by session; none is empty
         self.sessions: Collection[int] = self._queues.keys()
         """Those with waiting commands."""
+        self.unflushed = UnflushedStripes()
 
     def add(self, command: metadata_pb2.OwnCommand) -> None:
         """Let a command wait. Its caller and time are final. Raises as `perform`."""
@@ -88,6 +100,7 @@ class DelegatedQueues:
         queue.waiting.append(_QueuedCommand(command, inodes, size_bytes, trio.current_time()))
         queue.inodes.update(inodes)
         queue.size_bytes += size_bytes
+        queue.flushed = None
         if self._counted_bytes(queue) > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:
             self.perform(session)
 
@@ -110,14 +123,23 @@ class DelegatedQueues:
             return range(0)
         return range(queue.waiting[0].command.operation, queue.waiting[-1].command.operation + 1)
 
-    def place(self, session: int, through: int, packs: Iterable[metadata_pb2.OwnPack]) -> None:
-        """Note where the bytes of the waiting commands up to an operation lie."""
+    def place(
+        self,
+        session: int,
+        through: int,
+        packs: Iterable[metadata_pb2.OwnPack],
+        failed: Sequence[metadata_pb2.FailedStripe] = (),
+    ) -> list[StripePlace]:
+        """Note where the bytes of commands up to an operation lie. Returns as `replace_failed`."""
         if queue := self._queues.get(session):
             commands = (each.command for each in queue.waiting)
-            give_places(takewhile(lambda each: each.operation <= through, commands), packs)
+            due = list(takewhile(lambda each: each.operation <= through, commands))
+            give_places(due, packs)
+            return replace_failed(due, failed)
+        return []
 
     def perform(self, session: int, through: int = NUMBER_MAX, most: int | None = None) -> bool:
-        """Perform the waiting commands up to an operation, and those behind it that need no pack.
+        """Perform the waiting commands up to an operation, and those behind it that need no pack or flush.
 
         Returns False if it has stopped after `most` of them.
         Raises what a command raises. All go on waiting then: those that were performed are remembered.
@@ -126,7 +148,9 @@ class DelegatedQueues:
         if queue is None:
             return True
         commands = islice((each.command for each in queue.waiting), most)
-        due = list(takewhile(lambda each: each.operation <= through or not each.for_pack, commands))
+        due = list(takewhile(lambda each: each.operation <= through or not waits_for_mount(each), commands))
+        if through == NUMBER_MAX:
+            self.unflushed.check(places_of(due))
         with self._machine.together():
             for command in due:
                 self._gate.perform(command)
@@ -160,6 +184,26 @@ class DelegatedQueues:
         for session, queue in list(self._queues.items()):
             connection = self._connections.get(session)
             is_connected = connection is not None and not connection.closed.is_set()
-            if now_s - queue.waiting[0].since_s > (PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S):
+            is_late = now_s - queue.waiting[0].since_s > (
+                PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S
+            )
+            if is_late and not self._waits_for_flush(queue, now_s, is_connected=is_connected):
                 log.info("session %d: its pack does not come, so the files go into the metadata", session)
                 self.finish(session)
+
+    async def wait_flushed(self, session: int) -> None:
+        """Have the stripes in the waiting commands of a dead mount flushed, before `finish`."""
+        queue = self._queues.get(session)
+        if queue is not None and self._waits_for_flush(queue, trio.current_time(), is_connected=False):
+            assert queue.flushed is not None
+            with trio.move_on_at(queue.flush_due_s):
+                await queue.flushed.wait()
+
+    def _waits_for_flush(self, queue: _Queue, now_s: float, *, is_connected: bool) -> bool:
+        """A mount that is alive has the bytes, and writes a stripe again if its flush fails."""
+        commands = [each.command for each in queue.waiting if each.command.commit_write.stripes]
+        if is_connected or not commands:
+            return bool(commands)
+        if queue.flushed is None:
+            queue.flushed, queue.flush_due_s = self.unflushed.flush(commands), now_s + FLUSH_WAIT_S
+        return not queue.flushed.is_set() and now_s < queue.flush_due_s

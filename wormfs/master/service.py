@@ -364,7 +364,10 @@ class MasterService:
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
-            if notes := self._admission.notes.get(request.caller.session_id):
+            # Allocations for packs may overtake delegated commands that name these stripes.
+            if not request.HasField("pack") and (
+                notes := self._admission.notes.get(request.caller.session_id)
+            ):
                 request.abandoned.extend(notes.left_stripes)
                 notes.left_stripes = []
             number, policy, inode = self._placed_as(request)

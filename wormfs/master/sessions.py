@@ -492,6 +492,7 @@ class SessionService:
             with trio.move_on_after(self._leases.lease_s):
                 for descriptor in descriptors:
                     await trio.lowlevel.wait_readable(descriptor)
+                await self._queues.wait_flushed(session)
                 if self._admission.connections.get(session) is connection:
                     log.info("session %d ended: its process %d is gone", session, pid)
                     self.end(session)

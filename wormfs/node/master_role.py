@@ -60,6 +60,7 @@ from wormfs.workers.retention import RetentionKeeper
 from wormfs.workers.routine import Routine
 from wormfs.workers.savings import ClusterSavings
 from wormfs.workers.share_marker import ShareMarker
+from wormfs.workers.stripe_checks import StripeChecks
 from wormfs.workers.stripe_copier import StripeCopier
 
 SWEEP_S = 0.5
@@ -248,6 +249,8 @@ class MasterRole:
         nursery.start_soon(comparison.run)
         nursery.start_soon(cluster.repair.run)
         nursery.start_soon(cluster.repair.spreader.run)
+        unflushed = master.delegated_queues.unflushed
+        nursery.start_soon(StripeChecks(machine, cluster.links, cluster.repair, unflushed).run)
         self._start_saving(master, cluster.links, cluster.jobs, nursery)
         nursery.start_soon(cluster.jobs.run)
         nursery.start_soon(self._start_disk_care, cluster, nursery)

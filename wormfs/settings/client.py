@@ -46,7 +46,7 @@ class ClientOptions:
     """In directories that only this mount uses, answer changes when they are sent, without waiting for the
     master (docs/design/delegated-operations.md). Needs `speculative_replies`."""
     packs: bool = setting(BOOLEAN, default=True)
-    """With delegated operations and `overlays`, new files of 64 KiB to 2 MiB share stripes."""
+    """With delegated operations and `overlays`, new files of up to 2 MiB share stripes."""
     request_reader: bool = setting(BOOLEAN, default=True)
     """Answer the kernel's requests from memory as soon as they are read. False: pyfuse3 gets them all."""
     local_reads: bool = setting(BOOLEAN, default=True)
@@ -69,7 +69,8 @@ class ClientOptions:
     """Memory for dirty data. When 3/4 of it is used, bytes are written back at once; when all is used,
     writers wait.
 
-    Stripes that sequential writers are filling do not count until they take four times as much.
+    Stripes that sequential writers are filling do not count until they take four times as much. Full stripes
+    take up to 1.5 times as much while they wait for the flush of their disks.
     """
     write_back_s: float = setting(duration(0.1, 3600), default=2.0)
     """Bytes that are dirty for this long are written back, even while the file is open."""

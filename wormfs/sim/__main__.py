@@ -31,7 +31,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
     ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = compactions = 0
-    own_commits = compressed = packs = merges = snapshots = 0
+    own_commits = own_long = compressed = packs = merges = snapshots = 0
     simulated_s = 0.0
     failed: RunReport | None = None
     for seed in seeds:
@@ -55,6 +55,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         locks += report.locks
         own += report.own
         own_commits += report.own_commits
+        own_long += report.own_long
         if report.problems:
             failed = report
             break
@@ -67,7 +68,8 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{compressed} compressed stripes; "
         f"{packs} packs, {merges} stripes merged; "
         f"{snapshots} snapshots read again; "
-        f"{own} delegated operations, {own_commits} with bytes; {locks} locks taken"
+        f"{own} delegated operations, {own_commits} with bytes; "
+        f"{own_long} long files closed before their flush; {locks} locks taken"
     )
     if failed is None:
         return 0

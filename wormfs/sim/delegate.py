@@ -12,12 +12,14 @@ import trio
 from wormfs.client.caches import misses
 from wormfs.client.content.entries import KernelCache, NoKernelCache
 from wormfs.client.delegated import operations
+from wormfs.client.master import pack_files
 from wormfs.client.master.delegated_commands import Place
-from wormfs.client.master.pack_files import PackFile
+from wormfs.client.master.pack_files import LongFile, PackFile
 from wormfs.core.leases.table import LeaseTable, Recall
-from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, INLINE_MAX_BYTES
+from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, INLINE_MAX_BYTES, OWN_PART_MAX_BYTES
 from wormfs.master import takeover
 from wormfs.rpc.v1 import metadata_pb2
+from wormfs.sim.runs import Size
 from wormfs.sim.seams import replaced
 from wormfs.sim.small_files import SmallFilesMount
 
@@ -37,6 +39,7 @@ class DelegateMount(SmallFilesMount):
 
     own_count = 0
     own_commit_count = 0
+    own_long_count = 0
 
     def make_kernel(self) -> KernelCache:
         """As SimMount."""
@@ -56,14 +59,16 @@ class DelegateMount(SmallFilesMount):
             now_s: float,
             place: Place | None,
             file: PackFile | None = None,
+            long_file: LongFile | None = None,
         ) -> bool:
-            if not send(requests, inodes, now_s, place, file):
+            if not send(requests, inodes, now_s, place, file, long_file):
                 return False
             request = requests[-1]
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
             self._moments += [self._history.begin_sync()] * len(requests)
             self.own_count += 1
             self.own_commit_count += request.commands[0].HasField("commit_write")
+            self.own_long_count += long_file is not None
             self.answered_itself.notify()
             return True
 
@@ -104,12 +109,12 @@ class DelegateMount(SmallFilesMount):
 
 
 @contextmanager
-def eager_owners(mounts: Sequence[DelegateMount], *, packs: bool, pages: bool) -> Iterator[None]:
+def eager_owners(mounts: Sequence[DelegateMount], size: Size) -> Iterator[None]:
     """In this block, mounts ask for leases at each change, and learn when a session expires.
 
-    `packs`: the mounts put the longer half of their small files into packs, in several commands. `pages`:
-    their directories do not fit into one page.
+    Mostly the mounts also put the longer half of their small files into packs, in several commands.
     """
+    packs, pages = not (size.saving or size.long_files), size.pages
     expire = LeaseTable.expire
 
     def expiry_noted(table: LeaseTable, number: int, now_s: float) -> tuple[Recall, ...]:
@@ -122,6 +127,7 @@ def eager_owners(mounts: Sequence[DelegateMount], *, packs: bool, pages: bool) -
         replaced(misses, "ASK_EVERY", 1),
         replaced(takeover, "EXCLUSIVE_PAGE_MAX", _SHORT_PAGE if pages else EXCLUSIVE_PAGE_MAX),
         replaced(operations, "INLINE_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else INLINE_MAX_BYTES),
-        replaced(operations, "OWN_PART_MAX_BYTES", _PACKED_ABOVE_BYTES),
+        replaced(pack_files, "BURST_BYTES", 0 if size.long_files else pack_files.BURST_BYTES),
+        replaced(operations, "OWN_PART_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else OWN_PART_MAX_BYTES),
     ):
         yield

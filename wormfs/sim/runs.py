@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS, Fault
 
+LONG_FILE_SEEDS = range(1 << 22, 1 << 23)
 SHARE_SEEDS = range(1 << 23, 1 << 24)
 OWNING_SNAPSHOT_SEEDS = range(1 << 24, 1 << 25)
 SNAPSHOT_SEEDS = range(1 << 25, 1 << 26)
@@ -38,6 +39,7 @@ class Size:
     compression: bool = False  # the files' stripes are compressed
     in_share: bool = False  # the mounts of names and the owners are bound to a share
     pages: bool = False  # the owners get two names of a directory at a time
+    long_files: bool = False  # the owners' files have up to three stripes, and come in bursts
     saving: bool = False  # small files are packed and equal stripes merged within seconds
 
     @classmethod
@@ -45,6 +47,8 @@ class Size:
         """High seeds have one subject each: see the constants above."""
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
+        if seed in LONG_FILE_SEEDS:
+            return replace(cls.of(OWNING_FROM), long_files=True, in_share=seed % 4 == 3)
         if seed in SHARE_SEEDS:
             return replace(cls.of(OWNING_FROM + seed % 4 if seed % 2 else 0), in_share=True)
         if seed in OWNING_SNAPSHOT_SEEDS:
@@ -80,6 +84,7 @@ class RunReport:
     locks: int = 0  # locks that programs got
     own: int = 0  # changes that mounts answered by themselves
     own_commits: int = 0  # those of them that saved bytes
+    own_long: int = 0  # those of them that committed stripes before their flush
     overlays: int = 0  # that were committed
     compactions: int = 0  # by the master
     compressed: int = 0  # stripes that were committed

@@ -2,7 +2,8 @@
 
 Each file has a new name, and is written once. So it is one block of content_model.py: its number is 0 while
 the file is missing or empty, and 1 when it has its bytes. The `write` lasts from the create to the close.
-Some files first get a draft, which counts as empty, and are then overwritten with O_TRUNC.
+Some files first get a draft, which counts as empty, and are then overwritten with O_TRUNC. A long
+file also counts as empty while some of its stripes are missing.
 """
 
 import os
@@ -14,6 +15,7 @@ from wormfs.core.content.packs import FILE_MIN_BYTES
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.sim.history import SimulatedCall, SimulatedOperation
 from wormfs.sim.names import NamesMount
+from wormfs.sim.node import CHUNK_BYTES
 
 KINDS = ("write", "read")
 """Of these operations in the history. Their first argument is the file's index."""
@@ -25,6 +27,8 @@ NEWEST = 3
 OVERWRITTEN_EVERY = 3
 SIZE_MAX_BYTES = 900
 PACKED_SIZES_BYTES = (FILE_MIN_BYTES, SIZE_MAX_BYTES)
+STRIPE_BYTES = 2 * CHUNK_BYTES
+LONG_SIZES_BYTES = (1, 3 * STRIPE_BYTES)
 
 
 class SmallFile(NamedTuple):
@@ -37,6 +41,17 @@ class SmallFile(NamedTuple):
     def draft(self) -> bytes:
         """Other bytes, of another length."""
         return bytes(255 - byte for byte in self.data)[: len(self.data) * 7 // 8] + b"draft"
+
+    def may_hold(self, found: bytes) -> bool:
+        """Whether these are whole stripes of the file or of its draft, with holes for the missing ones."""
+        ranges = [slice(at, at + STRIPE_BYTES) for at in range(0, len(found), STRIPE_BYTES)]
+        return any(
+            all(
+                found[each] == whole[each] or (each.stop < len(found) and not any(found[each]))
+                for each in ranges
+            )
+            for whole in (self.draft, self.data)
+        )
 
 
 @dataclass
@@ -99,7 +114,7 @@ class SmallFilesMount(NamesMount):
             self._trace.note(self.name, f"{call}: {type(error).__name__}")
             return False
         file = self.small.files[index]
-        if data not in (b"", file.draft, file.data):
+        if not file.may_hold(data):
             self._problems.append(f"{self.alias} reads {len(data)} wrong bytes from small file {index}")
         self._end(call, (int(data == file.data),))
         return True
@@ -112,7 +127,7 @@ class SmallFilesMount(NamesMount):
             return b""
         handle = await fs.open(entry.attributes.inode, os.O_RDONLY)
         try:
-            return bytes(await fs.read(handle, 0, 2 * SIZE_MAX_BYTES))
+            return bytes(await fs.read(handle, 0, 2 * self.small.sizes_bytes[1]))
         finally:
             await fs.release(handle)
 

@@ -151,6 +151,7 @@ class World:
             nursery.cancel_scope.cancel()
         self.report.own = sum(mount.own_count for mount in mounts.owners())
         self.report.own_commits = sum(mount.own_commit_count for mount in mounts.owners())
+        self.report.own_long = sum(mount.own_long_count for mount in mounts.owners())
         self.report.cached = mounts.reader.hit_count
         self._judge(mounts.reader.directories)
 
@@ -199,6 +200,8 @@ class World:
         for files in mounts.files[1:] if size.overlays else ():  # the first one lays extents over patches
             files.kinds = SCATTERED_KINDS
             files.options = replace(files.options, overlay_min_bytes=1)
+        if size.long_files:
+            self._small.sizes_bytes = small_files.LONG_SIZES_BYTES
         if size.saving:
             self._small.sizes_bytes = small_files.PACKED_SIZES_BYTES
             for files in mounts.files:
@@ -254,7 +257,7 @@ class World:
         async with trio.open_nursery() as nursery:
             with (
                 observed_filesystems(),
-                eager_owners(mounts.owners(), packs=not size.saving, pages=size.pages),
+                eager_owners(mounts.owners(), size),
             ):
                 for mount in (*mounts.names, *mounts.locks):
                     is_busy = size.owners and mount is mounts.names[0]

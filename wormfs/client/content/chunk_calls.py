@@ -1,9 +1,11 @@
 """Reading and writing one chunk of a stripe: for clients, and for the master's background work."""
 
+from collections.abc import Sequence
+
 from wormfs.client.master.peers import Peer
 from wormfs.codec.checksums import block_checksums, verify_blocks
 from wormfs.core.errors import ChunkSizeError, RefusedError
-from wormfs.rpc.methods import CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK
+from wormfs.rpc.methods import CHUNKS_FLUSH_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK
 from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, types_pb2
 
@@ -90,8 +92,9 @@ async def put_chunk(
     timeout_s: float,
     longest_s: float = 0.0,
     upkeep: bool = False,
+    defers_flush: bool = False,
 ) -> chunk_pb2.PutChunkReply:
-    """Write a chunk on the disk that the stripe names for it; durable on return.
+    """Write a chunk on its disk. It is durable on return, unless the reply has a ticket.
 
     Raises what the node raises, and RefusedError for plain bytes and a hosted node: a file may stop being
     encrypted after its stripe was placed.
@@ -100,8 +103,16 @@ async def put_chunk(
         raise RefusedError(f"stripe {stripe.stripe_id} is not encrypted, so no hosted node may have it")
     request = put_request(inode, stripe, index, cluster_id, stripe_size_bytes)
     request.checksums, request.upkeep = checksums, upkeep
+    request.defer_flush = defers_flush and not peer.owner
     reply = await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, data=[chunk])
     return reply.message
+
+
+async def flush_chunks(peer: Peer, disk: int, tickets: Sequence[int], *, timeout_s: float) -> None:
+    """Make deferred puts durable; without tickets all that the disk has. Raises what the node raises."""
+    if not peer.owner:
+        request = chunk_pb2.FlushChunksRequest(disk=disk, tickets=tickets)
+        await peer.call(CHUNKS_FLUSH_CHUNKS, request, timeout_s=timeout_s)
 
 
 def put_request(

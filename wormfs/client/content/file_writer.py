@@ -6,13 +6,14 @@ the dirty bytes during an await. The tasks that store stripes run without the lo
 """
 
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import compress
 
 import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
+from wormfs.client.content.deferred_flushes import Deferral, DeferredFlushes
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inline_space import InlineSpace
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
@@ -22,6 +23,7 @@ from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece,
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.journal.records import Record
+from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
@@ -43,12 +45,20 @@ OVERLAYS_PAUSE_S = 30.0
 """After an overlay was refused, none is tried for so long."""
 
 
+def _hurry(stripes: Iterable[StripeInFlight]) -> None:
+    """Have these stripes flushed and committed as soon as they are written."""
+    for storing in stripes:
+        if storing.deferral is not None:
+            storing.deferral.hurry()
+
+
 class FileWriter:
     """Keeps written bytes in memory and flushes them to the cluster."""
 
     def __init__(
         self,
         merger: StripeMerger,
+        flushes: DeferredFlushes,
         commits: Commits,
         reader: FileReader,
         session: Session,
@@ -66,7 +76,10 @@ class FileWriter:
         self._slots = merger.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
         self._writes = 0
+        self._flushes = flushes
         self.kept: KeptWrites | None = None
+        self.delegated_kind: Callable[[InodeState, int], PackKind | None] = lambda _state, _index: None
+        """Says whether a delegated close may commit the stripe at this index."""
         self._overlays_from_s = float("-inf" if options.overlays else "inf")
 
     # --- taking bytes -------------------------------------------------------------------------
@@ -92,7 +105,7 @@ class FileWriter:
             position += part.length_bytes
             dirty = self._lay(state, part.index, part.start_bytes, piece, number)
             if dirty.covers(0, size):
-                await self._seal(state, part.index)
+                await self.store_deferred(state, part.index)
 
     def write_at_once(self, state: InodeState, offset_bytes: int, data: Buffer) -> bool:
         """Take bytes without waiting; the write lease is held, and nobody has the lock.
@@ -177,6 +190,18 @@ class FileWriter:
         self._reader.drop(state.inode, index)
         self._clean(state)
 
+    def committed_stripes(self, state: InodeState) -> None:
+        """Delegated commands have committed all dirty data, with stripes that may yet be replaced."""
+        for index in list(state.dirty):
+            self._forget_dirty(state, index)
+        for storing in state.storing.values():
+            assert storing.deferral is not None
+            storing.deferral.close()
+        state.storing.clear()
+        state.drop_map()
+        self._reader.drop(state.inode)
+        self._clean(state)
+
     def _forget_dirty(self, state: InodeState, index: int) -> None:
         dirty = state.dirty.pop(index)
         if dirty.buffer is not None:
@@ -184,10 +209,21 @@ class FileWriter:
 
     # --- stripes ------------------------------------------------------------------------------
 
+    async def store_deferred(self, state: InodeState, index: int) -> None:
+        """Start to store a dirty stripe. Its disks flush it later, together with others."""
+        await self._flushes.wait_for_memory()
+        storing, kind = await self._seal(state, index), self.delegated_kind(state, index)
+        for other in state.storing.values() if kind is None else ():
+            if other.deferral is not None:
+                other.deferral.leave_close()
+        # The stripe's task has not run yet.
+        storing.deferral = self._flushes.begin(state.stripe_size_bytes, kind, self._slots.release)
+
     async def _seal(self, state: InodeState, index: int) -> StripeInFlight:
         """Close a dirty stripe to further writes and start storing it."""
         earlier = state.storing.get(index)
         if earlier is not None:  # must be committed first, and lies under the new bytes
+            _hurry([earlier])
             await earlier.ended.wait()
             if earlier.error is not None and not (
                 earlier.behind or self._session.outage.hides(earlier.error)
@@ -233,10 +269,16 @@ class FileWriter:
 
     async def _store_and_commit(self, state: InodeState, index: int, storing: StripeInFlight) -> None:
         try:
-            try:
-                storing.stripe = await self._merger.store(state, index, storing.dirty)
-            finally:
-                self._slots.release()
+            if storing.deferral is None:
+                try:
+                    storing.stripe = await self._merger.store(state, index, storing.dirty)
+                finally:
+                    self._slots.release()
+            else:
+                await self._store_deferred(state, index, storing, storing.deferral)
+                if storing.deferral.is_closed:
+                    return
+            assert storing.stripe is not None
             await self._commits.send(state, [storing.stripe], [])
         except WormError as error:
             self._failed(state, {index: storing}, error)
@@ -249,6 +291,28 @@ class FileWriter:
             self._flushed(state, index)
         finally:
             storing.ended.set()
+
+    async def _store_deferred(
+        self, state: InodeState, index: int, storing: StripeInFlight, deferral: Deferral
+    ) -> None:
+        """Make a stripe durable. If a delegated close commits it, also clean up after the confirmation."""
+        try:
+            storing.stripe = await self._merger.store(state, index, storing.dirty, deferral)
+        except WormError as error:
+            if not deferral.is_closed:
+                raise
+            log.error("inode %d stripe %d could not be flushed: %s", state.inode, index, error.message)
+        finally:
+            deferral.leave_close()
+            self._flushes.end(deferral, storing.stripe)
+        if deferral.is_closed:
+            if storing.dirty.buffer is not None:
+                self._pool.release(storing.dirty.buffer)
+            await deferral.confirmed.wait()
+            for stripe in filter(None, (deferral.stripe, deferral.durable)):
+                self._merger.give_up(stripe)  # nothing, if the file has it
+            if not state.leases.open_count:
+                self._merger.done_with(state.inode)
 
     def _flushed(self, state: InodeState, index: int) -> None:
         """A stripe leaves `storing`: the map has all its bytes."""
@@ -272,6 +336,7 @@ class FileWriter:
 
     async def stored(self, state: InodeState) -> None:
         """Wait until no stripe is on its way any more: each is committed, or failed."""
+        _hurry(state.storing.values())
         for storing in list(state.storing.values()):
             await storing.ended.wait()
 
@@ -343,11 +408,15 @@ class FileWriter:
         self.take_back_failed(state)
         small = []
         space = InlineSpace(state, scattered=not self._session.master_is_older)
+        _hurry(state.storing.values())
         await self._wait_for_earlier(state)
         self._start_overlays(state, state.dirty, behind=False)
         for index in sorted(state.dirty):
             if await self._goes_inline(state, index, state.dirty[index], space):
                 small.append(index)
+            elif any(each.deferral and not each.deferral.written.is_set() for each in state.storing.values()):
+                await self.store_deferred(state, index)  # one flush of the disks serves both
+                _hurry([state.storing[index]])
             else:
                 await self._seal(state, index)
         if small:

@@ -17,6 +17,7 @@ from typing import Self, TypeAlias, cast
 
 import trio
 
+from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.inode_gate import InodeGate
 from wormfs.client.content.inode_leases import InodeLeases
 from wormfs.client.content.kernel_attributes import KernelAttributes
@@ -51,6 +52,7 @@ class StripeInFlight:
     stripe: types_pb2.Stripe | None = None  # set once durable
     error: WormError | None = None
     behind: bool = False  # stored in the background: the next fsync or close reports an error
+    deferral: Deferral | None = None  # its disks flush it together with other stripes
 
 
 @dataclass(slots=True)

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.file_maps import MAP_TRIES, FileMaps
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState
@@ -38,18 +39,23 @@ class StripeMerger:
         self._stripes = stripes
         self.window = stripes.window
         self.give_up = stripes.give_up
+        self.done_with = stripes.done_with
         self._reader = reader
         self._session = session
         self._pool = pool
         self._maps = maps
         self._keys = keys
 
-    async def store(self, state: InodeState, index: int, dirty: DirtyStripe) -> types_pb2.Stripe:
+    async def store(
+        self, state: InodeState, index: int, dirty: DirtyStripe, deferral: Deferral | None = None
+    ) -> types_pb2.Stripe:
         """Store a stripe. If the session ended meanwhile, the stripe is garbage: store it again."""
         while True:
             session_id = self._session.session_id
-            stripe = await self._store(state, index, dirty)
-            if self._session.session_id == session_id:
+            stripe = await self._store(state, index, dirty, deferral)
+            if deferral is not None:
+                await deferral.wait_for_close()
+            if self._session.session_id == session_id or (deferral is not None and deferral.is_closed):
                 return stripe
 
     async def store_overlay(
@@ -83,7 +89,9 @@ class StripeMerger:
             for index, found in places.items()
         ]
 
-    async def _store(self, state: InodeState, index: int, dirty: DirtyStripe) -> types_pb2.Stripe:
+    async def _store(
+        self, state: InodeState, index: int, dirty: DirtyStripe, deferral: Deferral | None
+    ) -> types_pb2.Stripe:
         """Make the stripe's new content durable: the dirty bytes over the committed ones."""
         size = state.stripe_size_bytes
         key = await self._keys.for_writing(state.attributes.share)
@@ -94,12 +102,14 @@ class StripeMerger:
             raise StaleError(f"inode {state.inode}: stripe {index} was to be compacted, and is gone")
         whole = dirty.covers(0, length)
         if dirty.buffer is not None and whole:
-            return await self._stripes.store(state.inode, index, size, dirty.buffer, length, key)
+            return await self._stripes.store(
+                state.inode, index, size, dirty.buffer, length, key, False, deferral
+            )
         buffer = self._pool.acquire(size + STRIPE_SLACK_BYTES)
         held = [] if whole else await self._fill_base(state, index, buffer)
         held += dirty.held_ranges()
         dirty.overlay_into(memoryview(buffer), 0)
-        stripe = await self._stripes.store(state.inode, index, size, buffer, length, key)
+        stripe = await self._stripes.store(state.inode, index, size, buffer, length, key, False, deferral)
         for start, count in holes_between(sorted(held), length):
             stripe.holes.add(offset_bytes=start, length_bytes=count)
         self._pool.release(buffer)

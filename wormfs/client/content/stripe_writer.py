@@ -7,6 +7,7 @@ committed stripe lacks a chunk from the beginning.
 
 import logging
 from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,6 +19,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import payload_bytes, put_chunk
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.convoy import Convoy
+from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.stragglers import Stragglers
 from wormfs.client.content.window import Window
 from wormfs.client.master.pack_files import PackKind
@@ -35,6 +37,7 @@ from wormfs.core.errors import (
     NotSupportedError,
     RefusedError,
     SessionExpiredError,
+    StaleError,
     UnavailableError,
     WormError,
     WrongClusterError,
@@ -78,6 +81,7 @@ class _Failures:
     refused: bool = False
     refusals: int = 0  # errors of the kinds in _REFUSALS
     hosted: list[int] = field(default_factory=list)  # those of `disks` that are to be doubted
+    tickets: dict[int, int] = field(default_factory=dict)  # by disk, of puts that are not durable yet
 
 
 class StripeWriter:
@@ -95,6 +99,7 @@ class StripeWriter:
         self._stored_s: dict[int, float] = {}  # when each disk last stored a chunk
         self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
         self._retried: set[int] = set()  # stripes under way whose bytes have failed on other disks
+        self._deferred: set[int] = set()  # stripes under way whose flush may come later
         self._abandoned: list[int] = []
         self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
 
@@ -130,11 +135,13 @@ class StripeWriter:
         length_bytes: int,
         key: ShareKey | None = None,
         is_pack: bool = False,
+        deferral: Deferral | None = None,
     ) -> types_pb2.Stripe:
         """Encode the first `length_bytes` of `buffer` and put every chunk; return the record to commit.
 
         `key`: encrypt them first. If the file's settings say so, they are compressed before that.
         `is_pack`: the stripe is a pack of small files, which is compressed although it is an overlay.
+        `deferral`: the stripe shares the flushes of its disks with others.
 
         `buffer` has STRIPE_SLACK_BYTES of space after the stripe. No other task may change the buffer
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
@@ -144,7 +151,7 @@ class StripeWriter:
         may_compress = index < OVERLAY_FIRST_INDEX or is_pack
         return await self._session.outage.store(
             lambda: self._store(
-                inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, may_compress
+                inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, may_compress, deferral
             )
         )
 
@@ -166,13 +173,14 @@ class StripeWriter:
         length_bytes: int,
         key: ShareKey | None,
         may_compress: bool,
+        deferral: Deferral | None = None,
     ) -> types_pb2.Stripe:
         deadline_s = trio.current_time() + self._options.deadline_s
         suspects: set[int] = set()
         pause_s, is_refused = 0.0, True
         while True:
             with trio.move_on_at(deadline_s) as scope:
-                stripe = await self._placement(purpose, inode, suspects)
+                stripe = await self._placement(purpose, inode, suspects, deferral.kind if deferral else None)
             if scope.cancelled_caught:
                 raise UnavailableError(f"a stripe of inode {inode} got no placement from the master in time")
             stripe.index = index
@@ -182,15 +190,16 @@ class StripeWriter:
             if pause_s and suspects.isdisjoint(stripe.disks):
                 self._retried.add(stripe.stripe_id)
             try:
-                failures = await put(inode, stripe, stripe_size_bytes, buffer, key)
+                attempt = partial(put, inode, stripe, stripe_size_bytes, buffer, key)
+                failures = await (self._put_deferred(attempt, stripe, deferral) if deferral else attempt())
             except trio.Cancelled:
-                self._abandoned.append(stripe.stripe_id)
+                self._abandon(stripe, deferral)
                 raise
             finally:
                 self._retried.discard(stripe.stripe_id)
             if not failures.disks:
                 return stripe
-            self._abandoned.append(stripe.stripe_id)
+            self._abandon(stripe, deferral)
             self._avoid(purpose, failures, suspects)
             log.warning(
                 "stripe %d of inode %d is written again%s: %s",
@@ -207,6 +216,48 @@ class StripeWriter:
                 raise kind(f"a stripe of inode {inode} cannot be written: {failures.messages[0]}")
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
+
+    def _abandon(self, stripe: types_pb2.Stripe, deferral: Deferral | None) -> None:
+        """A stripe that a delegated command names must stay: the master needs it if this mount dies."""
+        if deferral is None or not (deferral.is_closed and deferral.stripe is stripe):
+            self.give_up(stripe)
+
+    async def _put_deferred(
+        self, put: Callable[[], Awaitable[_Failures]], stripe: types_pb2.Stripe, deferral: Deferral
+    ) -> _Failures:
+        """Put a stripe, and wait for a shared flush. After a failed flush, nothing is deferred."""
+        if deferral.written.is_set():
+            # The window may be full of stripes whose allocation waits for the closed file's command.
+            async with nullcontext() if deferral.is_closed else self.window:
+                return await put()
+        self._deferred.add(stripe.stripe_id)
+        try:
+            failures = await put()
+        finally:
+            self._deferred.discard(stripe.stripe_id)
+        if not failures.disks:
+            deferral.note_written(stripe)
+            if failures.tickets:
+                failures = await self._flush(stripe, deferral, failures.tickets)
+        return failures
+
+    async def _flush(
+        self, stripe: types_pb2.Stripe, deferral: Deferral, tickets: Mapping[int, int]
+    ) -> _Failures:
+        batch, failures = await deferral.flushes.join(deferral, tickets), _Failures()
+
+        async def flushed(index: int) -> None:
+            if (disk := stripe.disks[index]) in tickets:
+                try:
+                    await batch.flushed(disk)
+                except StaleError:  # the node has restarted, and its disk is sound
+                    failures.refused = True
+                    raise
+
+        await self._for_each_chunk(stripe, flushed, failures)
+        if failures.disks:
+            deferral.hurry()
+        return failures
 
     def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: set[int]) -> None:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
@@ -266,7 +317,10 @@ class StripeWriter:
             stripe.seal = seal_stripe(key, data, length, parts, out).pack()
         return sealed
 
-    async def _placement(self, purpose: _Purpose, inode: int, suspects: set[int]) -> types_pb2.Stripe:
+    async def _placement(
+        self, purpose: _Purpose, inode: int, suspects: set[int], kind: PackKind | None
+    ) -> types_pb2.Stripe:
+        """`kind`: of a file that the master may not know yet."""
         async with self._allocating[purpose]:
             ahead = self._ahead[purpose]
             if ahead.epoch != self._session.allocation_epoch:
@@ -279,15 +333,15 @@ class StripeWriter:
                     return stripe
                 self._abandoned.append(stripe.stripe_id)
                 suspects.update(down)
-            stripe = await self._allocate(purpose, inode, ahead, suspects)
+            stripe = await self._allocate(purpose, inode, ahead, suspects, kind)
             if (self._peers.late_disks() - self._needed).isdisjoint(stripe.disks):
                 return stripe
             self.give_up(stripe)  # a disk was found to hang while the request waited, as in a failover
             self._give_back(purpose)
-            return await self._allocate(purpose, inode, ahead, suspects)
+            return await self._allocate(purpose, inode, ahead, suspects, kind)
 
     async def _allocate(
-        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: set[int]
+        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: set[int], kind: PackKind | None
     ) -> types_pb2.Stripe:
         abandoned, self._abandoned = self._abandoned[:1000], self._abandoned[1000:]
         request = metadata_pb2.AllocateStripesRequest(
@@ -299,9 +353,10 @@ class StripeWriter:
             abandoned=abandoned,
         )
         request.caller.SetInParent()
-        if isinstance(purpose, PackKind):
-            request.pack.CopyFrom(metadata_pb2.PackKind(policy=purpose.policy, share=purpose.share))
-            request.pack.for_objects = purpose.for_objects
+        kind = purpose if isinstance(purpose, PackKind) else kind
+        if kind is not None:
+            request.pack.CopyFrom(metadata_pb2.PackKind(policy=kind.policy, share=kind.share))
+            request.pack.for_objects = kind.for_objects
         try:
             reply = await self._session.command(METADATA_ALLOCATE_STRIPES, request)
         except SessionExpiredError:
@@ -313,9 +368,8 @@ class StripeWriter:
         ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
         stripes = list(reply.message.stripes)
         self._needed = set(request.suspect_disks).intersection(stripes[0].disks)
-        ahead.compress = reply.message.compress
+        ahead.compress = reply.message.compress if kind is None else kind.compress
         if isinstance(purpose, PackKind):
-            ahead.compress = purpose.compress
             for stripe in stripes:
                 stripe.file = stripe.file or inode  # later packs have other files
         if any(not self._peers.knows_disk(disk) for stripe in stripes for disk in stripe.disks):
@@ -343,16 +397,43 @@ class StripeWriter:
         failures = _Failures()
         checksums = [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
         is_full = stripe.length_bytes == stripe_size_bytes
-        async with (
-            self._convoy.joined(stripe_size_bytes) if is_full else nullcontext(),
-            trio.open_nursery() as nursery,
-        ):
-            # A stripe that is written again may meet further disks that hang, and the waits add up.
-            straggler_s = self._options.straggler_s / (2 if stripe.stripe_id in self._retried else 1)
-            stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._needed)
-            put = partial(self._put, inode, stripe, stripe_size_bytes, failures, stragglers)
-            for index, chunk in enumerate(chunks):
-                nursery.start_soon(put, index, chunk, checksums[index])
+
+        async def put(index: int) -> None:
+            disk = stripe.disks[index]
+            reply = await put_chunk(
+                self._peers.peer_of_disk(disk),
+                inode,
+                stripe,
+                index,
+                chunks[index],
+                checksums[index],
+                cluster_id=self._session.cluster_id,
+                stripe_size_bytes=stripe_size_bytes,
+                timeout_s=self._options.chunk_write_s,
+                longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
+                defers_flush=stripe.stripe_id in self._deferred,
+            )
+            if reply.ticket:
+                failures.tickets[disk] = reply.ticket
+
+        async with self._convoy.joined(stripe_size_bytes) if is_full else nullcontext():
+            await self._for_each_chunk(stripe, put, failures)
+        chunks.clear()
+        parity.release()
+        view.release()
+        self._pool.release(parity_buffer)
+        return failures
+
+    async def _for_each_chunk(
+        self, stripe: types_pb2.Stripe, step: Callable[[int], Awaitable[None]], failures: _Failures
+    ) -> None:
+        """Do a step for all chunks side by side, and note the disks that fail or fall behind."""
+        # A stripe that is written again may meet further disks that hang, and the waits add up.
+        straggler_s = self._options.straggler_s / (2 if stripe.stripe_id in self._retried else 1)
+        stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._needed)
+        async with trio.open_nursery() as nursery:
+            for index in range(len(stripe.disks)):
+                nursery.start_soon(self._try, stripe, step, index, failures, stragglers)
             await stragglers.wait()
             nursery.cancel_scope.cancel()
         for disk in stragglers.waiting:
@@ -361,37 +442,18 @@ class StripeWriter:
             if self._peers.owner_of_disk(disk):
                 failures.hosted.append(disk)
             failures.messages.append(f"disk {disk}: {stragglers.grace_s:.2g} s behind the other disks")
-        chunks.clear()
-        parity.release()
-        view.release()
-        self._pool.release(parity_buffer)
-        return failures
 
-    async def _put(
+    async def _try(
         self,
-        inode: int,
         stripe: types_pb2.Stripe,
-        stripe_size_bytes: int,
+        step: Callable[[int], Awaitable[None]],
+        index: int,
         failures: _Failures,
         stragglers: Stragglers,
-        index: int,
-        chunk: memoryview,
-        checksums: bytes,
     ) -> None:
         disk = stripe.disks[index]
         try:
-            await put_chunk(
-                self._peers.peer_of_disk(disk),
-                inode,
-                stripe,
-                index,
-                chunk,
-                checksums,
-                cluster_id=self._session.cluster_id,
-                stripe_size_bytes=stripe_size_bytes,
-                timeout_s=self._options.chunk_write_s,
-                longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
-            )
+            await step(index)
         except WormError as error:
             stragglers.note_ended(disk, is_durable=False)
             if isinstance(error, UnavailableError) and stragglers.waited_s > self._options.hedge_s:

@@ -9,6 +9,7 @@ import stat
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import trio
@@ -16,7 +17,7 @@ import trio
 from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
 from wormfs.client.content.commits import sealed_extents
-from wormfs.client.content.entries import Entry, Handle, held_entry
+from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
@@ -26,13 +27,18 @@ from wormfs.client.delegated.packs import PackStore
 from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.leases.reservations import Reservations
 from wormfs.client.master.delegated_commands import Place
-from wormfs.client.master.pack_files import PackFile, PackKind
+from wormfs.client.master.pack_files import LongFile, PackFile, PackKind
 from wormfs.client.master.session import Session
 from wormfs.core.apply import apply
 from wormfs.core.auth.acls import under_umask
-from wormfs.core.content.packs import file_max_bytes
+from wormfs.core.content.packs import FILE_MIN_BYTES, file_max_bytes
 from wormfs.core.errors import WormError
-from wormfs.core.limits import INLINE_MAX_BYTES, OWN_PART_MAX_BYTES
+from wormfs.core.limits import (
+    DELEGATED_STRIPES_MAX,
+    FILE_SIZE_MAX_BYTES,
+    INLINE_MAX_BYTES,
+    OWN_PART_MAX_BYTES,
+)
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace import changes
 from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
@@ -43,6 +49,14 @@ from wormfs.rpc.v1 import metadata_pb2
 
 T = TypeVar("T")
 _PIECES_MAX = 64
+
+
+def _joined(dirty: DirtyStripe) -> bytes:
+    return b"".join([span for _, span in dirty.spans()])
+
+
+def _pieces_of(data: bytes) -> list[Piece]:
+    return [Piece(at, data[at : at + INLINE_MAX_BYTES]) for at in range(0, len(data), INLINE_MAX_BYTES)]
 
 
 class DelegatedOperations:
@@ -75,6 +89,7 @@ class DelegatedOperations:
         self._losses = losses
         self._reservations = credits
         self._watchers: dict[object, dict[int, Inode]] = {}
+        writer.delegated_kind = self._stripe_kind
 
     async def attempt(
         self,
@@ -174,7 +189,7 @@ class DelegatedOperations:
         if not row.is_file or row.flags or row.policy != directory.policy:
             return None
         # Truncating a file that still waits for its pack could free that pack before its other files join it.
-        if inode in self._states or inode in self._commands.contents:
+        if inode in self._states or self._commands.waits_for_pack(inode):
             return None
         now_ns = self._now_ns()
         if not self._send([inode], now_ns, [{"set_attr": {"inode": inode, "size_bytes": 0}, "opens": True}]):
@@ -265,16 +280,11 @@ class DelegatedOperations:
             return None
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
-        pieces, parts, file = dirty.pieces, [dirty.pieces], None
+        pieces, file = dirty.pieces, None
         if kind := self._pack_kind(state, dirty, now_s):
-            data = b"".join([span for _, span in dirty.spans()])
-            file = PackFile(kind, row.inode, data, now_s)
-            starts = range(0, len(data), INLINE_MAX_BYTES)
-            pieces = [Piece(start, data[start : start + INLINE_MAX_BYTES]) for start in starts]
-            count = OWN_PART_MAX_BYTES // INLINE_MAX_BYTES
-            parts = [pieces[first : first + count] for first in range(0, len(pieces), count)]
-        fields = {"inode": row.inode, "size_bytes": row.size_bytes, "mtime_ns": mtime_ns}
-        commands = [{"commit_write": fields | {"extents": self._extents(state, part)}} for part in parts]
+            file = PackFile(kind, row.inode, _joined(dirty), now_s)
+            pieces = _pieces_of(file.data)
+        commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)
         if not self._send([row.inode], self._now_ns(), commands, file):
             return None
         self._held.rows[row.inode] = row
@@ -282,18 +292,110 @@ class DelegatedOperations:
         self._changed(Touch(row.inode))
         return row
 
-    def _extents(self, state: InodeState, pieces: list[Piece]) -> list[Any]:
-        share = state.attributes.share
+    def _inline_commands(
+        self, state: InodeState, index: int, pieces: list[Piece], *, for_pack: bool
+    ) -> list[dict[str, Any]]:
+        """The commands that commit a file's last range. A pack may take their bytes."""
+        fields = {"inode": state.inode, "size_bytes": state.size_bytes, "mtime_ns": state.local_mtime_ns}
+        count = OWN_PART_MAX_BYTES // INLINE_MAX_BYTES if for_pack else _PIECES_MAX
+        parts = [pieces[first : first + count] for first in range(0, len(pieces), count)] or [pieces]
+        return [
+            {"commit_write": fields | {"extents": self._extents(state, index, part)}, "for_pack": for_pack}
+            for part in parts
+        ]
+
+    def _extents(self, state: InodeState, index: int, pieces: list[Piece]) -> list[Any]:
+        share, base_bytes = state.attributes.share, index * state.stripe_size_bytes
         if self._keys.is_plain(share):
             return [
                 {
-                    "offset_bytes": piece.start_bytes,
+                    "offset_bytes": base_bytes + piece.start_bytes,
                     "data": piece.data,
-                    "checksum": extent_checksum(piece.start_bytes, piece.data),
+                    "checksum": extent_checksum(base_bytes + piece.start_bytes, piece.data),
                 }
                 for piece in pieces
             ]
-        return list(sealed_extents(self._keys.newest(share), state, [(0, piece) for piece in pieces]))
+        return list(sealed_extents(self._keys.newest(share), state, [(index, piece) for piece in pieces]))
+
+    # --- long files -----------------------------------------------------------------------------
+
+    def _stripe_kind(self, state: InodeState, index: int) -> PackKind | None:
+        """Not None: a delegated command may commit this stripe of a new file, if the file is closed soon."""
+        row = self._held.rows.get(state.inode)
+        if row is None or row.allocated_bytes or index >= DELEGATED_STRIPES_MAX:
+            return None
+        if self._reservations.are_needed and state.reserved_bytes < FILE_SIZE_MAX_BYTES:
+            return None  # it counts against a quota
+        return state.pack_kind if self._commands.stripes.are_allowed else None
+
+    def _long_kind(self, state: InodeState) -> PackKind | None:
+        """Not None: the file is new and has no holes, and all its stripes wait for its close."""
+        kind, count = self._stripe_kind(state, 0), len(state.storing)
+        if kind is None or state.size_bytes <= file_max_bytes(kind.stripe_size_bytes):
+            return None
+        for index in range(count):
+            storing = state.storing.get(index)
+            if storing is None or storing.deferral is None or storing.deferral.kind is None:
+                return None
+        tail_bytes = state.size_bytes - sum([each.dirty.dirty_bytes for each in state.storing.values()])
+        tail = state.dirty.get(count)
+        if len(state.dirty) != (tail_bytes > 0) or (tail_bytes and not (tail and tail.covers(0, tail_bytes))):
+            return None
+        is_allowed = state.leases.can_write and state.leases.read and not state.unanswered
+        return kind if is_allowed and self._keys.can_write(state.attributes.share) else None
+
+    async def commit_long(self, state: InodeState) -> None:
+        """Commit a new file that is too long for a pack, once nodes have its stripes, and before their flush.
+
+        Does nothing unless such files come in numbers. Raises as `attempt`.
+        """
+        kind = self._long_kind(state)
+        if kind is None or not self._commands.burst.takes(state.size_bytes, trio.current_time()):
+            return
+        async with locked_for_writing(state):
+            if self._long_kind(state) is None:
+                return
+            most_bytes = file_max_bytes(kind.stripe_size_bytes) if self._packs.are_written else 0
+            for index in [index for index, tail in state.dirty.items() if tail.dirty_bytes > most_bytes]:
+                if state.dirty[index].dirty_bytes >= FILE_MIN_BYTES:
+                    await self._writer.store_deferred(state, index)
+            for storing in list(state.storing.values()):
+                if storing.deferral is not None:
+                    await storing.deferral.written.wait()
+        tail_bytes = sum([tail.dirty_bytes for tail in state.dirty.values()])
+        await self.attempt(partial(self._commit_written, state), file_bytes=tail_bytes)
+
+    def _commit_written(self, state: InodeState) -> Inode | None:
+        kind, now_s, count = self._long_kind(state), trio.current_time(), len(state.storing)
+        if kind is None or state.gate.lock.locked():
+            return None
+        deferrals = [deferral for at in range(count) if (deferral := state.storing[at].deferral)]
+        stripes = [each.stripe for each in deferrals if each.stripe is not None]
+        tail_bytes = state.dirty[count].dirty_bytes if state.dirty else 0
+        if len(stripes) < count or not all(map(self._commands.stripes.outlives_server, stripes)):
+            return None
+        if tail_bytes > file_max_bytes(kind.stripe_size_bytes) or not self._commands.has_credit(
+            now_s, tail_bytes
+        ):
+            return None
+        mtime_ns, file = state.local_mtime_ns, None
+        head = {"inode": state.inode, "size_bytes": state.size_bytes - tail_bytes, "mtime_ns": mtime_ns}
+        commands = [{"commit_write": head | {"stripes": stripes}}]
+        if tail_bytes:
+            data = _joined(state.dirty[count])
+            if tail_bytes >= FILE_MIN_BYTES:
+                file = PackFile(kind, state.inode, data, now_s, is_tail=True)
+            commands += self._inline_commands(state, count, _pieces_of(data), for_pack=file is not None)
+        long_file = LongFile(state.inode, stripes, deferrals, now_s)
+        if not self._send([state.inode], self._now_ns(), commands, file, long_file):
+            return None
+        row = self._held.rows[state.inode]
+        row = self._held.rows[row.inode] = row.written(
+            state.size_bytes, state.size_bytes, mtime_ns, row.change
+        )
+        self._writer.committed_stripes(state)
+        self._changed(Touch(row.inode))
+        return row
 
     # --- the steps of every change --------------------------------------------------------------
 
@@ -333,7 +435,12 @@ class DelegatedOperations:
             self._caches.misses.hit(place[0])
 
     def _send(
-        self, touched: list[int], time_ns: int, commands: list[dict[str, Any]], file: PackFile | None = None
+        self,
+        touched: list[int],
+        time_ns: int,
+        commands: list[dict[str, Any]],
+        file: PackFile | None = None,
+        long_file: LongFile | None = None,
     ) -> bool:
         now_s = trio.current_time()
         if now_s >= self._session.lease.valid_until_s or not self._commands.has_credit(now_s):
@@ -346,10 +453,10 @@ class DelegatedOperations:
         requests = []
         for command in commands:
             requests.append(metadata_pb2.TellOwnRequest())
-            requests[-1].commands.add(time_ns=time_ns, touched=touched, for_pack=file is not None, **command)
+            requests[-1].commands.add(time_ns=time_ns, touched=touched, **command)
             if "made" in command:
                 touched.append(command["made"])
-        return self._commands.send(requests, touched, now_s, self._held.place(touched[-1]), file)
+        return self._commands.send(requests, touched, now_s, self._held.place(touched[-1]), file, long_file)
 
     def _changed(self, touch: Touch) -> None:
         """Update the other caches, and the state of an open file."""

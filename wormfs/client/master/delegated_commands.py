@@ -7,7 +7,7 @@ connection keeps that order by itself. On a new connection all other requests wa
 import logging
 import os
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import takewhile
 from typing import NamedTuple, NoReturn, Protocol
 
@@ -17,7 +17,7 @@ from wormfs.client.journal.commands import KeptDelegated
 from wormfs.client.journal.records import Journal
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
-from wormfs.client.master.pack_files import Burst, PackFile, due_packs, pack_messages
+from wormfs.client.master.pack_files import Burst, LongFile, PackFile, due_packs, pack_messages
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, OWN_PART_MAX_BYTES, UNCONFIRMED_MAX
@@ -66,6 +66,23 @@ class PackWriter(Protocol):
         """No command needs this pack any more."""
 
 
+class StripeFlusher(Protocol):
+    """Makes the stripes of closed files durable."""
+
+    @property
+    def are_allowed(self) -> bool:
+        """Whether delegated commands may commit stripes."""
+
+    def outlives_server(self, stripe: types_pb2.Stripe) -> bool:
+        """Whether they may commit this one."""
+
+    async def flush(self, files: Sequence[LongFile]) -> None:
+        """Try to flush the stripes, and note the result in the files."""
+
+    async def check(self, file: LongFile, stripe_ids: Collection[int]) -> None:
+        """The master has committed these failed stripes. Takes them out of `failed`."""
+
+
 class _Sent(NamedTuple):
     operation: int
     payload: bytes  # a TellOwnRequest with one command
@@ -74,6 +91,7 @@ class _Sent(NamedTuple):
     place: Place | None
     file: PackFile | None
     grant: metadata_pb2.NumberGrant | None
+    long_file: LongFile | None
 
 
 class DelegatedCommands:
@@ -90,7 +108,10 @@ class DelegatedCommands:
         self._file_bytes = 0
         self.contents: dict[int, bytes] = {}
         """The bytes of these files, by inode. Whoever may change a file removes its entry first."""
+        self._tails: set[int] = set()  # the inodes of the other `_files`
+        self._long_files: deque[LongFile] = deque()  # of the commands in `_sent`
         self.burst = Burst()
+        self.stripes: StripeFlusher
         self.packs: PackWriter
         """Set it before a command has a file."""
         self._acknowledged = 0
@@ -112,8 +133,9 @@ class DelegatedCommands:
         for each in kept.left:
             (command,) = metadata_pb2.TellOwnRequest.FromString(each.data).commands
             inodes = [*command.touched, command.made] if command.made else command.touched[:]
-            self._sent.append(_Sent(each.key, each.data, inodes, trio.current_time(), None, None, None))
-            self._sent_bytes += len(each.data)
+            commit, now_s = command.commit_write, trio.current_time()
+            long_file = LongFile(commit.inode, commit.stripes, (), now_s) if commit.stripes else None
+            self._add(_Sent(each.key, each.data, inodes, now_s, None, None, None, long_file))
             self.seen_sequence = max(self.seen_sequence, each.value)
         self.count = len(self._sent)
         kept.left.clear()
@@ -136,12 +158,16 @@ class DelegatedCommands:
         if connection is None or not self._sent:
             return True
         # The kernel drops what it has not sent if the process is killed. Only files fill a sound network.
-        return not (connection.has_unsent or (self._files and connection.kernel_has_unsent))
+        return not (connection.has_unsent or (self.has_files and connection.kernel_has_unsent))
 
     @property
     def has_files(self) -> bool:
-        """Whether unconfirmed commands wait for packs."""
-        return bool(self._files)
+        """Whether unconfirmed commands wait for packs or flushes."""
+        return bool(self._files or self._long_files)
+
+    def waits_for_pack(self, inode: int) -> bool:
+        """Whether bytes of this file are to go into a pack."""
+        return inode in self.contents or inode in self._tails
 
     @property
     def unconfirmed_count(self) -> int:
@@ -170,11 +196,13 @@ class DelegatedCommands:
         now_s: float,
         place: Place | None,
         file: PackFile | None = None,
+        long_file: LongFile | None = None,
     ) -> bool:
         """Number and send the commands of one change of `inodes`. False: none will ever be performed.
 
         Each request has one command; only a long file needs several. `place`: the name for the log, if a
         command is lost and has no name in it. `file`: the bytes in the commands, for a pack.
+        `long_file`: the stripes in the first command.
         """
         if self._connection is None:
             return False
@@ -200,17 +228,27 @@ class DelegatedCommands:
         if not self._sent:
             self._due.set()
         for operation, payload in payloads.items():
-            self._sent.append(_Sent(operation, payload, inodes, now_s, place, file, self.grant))
-            if file is None:
-                self._sent_bytes += len(payload)
-            else:
-                self._files.append(file)
-                self.contents[file.inode] = file.data
-                self._file_bytes += len(payload)
+            part = None if long_file else file
+            self._add(_Sent(operation, payload, inodes, now_s, place, part, self.grant, long_file))
+            long_file = None
         if file is not None and self._file_bytes >= file.kind.stripe_size_bytes:
             self._wake.set()  # a pack is full: write it while the program fills the next one
         self.count += len(payloads)
         return True
+
+    def _add(self, sent: _Sent) -> None:
+        self._sent.append(sent)
+        if sent.long_file is not None:
+            self._long_files.append(sent.long_file)
+        if (file := sent.file) is None:
+            self._sent_bytes += len(sent.payload)
+            return
+        self._files.append(file)
+        self._file_bytes += len(sent.payload)
+        if file.is_tail:
+            self._tails.add(file.inode)
+        else:
+            self.contents[file.inode] = file.data
 
     # --- waiting --------------------------------------------------------------------------------
 
@@ -230,7 +268,7 @@ class DelegatedCommands:
     async def wait_sent(self) -> None:
         """Wait until all commands so far have left this process, are confirmed, or are lost."""
         connection = self._connection
-        if self._files and connection is not None:  # a confirmation would cut their pack short
+        if self.has_files and connection is not None:  # a confirmation would cut their pack short
             with trio.move_on_after(SENT_S):
                 if await connection.wait_sent():
                     return
@@ -282,8 +320,7 @@ class DelegatedCommands:
                 await self._wake.wait()
             hurried = self._is_hurried or self._lacks_credit or self.must_resend
             self._is_hurried, self._wake = False, trio.Event()
-            if packs := due_packs(self._files, trio.current_time(), hurried=hurried):
-                await self.packs.write(packs)
+            await self._make_durable(hurried=hurried)
             try:
                 await self._confirm()
             except (UnavailableError, NoSpaceError) as error:
@@ -295,9 +332,21 @@ class DelegatedCommands:
             self._round_ended.set()
             self._round_ended = trio.Event()
 
+    async def _make_durable(self, *, hurried: bool) -> None:
+        """Write the packs that are due. Their disks flush the stripes of earlier files with them."""
+        now_s, unflushed = trio.current_time(), [file for file in self._long_files if not file.is_tried]
+        if packs := due_packs(self._files, now_s, hurried=hurried):
+            await self.packs.write(packs)
+        if unflushed and (packs or hurried or unflushed[0].is_due(now_s)):
+            await self.stripes.flush(unflushed)
+
     async def _confirm(self) -> None:
         reply = await self._session.ask_now(METADATA_CONFIRM_OWN, self._question)
         if reply is None:
+            return
+        if reply.failed_in_use:  # an fsync must wait for the checks, so the next round asks again
+            for file in list(self._long_files):
+                await self.stripes.check(file, reply.failed_in_use)
             return
         owner = self._session.owner
         if self._kept is not None:
@@ -313,11 +362,14 @@ class DelegatedCommands:
             owner.on_credit_ended()
 
     def _question(self) -> metadata_pb2.ConfirmOwnRequest | None:
-        ready = list(takewhile(lambda each: each.file is None or each.file.is_tried, self._sent))
+        ready = list(takewhile(_is_ready, self._sent))
         if not ready or (self.must_resend and len(ready) < len(self._sent)):
             return None
         files = [(each.operation, each.file) for each in ready if each.file is not None]
         request = metadata_pb2.ConfirmOwnRequest(seen_sequence=self.seen_sequence, packs=pack_messages(files))
+        for file in filter(None, [each.long_file for each in ready]):
+            for stripe_id, replacement in file.failed.items():
+                request.failed.add(stripe_id=stripe_id, replacement=replacement)
         if self.must_resend:
             request.again.MergeFromString(b"".join([each.payload for each in ready]))
         else:
@@ -329,11 +381,15 @@ class DelegatedCommands:
         self._operations.end(first.operation)
         if self._kept is not None:
             self._kept.end(first.operation)
+        if first.long_file is not None:
+            for deferral in self._long_files.popleft().deferrals:
+                deferral.confirmed.set()
         if first.file is None:
             self._sent_bytes -= len(first.payload)
             return first
         self._file_bytes -= len(first.payload)
         self.contents.pop(first.file.inode, None)
+        self._tails.discard(first.file.inode)
         stripe = self._files.popleft().stripe
         if stripe is not None and not any(file.stripe is stripe for file in self._files):
             self.packs.give_up(stripe)
@@ -356,6 +412,11 @@ class DelegatedCommands:
             log.error("%s that this mount answered may be lost: %s", counted(len(self._sent), "change"), why)
         for each in self._sent:
             log.error("not confirmed: %s", _described(each))
+
+
+def _is_ready(sent: _Sent) -> bool:
+    file = sent.file or sent.long_file
+    return file is None or file.is_tried
 
 
 def _described(sent: _Sent) -> str:

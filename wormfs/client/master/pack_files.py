@@ -1,10 +1,12 @@
-"""Closed files that wait for their pack, and when their packs are due. No I/O."""
+"""Closed files that wait for their pack or for the flush of their stripes, and when these are due. No I/O."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import exp
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
+
+import trio
 
 from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MAX, has_space
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -13,6 +15,8 @@ LINGER_S = 0.15
 """A pack that is not full is written when its first file has waited so long."""
 FILE_WEIGHT_MIN_BYTES = 8 << 10
 """A shorter file counts as so much: in the metadata it must be drained later, which costs for each file."""
+LONG_LINGER = 2
+"""Long files come more slowly, so they wait so many times as long for others."""
 BURST_BYTES = 256 << 10
 """A pack costs about as much as so many bytes in the log, which every etcd member and replica stores."""
 
@@ -60,6 +64,34 @@ class PackFile:
     is_tried: bool = False  # its pack is written, or has failed
     stripe: types_pb2.Stripe | None = None  # the pack
     offset_bytes: int = 0
+    is_tail: bool = False  # `data` follows the file's own stripes
+
+
+class StripeUnderWay(Protocol):
+    """A stripe whose chunks are written; see client/content/deferred_flushes.py."""
+
+    durable: types_pb2.Stripe | None
+    ended: trio.Event
+    confirmed: trio.Event
+
+    def hurry(self) -> None:
+        """Have it flushed now."""
+
+
+@dataclass(slots=True, eq=False)
+class LongFile:
+    """The stripes of a file, from its close until the master has confirmed its command."""
+
+    inode: int
+    stripes: Sequence[types_pb2.Stripe]  # as the command names them
+    deferrals: Sequence[StripeUnderWay]  # of each; none if an earlier process of the mount wrote them
+    since_s: float
+    is_tried: bool = False  # they are durable, or in `failed`
+    failed: dict[int, types_pb2.Stripe | None] = field(default_factory=dict)  # their replacements, by id
+
+    def is_due(self, now_s: float) -> bool:
+        """Whether to flush them although no pack is written, and nobody waits."""
+        return now_s - self.since_s >= LONG_LINGER * LINGER_S
 
 
 def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[list[PackFile]]]:
@@ -81,7 +113,11 @@ def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[li
 def due_packs(files: Iterable[PackFile], now_s: float, *, hurried: bool) -> list[list[PackFile]]:
     """The packs to write now. `files`: of each command. `hurried`: somebody waits for all of them."""
     full, filling = into_packs(file for file in dict.fromkeys(files) if not file.is_tried)
-    return full + [each for each in filling if hurried or now_s - each[0].since_s >= LINGER_S]
+    return full + [each for each in filling if hurried or _is_due(each, now_s)]
+
+
+def _is_due(pack: Sequence[PackFile], now_s: float) -> bool:
+    return any(now_s - file.since_s >= LINGER_S * (LONG_LINGER if file.is_tail else 1) for file in pack)
 
 
 def pack_messages(files: Sequence[tuple[int, PackFile]]) -> Iterable[metadata_pb2.OwnPack]:

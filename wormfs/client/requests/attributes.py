@@ -108,6 +108,8 @@ class AttributeChanges:
             change = partial(
                 self._own.setattr, **{field.name: value for field, value in request.ListFields()}
             )
+            if (state := self._inodes.states.get(inode)) is not None and state.has_dirty:
+                await self._own.commit_long(state)  # `cp -p` sets the times before it closes a file
             if inode and (row := await self._own.attempt(change, inode=inode)):
                 return self._own.entry(row, self._own.cache_s(inode))
             may_seal = access_acl if mode is None else seals_by_mode(mode)

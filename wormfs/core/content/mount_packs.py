@@ -5,6 +5,8 @@ notes the pack, by a FilesPacked without files. If a file's pack never comes, it
 
 A long file comes in several commands, each with a part of its extents. The first one gives it all its bytes
 in the pack, and the others then change nothing.
+
+The tail of a longer file follows its stripes in the same way.
 """
 
 from collections.abc import Sequence
@@ -14,7 +16,7 @@ from wormfs.core.content.writing import WrittenStripe
 from wormfs.core.errors import InvalidError, StaleError
 from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
 from wormfs.core.layout.file_map import check_inline_data, complete_stripe, plan_write
-from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
+from wormfs.core.limits import DELEGATED_STRIPES_MAX, INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES
 from wormfs.core.model.inode_flags import check_not_sealed
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Extent, Inode, RangePatches, Stripe
@@ -36,21 +38,28 @@ def decide_whole_file(
     stripe: WrittenStripe | None,
     offset_bytes: int,
 ) -> Decision:
-    """Give a file its bytes: those at `offset_bytes` of the pack `stripe`, else those in `extents`.
+    """Give a file's last range its bytes: those at `offset_bytes` of the pack `stripe`, else `extents`.
 
     Raises InvalidError, StaleError, NoKeyError.
     """
     row = existing_inode(view, inode)
     check_content(row)
     check_not_sealed(inode, row.flags)
-    if not row.size_bytes <= size_bytes <= min(MOUNT_PACKED_MAX_BYTES, row.stripe_size_bytes):
+    index = max(0, size_bytes - 1) // row.stripe_size_bytes
+    base_bytes = index * row.stripe_size_bytes
+    tail_bytes = size_bytes - base_bytes
+    if (
+        not base_bytes <= row.size_bytes <= size_bytes
+        or tail_bytes > MOUNT_PACKED_MAX_BYTES
+        or index > DELEGATED_STRIPES_MAX
+    ):
         raise InvalidError(f"inode {inode}: a pack takes no file of {size_bytes} bytes")
     mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns
-    whole = None if stripe is None or row.allocated_bytes else _pack_for(view, row, session_id, stripe)
+    whole = _pack_for(view, row, session_id, stripe) if stripe and _is_empty(view, row, base_bytes) else None
     events: tuple[Event, ...]
-    if whole is not None and 0 < size_bytes <= whole.valid_bytes - offset_bytes:
+    if whole is not None and 0 < tail_bytes <= whole.valid_bytes - offset_bytes:
         check_sealed(view, row, [whole.seal], ())
-        patches = (RangePatches(0, pack([(0, size_bytes, PACK_NUMBER, offset_bytes)])),)
+        patches = (RangePatches(index, pack([(0, tail_bytes, PACK_NUMBER, offset_bytes)])),)
         event = FileWritten(inode, (whole,), (), size_bytes, mtime_ns, patches)
         is_first = view.stripe_notes.pack(whole.stripe_id) is None
         events = (NewFormatUsed(), event, FilesPacked((), (), (whole,), row.share)) if is_first else (event,)
@@ -59,11 +68,11 @@ def decide_whole_file(
         events = (event,)
     else:
         end_bytes = check_inline_data(row, extents)
-        if end_bytes > size_bytes:
-            raise InvalidError(f"inode {inode}: data past the end of a file of {size_bytes} bytes")
+        if end_bytes > size_bytes or any(each.offset_bytes < base_bytes for each in extents):
+            raise InvalidError(f"inode {inode}: data outside the last range of a file of {size_bytes} bytes")
         check_sealed(view, row, (), extents)
         event = FileWritten(inode, (), tuple(extents), max(row.size_bytes, end_bytes), mtime_ns)
-        events = (LongFileInlined(), event) if size_bytes > INLINE_MAX_BYTES else (event,)
+        events = (LongFileInlined(), event) if tail_bytes > INLINE_MAX_BYTES else (event,)
     change = plan_write(view, row, event, at)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)
 
@@ -97,6 +106,13 @@ def decide_own_pack(
         stripe=stripe,
         offset_bytes=offset_bytes,
     )
+
+
+def _is_empty(view: StateView, row: Inode, base_bytes: int) -> bool:
+    """Whether a file has no bytes from this offset on, and no pack."""
+    if not base_bytes:
+        return not row.allocated_bytes
+    return row.size_bytes == base_bytes and view.content.stripe(row.inode, PACK_INDEX) is None
 
 
 def _pack_for(view: StateView, row: Inode, session_id: int, stripe: WrittenStripe) -> Stripe | None:

@@ -140,10 +140,15 @@ def _commit_packed(state: "SqliteState", at: At, request: md.CommitWriteRequest)
 def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
     if names_pack(request):
         return _commit_packed(state, at, request)
+    return commit_write(state, at, request, request.caller.session_id)
+
+
+def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, session_id: int) -> Decision:
+    """Decide a commit that names no pack. A delegated one has no caller of its own."""
     return decide_commit_write(
         state,
         at,
-        session_id=request.caller.session_id,
+        session_id=session_id,
         inode=request.inode,
         stripes=list(map(written_stripe, request.stripes[:])),
         patches=patch_records(request.patches),

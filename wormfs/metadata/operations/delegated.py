@@ -77,6 +77,8 @@ def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
         raise InvalidError("only a MakeNode makes an inode")
     elif operation is content.COMMIT_WRITE and command.for_pack:
         decision = _whole_file(state, at, command)
+    elif operation is content.COMMIT_WRITE:
+        decision = content.commit_write(state, at, change, command.caller.session_id)
     else:
         decision = operation.decide(state, at, change)
     if not decision.events or command.touched != [touch.inode for touch in decision.touched]:

@@ -958,25 +958,37 @@ class TellOwnRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., acknowledged: _Optional[int] = ..., commands: _Optional[_Iterable[_Union[OwnCommand, _Mapping]]] = ...) -> None: ...
 
 class ConfirmOwnRequest(_message.Message):
-    __slots__ = ("session_id", "operations", "again", "seen_sequence", "packs")
+    __slots__ = ("session_id", "operations", "again", "seen_sequence", "packs", "failed")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     AGAIN_FIELD_NUMBER: _ClassVar[int]
     SEEN_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     PACKS_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     operations: _containers.RepeatedScalarFieldContainer[int]
     again: TellOwnRequest
     seen_sequence: int
     packs: _containers.RepeatedCompositeFieldContainer[OwnPack]
-    def __init__(self, session_id: _Optional[int] = ..., operations: _Optional[_Iterable[int]] = ..., again: _Optional[_Union[TellOwnRequest, _Mapping]] = ..., seen_sequence: _Optional[int] = ..., packs: _Optional[_Iterable[_Union[OwnPack, _Mapping]]] = ...) -> None: ...
+    failed: _containers.RepeatedCompositeFieldContainer[FailedStripe]
+    def __init__(self, session_id: _Optional[int] = ..., operations: _Optional[_Iterable[int]] = ..., again: _Optional[_Union[TellOwnRequest, _Mapping]] = ..., seen_sequence: _Optional[int] = ..., packs: _Optional[_Iterable[_Union[OwnPack, _Mapping]]] = ..., failed: _Optional[_Iterable[_Union[FailedStripe, _Mapping]]] = ...) -> None: ...
+
+class FailedStripe(_message.Message):
+    __slots__ = ("stripe_id", "replacement")
+    STRIPE_ID_FIELD_NUMBER: _ClassVar[int]
+    REPLACEMENT_FIELD_NUMBER: _ClassVar[int]
+    stripe_id: int
+    replacement: _types_pb2.Stripe
+    def __init__(self, stripe_id: _Optional[int] = ..., replacement: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ...) -> None: ...
 
 class ConfirmOwnReply(_message.Message):
-    __slots__ = ("sequences", "failure", "has_credit")
+    __slots__ = ("sequences", "failure", "has_credit", "failed_in_use")
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     HAS_CREDIT_FIELD_NUMBER: _ClassVar[int]
+    FAILED_IN_USE_FIELD_NUMBER: _ClassVar[int]
     sequences: _containers.RepeatedScalarFieldContainer[int]
     failure: str
     has_credit: bool
-    def __init__(self, sequences: _Optional[_Iterable[int]] = ..., failure: _Optional[str] = ..., has_credit: _Optional[bool] = ...) -> None: ...
+    failed_in_use: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, sequences: _Optional[_Iterable[int]] = ..., failure: _Optional[str] = ..., has_credit: _Optional[bool] = ..., failed_in_use: _Optional[_Iterable[int]] = ...) -> None: ...

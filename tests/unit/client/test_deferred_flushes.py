@@ -1,0 +1,321 @@
+"""Stripes share the flushes of their disks, and long files are closed before theirs."""
+
+import os
+from contextlib import asynccontextmanager, nullcontext
+from dataclasses import replace
+
+import pytest
+import trio
+
+from tests.unit.client.masters import Kernel
+from tests.unit.client.test_journal import Memory
+from tests.unit.node.space_world import OPTIONS, space_world
+from tests.waiting import until
+from wormfs.client.content import deferred_flushes
+from wormfs.client.filesystem import open_filesystem
+from wormfs.client.master import pack_files
+from wormfs.core.errors import DataLossError, StaleError
+from wormfs.core.features import Feature
+from wormfs.core.limits import DELEGATED_STRIPES_MAX, ROOT_INODE
+from wormfs.core.model.patches import is_pack
+from wormfs.core.placement.policies import decide_set_policy
+from wormfs.core.types import Policy
+from wormfs.master import delegated_queue
+from wormfs.workers.stripe_checks import StripeChecks
+
+pytestmark = pytest.mark.timeout(120)
+STRIPE = 256 << 10
+PHOTO = STRIPE + 100_000
+PATIENT = replace(OPTIONS, write_back_s=3600, straggler_s=600, chunk_write_s=600)
+
+
+class Flushes:
+    """Stands between the writer and FlushChunks."""
+
+    def __init__(self, real):
+        self.real = real
+        self.ticket_counts = []
+        self.may_go = trio.Event()
+        self.may_go.set()
+        self.restarted = set()  # disks
+
+    async def __call__(self, peer, disk, tickets, **limits):
+        self.ticket_counts.append(len(tickets))
+        await self.may_go.wait()
+        if disk in self.restarted:
+            raise StaleError("these tickets are of an earlier process")
+        await self.real(peer, disk, tickets, **limits)
+
+
+@pytest.fixture(autouse=True)
+def flushes(monkeypatch):
+    """Only a full batch or pack, or somebody who waits, causes a flush."""
+    for module, name in (
+        (pack_files, "LINGER_S"),
+        (deferred_flushes, "LINGER_S"),
+        (deferred_flushes, "HURRIED_S"),
+        (deferred_flushes, "CLOSE_WAIT_S"),
+        (delegated_queue, "FLUSH_WAIT_S"),
+    ):
+        monkeypatch.setattr(module, name, 3600)
+    monkeypatch.setattr(delegated_queue, "PACK_WAIT_S", 0)
+    monkeypatch.setattr("wormfs.client.master.delegated_commands.UNCONFIRMED_MAX_S", 3600)
+    monkeypatch.setattr(deferred_flushes, "flush_chunks", Flushes(deferred_flushes.flush_chunks))
+    return deferred_flushes.flush_chunks
+
+
+@asynccontextmanager
+async def mounted(tmp_path, *, servers=(1, 1, 1), encrypted=False, options=PATIENT, **settings):
+    """The writer is a mount that holds `world.folder`, and is in a burst. The policy is 2+1."""
+    async with space_world(tmp_path, servers) as world:
+        policy = Policy(2, 1, STRIPE // 2)
+        world.node.machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), policy))
+        world.folder = await world.directory(b"photos", **settings)
+        if encrypted:
+            await world.share(world.folder, encrypted=True)
+        async with open_filesystem(world.addresses, label="mount", options=options, kernel=Kernel()) as mount:
+            world.one = mount
+            await world.make_many(3, world.folder, 100)
+            await mount.sync()
+            mount.session.own.burst.takes(2 * pack_files.BURST_BYTES, trio.current_time())
+            yield world
+
+
+async def written(world, size_bytes=PHOTO):
+    """The handle of a new file whose bytes are not flushed yet."""
+    name, data = b"%05d" % len(world.names), world.random.randbytes(size_bytes // 2).ljust(size_bytes, b"\0")
+    _, handle = await world.one.create(world.folder, name, 0o644, 0, 0, os.O_RDWR)
+    world.files[handle.inode], world.names[handle.inode] = data, (world.folder, name)
+    await world.one.write(handle, 0, data)
+    return handle
+
+
+async def photo(world, size_bytes=PHOTO):
+    handle = await written(world, size_bytes)
+    await world.one.flush(handle)
+    await world.one.release(handle)
+    return handle.inode
+
+
+def waiting(world):
+    return len(world.node.master.delegated_queues.operations(world.one.session.session_id))
+
+
+def own_stripes(world, inode):
+    return [each for each in world.node.stripes(inode) if not is_pack(each.index)]
+
+
+def lose_chunks(world, flushes, *disks):
+    """A power cut of these disks' servers."""
+    flushes.restarted.update(disks)
+    for disk in disks:
+        for path in world.node.disks[disk - 1].path.glob("chunks/*/*/*"):
+            path.unlink()
+    world.node.store.forget_all()
+
+
+async def check(world):
+    """As World.check, after the mount has given up its spare stripes with an allocation."""
+    await world.one.sync()
+    await world.make(b"x" * STRIPE)
+    await world.check()
+
+
+async def test_a_stream_is_flushed_in_batches_and_committed_only_then(tmp_path, flushes):
+    async with mounted(tmp_path, options=replace(PATIENT, dirty_bytes=16 * STRIPE)) as world:
+        flushes.may_go = trio.Event()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(photo, world, 40 * STRIPE)
+            await until(lambda: sum(flushes.ticket_counts) == 3 * 24, "two batches wait for their flush")
+            inode = max(world.files)
+            assert len(world.one.inodes.states[inode].storing) == 24  # and the writer waits for memory
+            assert not own_stripes(world, inode)
+            flushes.may_go.set()
+        assert len(own_stripes(world, inode)) == 40
+        assert flushes.ticket_counts[:6] == [12] * 6
+        assert sum(flushes.ticket_counts) == 3 * 40
+        await world.check()
+
+
+async def test_fsync_waits_for_the_flush(tmp_path, flushes):
+    async with mounted(tmp_path) as world:
+        handle, synced = await written(world, 2 * STRIPE), []
+        flushes.may_go = trio.Event()
+
+        async def fsync():
+            await world.one.fsync(handle)
+            synced.append(len(own_stripes(world, handle.inode)))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(fsync)
+            await until(lambda: flushes.ticket_counts == [2, 2, 2], "both stripes share one flush")
+            assert (synced, own_stripes(world, handle.inode)) == ([], [])
+            flushes.may_go.set()
+        assert synced == [2]
+        await world.one.release(handle)
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+async def test_stripes_that_a_power_cut_took_before_their_flush_are_written_again(
+    tmp_path, flushes, is_closed
+):
+    async with mounted(tmp_path) as world:
+        handle = await written(world, 2 * STRIPE)
+        deferrals = [each.deferral for each in handle.state.storing.values()]
+        await until(lambda: all(each.stripe for each in deferrals), "the nodes have the chunks")
+        if is_closed:
+            await world.one.flush(handle)
+            await until(lambda: waiting(world) == 1, "the master has the command")
+        lose_chunks(world, flushes, 1, 2)
+        await world.one.fsync(handle)
+        await world.one.release(handle)
+        stripes = own_stripes(world, handle.inode)
+        assert [(each.k, each.m) for each in stripes] == [(2, 1), (2, 1)]
+        assert {each.stripe.stripe_id for each in deferrals}.isdisjoint(each.stripe_id for each in stripes)
+        flushes.restarted.clear()
+        await check(world)
+
+
+@pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
+async def test_long_files_share_one_flush_and_their_tails_a_pack(tmp_path, flushes, how):
+    sizes = {  # the stripes of each
+        STRIPE // 2 + 1: 1,
+        STRIPE: 1,
+        STRIPE + 511: 1,
+        STRIPE + 512: 1,
+        STRIPE + STRIPE // 2 + 1: 2,
+        3 * STRIPE + 70_000: 3,
+        DELEGATED_STRIPES_MAX * STRIPE + 30_000: DELEGATED_STRIPES_MAX,
+    }
+    async with mounted(tmp_path, **how) as world:
+        inline_bytes = world.node.machine.counts().inline_bytes
+        made = [await photo(world, size_bytes) for size_bytes in sizes]
+        assert flushes.ticket_counts == []
+        await world.one.sync()
+        assert flushes.ticket_counts == [sum(sizes.values())] * 3
+        assert [len(own_stripes(world, inode)) for inode in made] == list(sizes.values())
+        assert world.packs == (1, 3)
+        if not how:
+            assert world.node.machine.counts().inline_bytes == inline_bytes + 511
+        assert bool(own_stripes(world, made[1])[0].compressed_bytes) == ("compression" in how)
+        assert [world.row(inode).allocated_bytes for inode in made] == list(sizes)
+        await world.check()
+        await world.write(made[-1], len(world.files[made[-1]]) - 9, b"x" * STRIPE)
+        await world.truncate(made[-2], 3 * STRIPE + 5)
+        await world.check()
+
+
+async def test_times_that_are_set_before_the_close_cost_no_flush_and_stay(tmp_path, flushes):
+    async with mounted(tmp_path) as world:
+        handle = await written(world)
+        await world.one.setattr(handle.inode, mtime_ns=12345)
+        await world.one.flush(handle)
+        await world.one.release(handle)
+        assert flushes.ticket_counts == []
+        found = (await world.other.lookup(*world.names[handle.inode])).attributes
+        assert (found.mtime_ns, found.size_bytes) == (12345, PHOTO)
+        await world.check()
+
+
+async def test_a_handle_that_stays_open_reads_and_appends_after_its_stripe_was_replaced(tmp_path, flushes):
+    async with mounted(tmp_path) as world:
+        handle = await written(world)
+        await world.one.flush(handle)
+        lose_chunks(world, flushes, 1, 2)
+        assert bytes(await world.one.read(handle, 0, PHOTO)) == world.files[handle.inode]
+        flushes.restarted.clear()
+        await world.one.write(handle, PHOTO, b"more")
+        await world.one.release(handle)
+        world.files[handle.inode] += b"more"
+        await check(world)
+
+
+async def test_no_change_is_logged_before_the_stripes_of_an_earlier_file_are_durable(tmp_path, flushes):
+    async with mounted(tmp_path) as world:
+        inode = await photo(world)
+        await world.one.rename(*world.names[inode], world.folder, b"final", 0)
+        await until(lambda: waiting(world) == 3, "stripes, tail and rename wait")
+        world.node.master.delegated_queues.perform_overdue(trio.current_time() + 1000)
+        assert (waiting(world), world.row(inode).size_bytes) == (3, 0)
+        assert (await world.other.lookup(world.folder, b"final")).attributes.size_bytes == PHOTO
+        assert flushes.ticket_counts == [1, 1, 1]
+
+
+@pytest.mark.parametrize("why", ["lone", "longest", "hard", "not finalized"])
+async def test_close_waits_for_the_flush(tmp_path, why):
+    async with mounted(tmp_path, options=replace(PATIENT, hard=why == "hard")) as world:
+        if why == "lone":
+            await world.one.sync()
+        elif why == "not finalized":
+            world.one.peers.map.features.remove(Feature.LONG_DELEGATED)
+        size_bytes = (DELEGATED_STRIPES_MAX + 1) * STRIPE if why == "longest" else PHOTO
+        assert world.row(await photo(world, size_bytes)).size_bytes == size_bytes
+        await world.check()
+
+
+async def test_close_waits_if_one_server_has_more_chunks_than_the_stripe_can_lose(tmp_path):
+    async with mounted(tmp_path, servers=(3,)) as world:  # the master has a node of its own
+        assert world.row(await photo(world)).size_bytes == PHOTO
+
+
+@pytest.mark.parametrize("lost", [(), (1,), (1, 2)], ids=str)
+async def test_the_master_flushes_and_checks_the_files_of_a_mount_that_is_gone(tmp_path, flushes, lost):
+    async with mounted(tmp_path) as world:
+        node, session, repair = world.node, world.one.session, world.node.repair()
+        queues = node.master.delegated_queues
+        checks = StripeChecks(node.machine, node.links, repair, queues.unflushed)
+        inode = await photo(world)
+        await until(lambda: waiting(world) == 2, "the master has the commands")
+        lose_chunks(world, flushes, *lost)
+        flushes.restarted.add(3)
+        async with session._linking:  # the mount cannot come back
+            session.give_up_connection()
+            await until(lambda: queues.unflushed.to_flush, "the master wants a flush")
+            assert (queues.unflushed.to_flush[0][0], waiting(world)) == ({1, 2, 3}, 2)
+            await checks.look()
+            await until(lambda: not waiting(world), "the master commits")
+            (stripe,) = own_stripes(world, inode)
+            await checks.look()
+            assert repair.damaged.get(stripe.stripe_id, set()) == {stripe.disks.index(each) for each in lost}
+            assert not queues.unflushed.to_check
+        if lost:  # fewer than k+1 chunks are durable
+            with pytest.raises(DataLossError):
+                await world.one.sync()
+        await world.one.sync()
+        if len(lost) < 2:
+            assert await world.read(inode) == world.files[inode]
+        flushes.restarted.clear()
+        if not lost:
+            await check(world)
+
+
+async def test_a_new_connection_gets_the_replacement_of_a_stripe(tmp_path, flushes, monkeypatch):
+    monkeypatch.setattr(delegated_queue, "DISCONNECTED_WAIT_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photo(world)
+        lose_chunks(world, flushes, 1, 2)
+        world.one.session.give_up_connection()
+        await world.one.sync()
+        flushes.restarted.clear()
+        await check(world)
+
+
+@pytest.mark.parametrize("lost", [(), (1,)], ids=str)
+async def test_the_next_process_of_a_mount_flushes_and_reads_the_stripes(
+    tmp_path, flushes, monkeypatch, lost
+):
+    monkeypatch.setattr(delegated_queue, "DISCONNECTED_WAIT_S", 3600)
+    monkeypatch.setattr(pack_files, "BURST_BYTES", 0)
+    memory = Memory()
+    async with mounted(tmp_path) as world:
+        async with memory.process(world) as (world.one, _):
+            world.folder = (await world.one.make_node(ROOT_INODE, b"new", 0o40755, 0, 0)).attributes.inode
+            await world.make_many(3, world.folder, 100)
+            inode = await photo(world)
+            await until(lambda: waiting(world) == 2, "the master has the commands")
+        lose_chunks(world, flushes, *lost)
+        async with memory.process(world) as (world.one, _):
+            with pytest.raises(DataLossError) if lost else nullcontext():
+                await world.one.sync()
+            assert len(world.node.master.delegated_queues.unflushed.to_check) == len(lost)
+            assert await world.read(inode) == world.files[inode]
