@@ -199,6 +199,13 @@ def test_files_that_come_slowly_are_no_burst():
     assert not any(burst.takes(INLINE_MAX_BYTES, at * pack_files.LINGER_S) for at in range(100))
 
 
+@pytest.mark.parametrize(("files_s", "is_burst"), [(40, False), (80, True)])
+def test_a_slow_copy_of_short_files_is_a_burst_if_its_packs_get_enough(monkeypatch, files_s, is_burst):
+    monkeypatch.setattr(pack_files, "LINGER_S", 0.15)
+    burst = pack_files.Burst()
+    assert {burst.takes(8000, at / files_s) for at in range(1000)} == {False, is_burst}
+
+
 def test_a_long_stripe_takes_no_more_files_than_a_pack_of_the_master():
     kind = pack_files.PackKind(1, 0, 16, 64 << 20, False)
     full, filling = pack_files.into_packs(pack_files.PackFile(kind, at, b"x", 0) for at in range(600))

@@ -13,8 +13,9 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15
 """A pack that is not full is written when its first file has waited so long."""
-FILE_WEIGHT_MIN_BYTES = 8 << 10
-"""A shorter file counts as so much: in the metadata it must be drained later, which costs for each file."""
+BURST_FILES = 32
+COUNTED_LINGERS = 4
+"""So many files within so many LINGER_S are a burst, however short they are: each pack gets eight or more."""
 LONG_LINGER = 2
 """Long files come more slowly, so they wait so many times as long for others."""
 BURST_BYTES = 256 << 10
@@ -26,19 +27,22 @@ class Burst:
 
     def __init__(self) -> None:
         self._recent_bytes = 0.0  # about those of the last LINGER_S
+        self._recent_count = 0.0
         self._last_s = 0.0
 
     def takes(self, size_bytes: int, now_s: float) -> bool:
         """Count a closed file. True: it is a part of a burst."""
         if size_bytes < FILE_MIN_BYTES:
             return False
-        before = self._recent_bytes * exp(min(0.0, self._last_s - now_s) / LINGER_S)
-        self._recent_bytes, self._last_s = before + max(size_bytes, FILE_WEIGHT_MIN_BYTES), now_s
-        return before >= BURST_BYTES
+        lingers = max(0.0, now_s - self._last_s) / LINGER_S
+        before_bytes = self._recent_bytes * exp(-lingers)
+        count = self._recent_count * exp(-lingers / COUNTED_LINGERS)
+        self._recent_bytes, self._recent_count, self._last_s = before_bytes + size_bytes, count + 1, now_s
+        return before_bytes >= BURST_BYTES or count >= BURST_FILES
 
     def end(self) -> None:
         """Somebody waits for the files so far, so later ones cannot share their pack."""
-        self._recent_bytes = 0.0
+        self._recent_bytes = self._recent_count = 0.0
 
 
 class PackKind(NamedTuple):
