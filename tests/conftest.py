@@ -15,7 +15,7 @@ import pytest
 
 from tests import own_namespaces, process_guard, sampling
 from tests.harness import FORKED, SLOWDOWN, Cluster
-from tests.leftovers import TOKEN_VARIABLE, Leftovers, run_folder, worker_token
+from tests.leftovers import TOKEN_VARIABLE, Leftovers, mounts_under, run_folder, worker_token
 from wormfs.core.events import ClusterFormed
 from wormfs.core.state import Decision
 from wormfs.system.worker import Worker
@@ -121,6 +121,15 @@ def pytest_runtest_protocol(item):
     is_unit = item.nodeid.startswith("tests/unit/") and not item.get_closest_marker("process")
     with process_guard.forbidding(is_unit):
         return (yield)
+
+
+@pytest.fixture
+def tmp_path(tmp_path: Path) -> Iterator[Path]:
+    """pytest's, emptied after the test: logs are preallocated, so all of a run would take over 50 GB."""
+    yield tmp_path
+    if not mounts_under((tmp_path,)):
+        shutil.rmtree(tmp_path, ignore_errors=True)
+        tmp_path.mkdir(exist_ok=True)  # else a later test would get the same path
 
 
 @pytest.fixture(scope="module")
