@@ -260,11 +260,11 @@ class ChunkWriter:
             put.temporary, put.path = "", target
 
     def _may_repeat(self, put: Put, target: str) -> bool:
-        """Whether the file is this chunk, or what a power cut may have left of it."""
+        """Whether the file is this chunk, whole or torn. Without a header it may be any damaged chunk."""
         if filecmp.cmp(put.temporary, target, shallow=False):
             return True
         found = inspect(self.disk, put.header.key, target, True, BufferPool())
-        return found is None or (bool(found.problem) and found.header in (None, put.header))
+        return found is None or (bool(found.problem) and found.header == put.header)
 
     def _rename(self, source: str, target: str) -> None:
         for _ in range(_MKDIR_TRIES):

@@ -176,10 +176,9 @@ async def test_a_torn_chunk_can_be_put_again_and_deleted(store: ChunkStore, fold
     data, path = await put(store, KEY, 8192), store.chunk_path(1, KEY)
     torn = path.read_bytes()[:kept].ljust(4096 + 8192 if kept else 0, b"\0")
     path.write_bytes(torn)
-    if kept >= 4096:
-        with pytest.raises(ExistsError):
-            await put_as(store, header_of(KEY, data[::-1]), data[::-1], replace=False)
-    await put_as(store, header_of(KEY, data), data, replace=False, defer=True)
+    with pytest.raises(ExistsError):  # it may as well be a damaged chunk of a sealed file
+        await put_as(store, header_of(KEY, data[::-1]), data[::-1], replace=False)
+    await put_as(store, header_of(KEY, data), data, replace=kept < 4096, defer=True)
     assert await get(store, KEY) == data
     path.write_bytes(torn)
     assert await store.delete(1, [KEY]) == []
