@@ -20,7 +20,7 @@ from wormfs.store.chunk_writer import ChunkWriter, Put, Removal
 from wormfs.store.disk import Disk
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.turns import Rank, Turns
-from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Unflushed
+from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Deferred, Unflushed
 from wormfs.store.write_burst import WriteBurst
 
 _BATCH_CHUNKS_MAX: Final = 64
@@ -30,6 +30,7 @@ _SHORT_BATCH_BYTES: Final = 4 << 20
 _SHARED_ROUND_BYTES: Final = 8 << 20
 _SHARED_S: Final = 2.0
 """For so long after a short synced put, a spinning disk has shorter rounds: the next one waits less."""
+_CLOSE_S: Final = 1.0
 _STOPPING: Final = "the node is stopping"
 _RANKS_IN_ROUND: Final = {
     Rank.SMALL: (Rank.SMALL,),
@@ -154,6 +155,7 @@ class WriteLane:
         self._deferred = _PutQueue(disk, timeout_s)
         self._unflushed = Unflushed(disk)
         self._removals: list[_QueuedRemoval] = []
+        self._closer = DiskThreads(1)
         self._turns = Turns()
         self._shared_until_s = -inf
         self._has_stopped = False
@@ -205,7 +207,7 @@ class WriteLane:
             self.fail_waiting(UnavailableError(_STOPPING))
             while self._unflushed.ask((), trio.current_time()) and self._disk.online:
                 await self._round(Rank.STREAM)
-            self._give_up_unflushed()
+            await self._give_up_unflushed()
 
     def fail_waiting(self, error: WormError) -> None:
         """End the puts and deletes that no thread has taken."""
@@ -216,11 +218,14 @@ class WriteLane:
             each.removal.error = error
             each.done.set()
 
-    def _give_up_unflushed(self) -> None:
+    async def _give_up_unflushed(self) -> None:
         chunks = self._unflushed.ask((), trio.current_time())
         for each in chunks:
             each.put.error = _offline(self._disk)
         self._unflushed.settle(chunks)
+        if chunks:  # to close a file that was written may wait for its disk
+            with trio.move_on_after(_CLOSE_S, shield=True):
+                await self._closer.run(_close, chunks)
 
     async def _place_deferred(self) -> None:
         queue = self._deferred
@@ -243,7 +248,7 @@ class WriteLane:
         while True:
             if not self._disk.online:
                 self.fail_waiting(_offline(self._disk))
-                self._give_up_unflushed()
+                await self._give_up_unflushed()
             now_s = trio.current_time()
             next_s = self._unflushed.ask_overdue(now_s)
             waiting = self._synced.oldest() + self._unflushed.waiting()
@@ -279,6 +284,11 @@ class WriteLane:
         self.burst.wrote(sum(put.length_bytes for put in (*placed, *(each.put for each in taken))))
         for event in (*(each.done for each in taken), *(each.done for each in removals), self._deferred.wake):
             event.set()
+
+
+def _close(chunks: Iterable[Deferred]) -> None:
+    for each in chunks:
+        each.put.close()
 
 
 def _offline(disk: Disk) -> DiskError:

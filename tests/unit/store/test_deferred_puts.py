@@ -147,6 +147,26 @@ async def test_tickets_from_before_the_disk_was_offline_are_stale(
     await store.flush(1, [await defer(store, 2)])
 
 
+async def test_the_event_loop_closes_no_chunk_of_an_offline_disk(
+    store: ChunkStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a disk that hangs, close may hang, too."""
+    closers: list[threading.Thread] = []
+    close = chunk_writer.Put.close
+
+    def noted(put: chunk_writer.Put) -> None:
+        if put.descriptor >= 0:
+            closers.append(threading.current_thread())
+        close(put)
+
+    monkeypatch.setattr(unflushed, "AGE_MAX_S", 0.2)
+    monkeypatch.setattr(chunk_writer.Put, "close", noted)
+    await defer(store, 1)
+    store._lane(1).disk.fail("it hangs", may_return=True)
+    await until(lambda: bool(closers), "the chunk is closed")
+    assert threading.current_thread() not in closers
+
+
 @pytest.mark.parametrize("is_own", [True, False], ids=["its flush", "another put"])
 async def test_tickets_from_before_a_failed_sync_are_stale(
     store: ChunkStore, syncs: Syncs, is_own: bool
