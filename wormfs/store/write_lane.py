@@ -131,17 +131,21 @@ class _PutQueue:
         return taken, error
 
     def _take(self, taken: list[_QueuedPut], ranks: Sequence[Rank], limit_bytes: int) -> Iterator[Put]:
-        size_bytes = 0
+        size_bytes, small_part = 0, 0.0
         while len(taken) < _BATCH_CHUNKS_MAX and size_bytes < limit_bytes:
+            order = ranks if small_part < 0.5 else reversed(ranks)  # else small puts could fill every batch
             with self._lock:
-                waiting = next((self.waiting[rank] for rank in ranks if self.waiting[rank]), None)
+                waiting = next((self.waiting[rank] for rank in order if self.waiting[rank]), None)
                 if waiting is None or not self._disk.online or taken is not self._batch:
                     return
                 if size_bytes >= _SHORT_BATCH_BYTES and any(self.waiting[r] for r in Rank if r < ranks[0]):
                     return
                 taken.append(waiting.popleft())
-            size_bytes += taken[-1].put.length_bytes
-            yield taken[-1].put
+            put = taken[-1].put
+            size_bytes += put.length_bytes
+            if put.rank is Rank.SMALL:
+                small_part += max(1 / _BATCH_CHUNKS_MAX, put.length_bytes / limit_bytes)
+            yield put
 
 
 class WriteLane:

@@ -14,12 +14,13 @@ import trio.testing
 
 from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, header_of, open_disk, put, put_as
 from tests.waiting import until
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import ExistsError, NoSpaceError, StaleError
 from wormfs.core.types import ChunkKey
 from wormfs.sim.disk import SimDisk, faked_disks
-from wormfs.store import chunk_writer, unflushed
+from wormfs.store import chunk_writer, unflushed, write_lane
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
-from wormfs.store.turns import Rank, Turns
+from wormfs.store.turns import PATIENCE_S, Rank, Turns
 from wormfs.system import linux
 
 KEY, LONG = ChunkKey(12, 34, 5), 256 << 10
@@ -253,6 +254,27 @@ async def test_small_puts_go_first_and_background_work_last(
     order = [call for call in syncs.calls if call[0] != "folder"]
     assert order == [(what, stripe) for stripe in range(4) for what in ("data", "chunk")]
     store.close()
+
+
+@pytest.mark.parametrize("length", [64, 1 << 20], ids=["short chunks", "packs"])
+async def test_a_round_for_streams_is_not_filled_by_small_puts(
+    store: ChunkStore, syncs: Syncs, monkeypatch: pytest.MonkeyPatch, length: int
+) -> None:
+    async def write(stripe: int, length: int, index: int) -> None:
+        data = content_of(key := ChunkKey(1, stripe, 0), length)
+        await put_as(store, replace(header_of(key, data), stripe_index=index), data)
+
+    monkeypatch.setitem(PATIENCE_S, Rank.STREAM, 0)
+    monkeypatch.setattr(write_lane, "_BATCH_CHUNKS_MAX", 8)
+    monkeypatch.setattr(write_lane, "_ROUND_MAX_BYTES", 4 << 20)
+    async with trio.open_nursery() as nursery:
+        await syncs.hold(store, nursery)
+        nursery.start_soon(write, 99, LONG, 0)
+        for stripe in range(1, 17):
+            nursery.start_soon(write, stripe, length, PACK_INDEX)
+        await trio.testing.wait_all_tasks_blocked()
+        syncs.allowed.set()
+    assert 1 < syncs.of("chunk").index(99) <= (8 if length == 64 else 4)
 
 
 def test_no_rank_starves() -> None:
