@@ -59,6 +59,13 @@ class _Queue:
     flush_due_s: float = 0.0
 
 
+def _inline_bytes(commit: metadata_pb2.CommitWriteRequest) -> int:
+    """About the bytes in its extents. To count them exactly would copy them."""
+    if not commit.extents:
+        return 0
+    return min(max(0, commit.size_bytes - commit.extents[0].offset_bytes), OWN_PART_MAX_BYTES)
+
+
 def give_places(commands: Iterable[metadata_pb2.OwnCommand], packs: Iterable[metadata_pb2.OwnPack]) -> None:
     """Note in each command where its bytes lie, if one of the packs has them. Other places are dropped."""
     places = {
@@ -92,7 +99,7 @@ class DelegatedQueues:
         session = command.caller.session_id
         queue = self._queues.setdefault(session, _Queue())
         inodes = [*command.touched, command.made] if command.made else command.touched[:]
-        size_bytes, notes = min(command.commit_write.size_bytes, OWN_PART_MAX_BYTES), self._notes[session]
+        size_bytes, notes = _inline_bytes(command.commit_write), self._notes[session]
         if notes.grants is not None:
             # It may lie about the size. A copy does not keep the rest of the request in memory.
             command = copy(command)
@@ -149,8 +156,10 @@ class DelegatedQueues:
             return True
         commands = islice((each.command for each in queue.waiting), most)
         due = list(takewhile(lambda each: each.operation <= through or not waits_for_mount(each), commands))
-        if through == NUMBER_MAX:
-            self.unflushed.check(places_of(due))
+        if through == NUMBER_MAX and (places := places_of(due)):
+            if queue.flushed is None:
+                queue.flushed = self.unflushed.flush(due)
+            self.unflushed.check(places)
         with self._machine.together():
             for command in due:
                 self._gate.perform(command)

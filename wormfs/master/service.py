@@ -346,6 +346,7 @@ class MasterService:
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
             with suppress(WormError):  # the commit is done; the client's Sync gets the error
+                await self.delegated_queues.unflushed.wait_flushed((request.inode,))
                 await self._machine.log.wait_durable(self._machine.sequence)
                 reply.synced = True
         return reply
@@ -364,10 +365,7 @@ class MasterService:
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
-            # Allocations for packs may overtake delegated commands that name these stripes.
-            if not request.HasField("pack") and (
-                notes := self._admission.notes.get(request.caller.session_id)
-            ):
+            if notes := self._admission.notes.get(request.caller.session_id):
                 request.abandoned.extend(notes.left_stripes)
                 notes.left_stripes = []
             number, policy, inode = self._placed_as(request)
@@ -442,6 +440,8 @@ class MasterService:
             # durable.
             self._admission.hear(request.session_id, context.connection)
             self._admission.check(request.session_id, context.connection)
+        if held := self.leases.sessions.get(request.session_id):
+            await self.delegated_queues.unflushed.wait_flushed(held.opens, held.reads)
         await self._machine.log.wait_durable(self._machine.sequence)
         return types_pb2.Empty()
 

@@ -4,15 +4,17 @@ These lists tell workers/stripe_checks.py what to flush and to check. They are i
 of master drops is found by the next read or scrub.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from typing import NamedTuple
 
 import trio
 
-from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.limits import NUMBER_MAX, STRIPE_WIDTH_MAX
 from wormfs.rpc.v1 import metadata_pb2
 
 UNCHECKED_MAX = 10_000
+FLUSH_S = 8.0
+"""A disk that takes longer for a flush counts as failed."""
 
 
 class StripePlace(NamedTuple):
@@ -52,20 +54,39 @@ def replace_failed(
     return [place for place in places_of(commands) if place.stripe_id in by_id]
 
 
+class Flush(NamedTuple):
+    """One flush of some disks, for the stripes of some files."""
+
+    disks: set[int]
+    inodes: set[int]
+    tried: trio.Event
+
+
 class UnflushedStripes:
     """The disks to flush, and the stripes to check."""
 
     def __init__(self) -> None:
-        self.to_flush: list[tuple[set[int], trio.Event]] = []
+        self.to_flush: Flush | None = None
+        self.flushing: Flush | None = None
         self.to_check: dict[StripePlace, None] = {}
         self.on_added: Callable[[], None] = lambda: None
 
     def flush(self, commands: Iterable[metadata_pb2.OwnCommand]) -> trio.Event:
         """Have the disks of these commands' stripes flushed. The event is set when that was tried."""
-        disks = {disk for each in commands for stripe in each.commit_write.stripes for disk in stripe.disks}
-        self.to_flush.append((disks, trio.Event()))
+        flush = self.to_flush = self.to_flush or Flush(set(), set(), trio.Event())
+        for command in commands:
+            for stripe in command.commit_write.stripes:
+                flush.disks.update(stripe.disks[:STRIPE_WIDTH_MAX])
+                flush.inodes.add(command.commit_write.inode)
         self.on_added()
-        return self.to_flush[-1][1]
+        return flush.tried
+
+    async def wait_flushed(self, *used: Container[int]) -> None:
+        """For an fsync of these inodes: the master commits without waiting for a slow flush."""
+        for flush in filter(None, (self.to_flush, self.flushing)):
+            if any(inode in inodes for inode in flush.inodes for inodes in used):
+                with trio.move_on_after(2 * FLUSH_S):
+                    await flush.tried.wait()
 
     def check(self, places: Iterable[StripePlace]) -> None:
         """Have the chunks of these committed stripes checked."""

@@ -12,7 +12,7 @@ from wormfs.client.content.chunk_calls import flush_chunks
 from wormfs.core.errors import WormError
 from wormfs.core.types import ChunkKey
 from wormfs.master.links import NodeLinks
-from wormfs.master.unflushed_stripes import StripePlace, UnflushedStripes
+from wormfs.master.unflushed_stripes import FLUSH_S, StripePlace, UnflushedStripes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
@@ -22,7 +22,6 @@ from wormfs.workers.repair import Repair
 
 log = logging.getLogger(__name__)
 
-FLUSH_S = 1.0
 CHECK_S = 10.0
 AGAIN_S = 5.0
 """The pause before a disk that did not answer is asked again."""
@@ -58,13 +57,16 @@ class StripeChecks:
             with suppress(WormError):
                 await flush_chunks(self._links.of_disk(disk), disk, (), timeout_s=FLUSH_S)
 
-        while self._wanted.to_flush:
-            disks, tried = self._wanted.to_flush.pop(0)
+        wanted = self._wanted
+        while due := wanted.to_flush:
+            disks = due.disks & {each.number for each in self._machine.cluster.disks()}
+            wanted.to_flush, wanted.flushing = None, due
             with trio.move_on_after(FLUSH_S):
                 async with trio.open_nursery() as nursery:
-                    for disk in disks & {each.number for each in self._machine.cluster.disks()}:
+                    for disk in disks:
                         nursery.start_soon(flush, disk)
-            tried.set()
+            wanted.flushing = None
+            due.tried.set()
 
     async def _check(self, place: StripePlace, silent: set[int]) -> bool:
         """False: a disk has not answered. It is added to `silent`."""

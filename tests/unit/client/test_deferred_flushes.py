@@ -14,13 +14,13 @@ from tests.waiting import until
 from wormfs.client.content import deferred_flushes
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
-from wormfs.core.errors import DataLossError, StaleError
+from wormfs.core.errors import DataLossError, StaleError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.limits import DELEGATED_STRIPES_MAX, ROOT_INODE
 from wormfs.core.model.patches import is_pack
 from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.types import Policy
-from wormfs.master import delegated_queue
+from wormfs.master import delegated_queue, unflushed_stripes
 from wormfs.workers.stripe_checks import StripeChecks
 
 pytestmark = pytest.mark.timeout(120)
@@ -271,7 +271,7 @@ async def test_the_master_flushes_and_checks_the_files_of_a_mount_that_is_gone(t
         async with session._linking:  # the mount cannot come back
             session.give_up_connection()
             await until(lambda: queues.unflushed.to_flush, "the master wants a flush")
-            assert (queues.unflushed.to_flush[0][0], waiting(world)) == ({1, 2, 3}, 2)
+            assert (queues.unflushed.to_flush.disks, waiting(world)) == ({1, 2, 3}, 2)
             await checks.look()
             await until(lambda: not waiting(world), "the master commits")
             (stripe,) = own_stripes(world, inode)
@@ -319,3 +319,129 @@ async def test_the_next_process_of_a_mount_flushes_and_reads_the_stripes(
                 await world.one.sync()
             assert len(world.node.master.delegated_queues.unflushed.to_check) == len(lost)
             assert await world.read(inode) == world.files[inode]
+
+
+async def test_a_closed_file_survives_a_power_cut_that_outlasts_the_deadline(tmp_path, flushes, monkeypatch):
+    monkeypatch.setattr(delegated_queue, "DISCONNECTED_WAIT_S", 3600)
+    async with mounted(tmp_path) as world:
+        session, failed = world.one.session, []
+
+        async def no_placement(*_):
+            failed.append(True)
+            raise UnavailableError("got no placement from the master in time")
+
+        handle = await written(world, STRIPE)
+        deferral = handle.state.storing[0].deferral
+        await world.one.flush(handle)
+        await world.one.release(handle)
+        lose_chunks(world, flushes, 1, 2, 3)
+        async with session._linking:  # no master answers
+            session.give_up_connection()
+            with monkeypatch.context() as outage:
+                outage.setattr(world.one.stripe_writer, "_placement", no_placement)
+                deferral.hurry()
+                await until(lambda: failed, "the deadline has passed")
+                assert not deferral.flushes._open  # no writer waits for its memory without a deadline
+        await world.one.sync()
+        flushes.restarted.clear()
+        await check(world)
+
+
+async def test_a_stripe_is_written_again_while_the_next_content_of_its_file_waits_for_it(tmp_path, flushes):
+    async with mounted(tmp_path) as world:
+        inode = await photo(world, STRIPE)
+        lose_chunks(world, flushes, 1)
+        handle = await world.one.open(inode, os.O_WRONLY | os.O_TRUNC)
+        assert flushes.ticket_counts == []
+        world.files[inode] = world.random.randbytes(20 * STRIPE)
+        await world.one.write(handle, 0, world.files[inode])  # its later allocations wait for the commands
+        await world.one.fsync(handle)
+        await world.one.release(handle)
+        flushes.restarted.clear()
+        await check(world)
+
+
+async def test_stripes_do_not_count_as_memory_of_the_master(tmp_path, flushes, monkeypatch):
+    monkeypatch.setattr(delegated_queue, "QUEUE_MAX_BYTES", STRIPE)
+    async with mounted(tmp_path) as world:
+        made = [await photo(world, STRIPE + 1000) for _ in range(3)]
+        await world.one.statfs(ROOT_INODE)  # the master has read the commands
+        assert [world.row(inode).size_bytes for inode in made[:1]] == [0]
+        await world.one.sync()
+        assert world.packs == (1, 3)
+
+
+async def test_fsync_hears_of_a_stripe_that_a_full_queue_did_not_wait_for(tmp_path, flushes, monkeypatch):
+    monkeypatch.setattr(delegated_queue, "QUEUE_MAX", 0)
+    monkeypatch.setattr(unflushed_stripes, "FLUSH_S", 0)
+    async with mounted(tmp_path) as world:
+        handle = await written(world, STRIPE)
+        await world.one.flush(handle)
+        lose_chunks(world, flushes, 1, 2)
+        await world.one.write(handle, STRIPE, b"more")
+        with pytest.raises(DataLossError):
+            await world.one.fsync(handle)
+        await world.one.release(handle)
+        with pytest.raises(DataLossError):
+            await world.one.sync()
+
+
+@pytest.mark.parametrize("more", [b"", b"more"])
+async def test_the_fsync_of_another_mount_waits_for_the_flush_by_the_master(tmp_path, monkeypatch, more):
+    monkeypatch.setattr(unflushed_stripes, "FLUSH_S", 3600)
+    async with mounted(tmp_path) as world:
+        node, synced = world.node, []
+        queues = node.master.delegated_queues
+        inode = await photo(world, STRIPE)
+        await until(lambda: waiting(world) == 1, "the master has the command")
+        queues.finish(world.one.session.session_id)  # as if the mount had died, and the disks were slow
+        await world.other.sync()  # it does not use the file yet
+        handle = await world.other.open(inode, os.O_RDWR)
+        await world.other.write(handle, STRIPE, more)
+
+        async def fsync():
+            await world.other.fsync(handle)
+            synced.append(True)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(fsync)
+            await until(lambda: synced or queues.unflushed.to_flush.tried.statistics().tasks_waiting, "fsync")
+            assert not synced
+            await StripeChecks(node.machine, node.links, node.repair(), queues.unflushed).look()
+        await world.other.release(handle)
+
+
+async def test_the_tail_of_a_file_that_got_its_size_first_stays_out_of_the_metadata(tmp_path):
+    async with mounted(tmp_path) as world:
+        inline_bytes = world.node.machine.counts().inline_bytes
+        _, handle = await world.one.create(world.folder, b"sized", 0o644, 0, 0, os.O_RDWR)
+        world.files[handle.inode] = world.random.randbytes(PHOTO)
+        await world.one.setattr(handle.inode, size_bytes=PHOTO)
+        await world.one.write(handle, 0, world.files[handle.inode])
+        await world.one.flush(handle)
+        await world.one.release(handle)
+        await world.one.sync()
+        assert world.node.machine.counts().inline_bytes == inline_bytes
+        await world.check()
+
+
+async def test_a_process_that_writes_only_photos_frees_the_stripes_of_the_last_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(pack_files, "BURST_BYTES", 0)
+    memory = Memory()
+    async with mounted(tmp_path) as world:
+        async with memory.process(world) as (world.one, _):
+            session = world.one.session.session_id
+            world.folder = (await world.one.make_node(ROOT_INODE, b"new", 0o40755, 0, 0)).attributes.inode
+            await world.make_many(3, world.folder, 100)
+            await photo(world, 2 * STRIPE)
+            await until(lambda: waiting(world), "the master has the commands")
+        async with memory.process(world) as (world.one, _):
+            left = world.node.machine.read(lambda state: state.allocations.of_session(session))
+            await world.make_many(4, world.folder, 100)
+            await photo(world, STRIPE)
+            await world.one.sync()
+            assert len(left) == 3
+            assert set(left).isdisjoint(
+                world.node.machine.read(lambda state: state.allocations.of_session(session))
+            )
+            await world.check()

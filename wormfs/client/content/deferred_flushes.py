@@ -56,6 +56,11 @@ class Deferral:
         self._decided = trio.Event()
         self._on_written = on_written
 
+    @property
+    def is_awaited(self) -> bool:
+        """Whether an unconfirmed delegated command needs the stripe."""
+        return self.is_closed and not self.confirmed.is_set()
+
     def note_written(self, stripe: types_pb2.Stripe | None) -> None:
         """The puts have ended; None: without success. Only the first call counts."""
         if not self.written.is_set():
@@ -146,10 +151,15 @@ class DeferredFlushes:
         deferral.note_written(None)
         deferral.durable = durable
         deferral.ended.set()
-        del self._open[deferral]
-        self._open_bytes -= deferral.size_bytes
-        self._freed.unpark_all()
-        self.send_if_due()
+        self.forget(deferral)
+
+    def forget(self, deferral: Deferral) -> None:
+        """Let no writer wait for the memory of this stripe."""
+        if deferral in self._open:
+            del self._open[deferral]
+            self._open_bytes -= deferral.size_bytes
+            self._freed.unpark_all()
+            self.send_if_due()
 
     async def join(self, deferral: Deferral, tickets: Mapping[int, int]) -> FlushBatch:
         """Add the tickets of a stripe, by disk, to the next batch. Returns when that is being flushed."""

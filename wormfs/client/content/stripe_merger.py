@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+import trio
+
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.file_maps import MAP_TRIES, FileMaps
@@ -12,10 +14,12 @@ from wormfs.client.content.overlay_plan import Scattered
 from wormfs.client.content.pieces import DirtyStripe
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master.session import Session
-from wormfs.core.errors import StaleError, TooFewChunksError, UnavailableError
+from wormfs.core.errors import StaleError, TooFewChunksError, UnavailableError, WormError
 from wormfs.core.layout.holes import holes_between
 from wormfs.core.model.patches import overlay_index, overlay_number, pack, page_of
 from wormfs.rpc.v1 import types_pb2
+
+OUTAGE_PAUSE_S = 0.2
 
 
 def _sources(state: InodeState, index: int) -> list[types_pb2.Stripe | None]:
@@ -49,14 +53,29 @@ class StripeMerger:
     async def store(
         self, state: InodeState, index: int, dirty: DirtyStripe, deferral: Deferral | None = None
     ) -> types_pb2.Stripe:
-        """Store a stripe. If the session ended meanwhile, the stripe is garbage: store it again."""
+        """Store a stripe. If the session ended meanwhile, the stripe is garbage: store it again.
+
+        The stripe of a closed file outlasts an outage of the master, as its delegated command does.
+        """
         while True:
-            session_id = self._session.session_id
-            stripe = await self._store(state, index, dirty, deferral)
+            session_id, attempts = self._session.session_id, self._session.attempts
+            try:
+                stripe = await self._store(state, index, dirty, deferral)
+            except WormError:
+                if deferral is None or not deferral.is_awaited or self._had_master(attempts):
+                    raise
+                deferral.flushes.forget(deferral)  # other writers have a deadline
+                await trio.sleep(OUTAGE_PAUSE_S)
+                continue
             if deferral is not None:
                 await deferral.wait_for_close()
             if self._session.session_id == session_id or (deferral is not None and deferral.is_closed):
                 return stripe
+
+    def _had_master(self, attempts: int) -> bool:
+        """Whether the master has answered on one connection since `Session.attempts` had this value."""
+        session = self._session
+        return session.attempts == attempts and session.is_connected and session.lease.valid_s() > 0
 
     async def store_overlay(
         self, state: InodeState, ranges: Sequence[Scattered]

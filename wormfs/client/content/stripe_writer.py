@@ -180,7 +180,7 @@ class StripeWriter:
         pause_s, is_refused = 0.0, True
         while True:
             with trio.move_on_at(deadline_s) as scope:
-                stripe = await self._placement(purpose, inode, suspects, deferral.kind if deferral else None)
+                stripe = await self._placement(purpose, inode, suspects, deferral)
             if scope.cancelled_caught:
                 raise UnavailableError(f"a stripe of inode {inode} got no placement from the master in time")
             stripe.index = index
@@ -318,10 +318,11 @@ class StripeWriter:
         return sealed
 
     async def _placement(
-        self, purpose: _Purpose, inode: int, suspects: set[int], kind: PackKind | None
+        self, purpose: _Purpose, inode: int, suspects: set[int], deferral: Deferral | None
     ) -> types_pb2.Stripe:
-        """`kind`: of a file that the master may not know yet."""
-        async with self._allocating[purpose]:
+        kind = deferral.kind if deferral else None  # of a file that the master may not know yet
+        # The allocation for the file's next content may wait for the command that names a closed stripe.
+        async with nullcontext() if deferral and deferral.is_closed else self._allocating[purpose]:
             ahead = self._ahead[purpose]
             if ahead.epoch != self._session.allocation_epoch:
                 self._give_back(purpose)
@@ -364,6 +365,7 @@ class StripeWriter:
         except BaseException:  # the deadline of `store` cancels, too
             self._abandoned.extend(abandoned)
             raise
+        ahead = self._ahead[purpose]  # `done_with` may have dropped it meanwhile
         ahead.epoch = self._session.allocation_epoch
         ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
         stripes = list(reply.message.stripes)

@@ -322,7 +322,8 @@ class DelegatedOperations:
     def _stripe_kind(self, state: InodeState, index: int) -> PackKind | None:
         """Not None: a delegated command may commit this stripe of a new file, if the file is closed soon."""
         row = self._held.rows.get(state.inode)
-        if row is None or row.allocated_bytes or index >= DELEGATED_STRIPES_MAX:
+        # No pack takes the tail of a file that got its size before its bytes.
+        if row is None or row.size_bytes or index >= DELEGATED_STRIPES_MAX:
             return None
         if self._reservations.are_needed and state.reserved_bytes < FILE_SIZE_MAX_BYTES:
             return None  # it counts against a quota

@@ -169,6 +169,10 @@ class DelegatedCommands:
         """Whether bytes of this file are to go into a pack."""
         return inode in self.contents or inode in self._tails
 
+    def waits_for_flush(self, inode: int) -> bool:
+        """Whether an unconfirmed command commits stripes of this file."""
+        return any(file.inode == inode for file in self._long_files)
+
     @property
     def unconfirmed_count(self) -> int:
         """How many of the last commands are not confirmed yet."""

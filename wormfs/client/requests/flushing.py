@@ -107,7 +107,9 @@ class FlushRequests:
     async def fsync(self, handle: Handle, data_only: bool = False) -> None:
         """Make written bytes durable. After an error they are kept, and the next attempt may succeed."""
         handle.state.end_append(handle)
-        if not await self._commit_dirty(handle.state, sync=True):
+        is_synced = await self._commit_dirty(handle.state, sync=True)
+        # A master whose queue is full commits stripes before the mount knows whether they are durable.
+        if not is_synced or self._session.own.waits_for_flush(handle.inode):
             await self._session.sync()
         if not self._is_heard():
             return
