@@ -346,7 +346,7 @@ class MasterService:
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
             with suppress(WormError):  # the commit is done; the client's Sync gets the error
-                await self.delegated_queues.unflushed.wait_flushed((request.inode,))
+                await self.delegated_queues.unflushed.wait_flushed(lambda each: each == request.inode)
                 await self._machine.log.wait_durable(self._machine.sequence)
                 reply.synced = True
         return reply
@@ -441,7 +441,8 @@ class MasterService:
             self._admission.hear(request.session_id, context.connection)
             self._admission.check(request.session_id, context.connection)
         if held := self.leases.sessions.get(request.session_id):
-            await self.delegated_queues.unflushed.wait_flushed(held.opens, held.reads)
+            unflushed = self.delegated_queues.unflushed
+            await unflushed.wait_flushed(lambda each: each in held.opens or each in held.reads)
         await self._machine.log.wait_durable(self._machine.sequence)
         return types_pb2.Empty()
 

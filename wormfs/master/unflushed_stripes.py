@@ -4,7 +4,7 @@ These lists tell workers/stripe_checks.py what to flush and to check. They are i
 of master drops is found by the next read or scrub.
 """
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 import trio
@@ -81,10 +81,10 @@ class UnflushedStripes:
         self.on_added()
         return flush.tried
 
-    async def wait_flushed(self, *used: Container[int]) -> None:
+    async def wait_flushed(self, is_used: Callable[[int], bool]) -> None:
         """For an fsync of these inodes: the master commits without waiting for a slow flush."""
         for flush in filter(None, (self.to_flush, self.flushing)):
-            if any(inode in inodes for inode in flush.inodes for inodes in used):
+            if any(map(is_used, flush.inodes)):
                 with trio.move_on_after(2 * FLUSH_S):
                     await flush.tried.wait()
 

@@ -12,9 +12,10 @@ from tests.unit.client.test_journal import Memory
 from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
 from wormfs.client.content import deferred_flushes
+from wormfs.client.delegated import closed_stripes
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
-from wormfs.core.errors import DataLossError, StaleError, UnavailableError
+from wormfs.core.errors import DataLossError, DeadlineError, StaleError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.limits import DELEGATED_STRIPES_MAX, ROOT_INODE
 from wormfs.core.model.patches import is_pack
@@ -445,3 +446,19 @@ async def test_a_process_that_writes_only_photos_frees_the_stripes_of_the_last_o
                 world.node.machine.read(lambda state: state.allocations.of_session(session))
             )
             await world.check()
+
+
+async def test_a_disk_that_hangs_delays_the_next_process_once(tmp_path, monkeypatch):
+    asked = []
+
+    async def hanging(_peer, disk, *_, **__):
+        asked.append(disk)
+        if disk == 1:
+            raise DeadlineError("no answer")
+
+    monkeypatch.setattr(closed_stripes, "flush_chunks", hanging)
+    async with mounted(tmp_path) as world:
+        inode = await photo(world, 3 * STRIPE)
+        left = replace(world.one.session.own._long_files[0], deferrals=(), failed={})
+        await world.one.session.own.stripes.flush([left])
+        assert (asked.count(1), asked.count(2), len(left.failed), left.inode) == (1, 3, 3, inode)

@@ -3,7 +3,7 @@
 import logging
 from collections import Counter
 from collections.abc import Collection, Sequence
-from contextlib import suppress
+from math import inf
 
 import trio
 
@@ -12,7 +12,7 @@ from wormfs.client.leases.lost_changes import LostChanges
 from wormfs.client.master.pack_files import LongFile
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import WormError
+from wormfs.core.errors import DeadlineError, WormError
 from wormfs.core.features import Feature
 from wormfs.rpc.v1 import types_pb2
 
@@ -26,6 +26,7 @@ class ClosedStripes:
         self._peers = peers
         self._losses = losses
         self._options = options
+        self._silent_until_s: dict[int, float] = {}  # a disk that hangs must not delay each stripe
 
     @property
     def are_allowed(self) -> bool:
@@ -78,11 +79,17 @@ class ClosedStripes:
         sound, timeout_s = [], self._options.chunk_write_s
 
         async def read(index: int, disk: int) -> None:
-            with suppress(WormError):
+            if trio.current_time() < self._silent_until_s.get(disk, -inf):
+                return
+            try:
                 peer = self._peers.peer_of_disk(disk)
                 await flush_chunks(peer, disk, (), timeout_s=timeout_s)
                 out = memoryview(bytearray(stripe.chunk_length_bytes))
                 await get_chunk(peer, inode, stripe, index, 0, out, timeout_s=timeout_s)
+            except WormError as error:
+                if isinstance(error, DeadlineError):
+                    self._silent_until_s[disk] = trio.current_time() + timeout_s
+            else:
                 sound.append(index)
 
         async with trio.open_nursery() as nursery:
