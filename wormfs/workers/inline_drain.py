@@ -78,6 +78,7 @@ class InlineDrain:
         self._scan_after: int | None = None  # an inode; None: no scan is under way
         self._scan_s = self._later_s = -inf  # when these are due
         self._later: set[int] = set()
+        self._found: list[int] = []  # by the scan, or due again; they wait for space in the buffer
 
     async def run(self, after_s: float) -> None:
         """Work until cancelled or no longer master. Without pressure, inline data stays for `after_s`."""
@@ -162,34 +163,31 @@ class InlineDrain:
             return False
         if self._scan_after is None and (now_s >= self._scan_s or buffer.has_overflowed):
             self._scan_after, self._scan_s, buffer.has_overflowed = 0, now_s + SCAN_S, False
-        inodes: list[int] = []
-        if now_s >= self._later_s:
-            inodes, self._later, self._later_s = sorted(self._later, reverse=True), set(), now_s + LATER_S
+        if now_s >= self._later_s and not self._found:
+            self._found, self._later = sorted(self._later, reverse=True), set()
+            self._later_s = now_s + LATER_S
         end_bytes = buffer.waiting_bytes + buffer.start_bytes
-        while (inodes or self._scan_after is not None) and not buffer.is_half_full:
-            if not inodes:
-                inodes = self._machine.read(self._scan_page)[::-1]
-            self._machine.read(partial(self._list, inodes=inodes, after_s=after_s, end_bytes=end_bytes))
+        while (self._found or self._scan_after is not None) and not buffer.is_half_full:
+            if not self._found:
+                self._found = self._machine.read(self._scan_page)[::-1]
+            self._machine.read(partial(self._list, after_s=after_s, end_bytes=end_bytes))
             if buffer.waiting_bytes >= end_bytes:
                 break
             await self._rest(work)
-        if inodes:
-            self._later.update(inodes)
-            self._later_s = -inf
-        return bool(inodes) or self._scan_after is not None
+        return bool(self._found) or self._scan_after is not None
 
     def _scan_page(self, state: SqliteState) -> list[int]:
         after = self._scan_after or 0
         found, self._scan_after = state.content.inline_files(after, packs.FILE_MIN_BYTES, FILES_AT_ONCE)
         return found
 
-    def _list(self, state: SqliteState, inodes: list[int], after_s: float, end_bytes: int) -> None:
-        """Move files from the end of the list into the buffer."""
+    def _list(self, state: SqliteState, after_s: float, end_bytes: int) -> None:
+        """Move files from the end of `_found` into the buffer."""
         buffer, cold_ns = self._buffer, self._machine.now_ns() - int(after_s * 1e9)
         for _ in range(FILES_AT_ONCE):
-            if not inodes or buffer.waiting_bytes >= end_bytes:
+            if not self._found or buffer.waiting_bytes >= end_bytes:
                 return
-            row = state.inodes.get(inodes.pop())
+            row = state.inodes.get(self._found.pop())
             if row and (held_bytes := state.content.extent_bytes(row.inode, 0, FILE_SIZE_MAX_BYTES)):
                 since_s = -inf if row.ctime_ns <= cold_ns else trio.current_time()
                 buffer.add(row.inode, min(held_bytes, buffer.start_bytes // 2), since_s)

@@ -152,7 +152,7 @@ async def test_a_snapshot_follows_the_drain_and_keeps_no_inline_data(tmp_path: P
         await world.write(changed, 10, b"after the snapshot")
         await world.closed()
         await world.drain.look(0)
-        assert inline_bytes(world) == 0
+        assert inline_bytes(world) == world.node.master.inline.waiting_bytes == 0
         kept = world.node.machine.keeper.state.connection.execute("SELECT DISTINCT inode FROM kept_extents")
         assert kept.fetchall() == [(changed,)]
         await world.check()
@@ -205,6 +205,29 @@ async def test_what_cannot_leave_stops_counting(tmp_path: Path, monkeypatch: pyt
         monkeypatch.setattr(world.drain, "_later_s", -inf)
         await world.drain.look(0)
         assert (buffer.waiting_bytes, inline_bytes(world)) == (0, 5500)
+
+
+async def test_a_long_list_of_files_that_cannot_leave_is_tried_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        inodes = await world.make_many(12, size_bytes=10_000)
+        await world.closed()
+        world.node.master.inline.bound_bytes, tried = 100_000, []
+        plan_file = inline_drain.plan_file
+
+        def plan_once(state: Any, row: Any, **options: bool) -> Any:
+            assert row.inode not in tried
+            tried.append(row.inode)
+            return plan_file(state, row, **options)
+
+        monkeypatch.setattr(inline_drain, "plan_file", plan_once)
+        set_online(world, 1)
+        for _ in range(2):
+            await world.drain.look(0)
+            assert sorted(tried) == inodes
+            tried.clear()
+            monkeypatch.setattr(world.drain, "_later_s", -inf)
 
 
 async def test_a_trickle_waits_for_more_unless_the_buffer_is_pressed(
