@@ -64,7 +64,12 @@ class _Candidate(NamedTuple):
 
 
 def may_pack(machine: Machine, master: MasterService) -> bool:
-    """Whether the master may write packs by itself: that must not be what prevents a downgrade."""
+    """Whether the master may write packs by itself: that must not be what prevents a downgrade.
+
+    Not while old inline data gets its checksums: a pack would make this replica's damage permanent.
+    """
+    if machine.keeper.identity.old_inline.are_left:
+        return False
     return machine.cluster.has(Feature.PACKS) and master.formats.allows(Feature.PACKS)
 
 

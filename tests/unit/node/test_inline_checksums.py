@@ -226,6 +226,23 @@ async def test_old_rows_get_the_checksums_of_the_agreed_bytes(
         await world.check()
 
 
+async def test_old_rows_are_drained_only_when_the_replicas_agree_on_them(
+    tmp_path, formed_by_older_release, monkeypatch
+):
+    monkeypatch.setattr("wormfs.workers.inline_drain.PACK_MIN_BYTES", 0)
+    async with space_world(tmp_path) as world:
+        machine, inode = world.node.machine, await world.make(DATA)
+        await world.closed()
+        flip_stored(machine, inode)
+        machine.cluster.enable_features()
+        work = old_inline.OldInline(machine, world.node.master, AsyncMock(return_value=[""]))
+        for _ in range(3):  # the first rebuilds the state, and the second adds the checksums
+            await world.drain.look(0)
+            await work.look()
+        assert world.packs == (1, 1)
+        await world.check()
+
+
 @pytest.mark.parametrize("finder", ["scrub", "checkpoint"])
 async def test_damage_that_nobody_reads_is_found_and_mended(tmp_path, finder):
     async with space_world(tmp_path) as world:
