@@ -251,7 +251,7 @@ class MasterRole:
         nursery.start_soon(cluster.repair.spreader.run)
         unflushed = master.delegated_queues.unflushed
         nursery.start_soon(StripeChecks(machine, cluster.links, cluster.repair, unflushed).run)
-        self._start_saving(master, cluster.links, cluster.jobs, nursery)
+        self._start_saving(cluster, nursery)
         nursery.start_soon(cluster.jobs.run)
         nursery.start_soon(self._start_disk_care, cluster, nursery)
         cluster.hosting.start(nursery)
@@ -286,16 +286,17 @@ class MasterRole:
             assert part is not None  # only tests make a Cluster without them
             part.start(nursery)
 
-    def _start_saving(
-        self, master: MasterService, links: NodeLinks, jobs: Jobs, nursery: trio.Nursery
-    ) -> None:
+    def _start_saving(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         """Start packing and dedup, and let them do their jobs."""
+        assert cluster.catalog is not None
+        master, links, jobs = cluster.master, cluster.links, cluster.jobs
         machine, config, connect = self._machine, self._parts.config, space_work.connector(self._parts.seeds)
         packing = Packer(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
         nursery.start_soon(packing.run, config.pack_after_s)
-        nursery.start_soon(Repacker(machine, self.nodes, master, connect).run, config.pack_after_s)
+        repacker = Repacker(machine, self.nodes, master, connect, cluster.catalog.catch_up)
+        nursery.start_soon(repacker.run, config.pack_after_s)
         drain_after_s = min(config.pack_inline_after_s, config.pack_after_s)
         master.inline.bound_bytes = config.inline_buffer_bytes if drain_after_s else 0
         if drain_after_s:

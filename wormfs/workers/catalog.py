@@ -125,7 +125,7 @@ class Catalog:
         return max(self._copy_sequence, self._records_through if self._is_whole else 0)
 
     async def catch_up(self, patience_s: float = CATCH_UP_S) -> None:
-        """Store all changes so far at once, because a node stops. Gives up if the catalog has a problem."""
+        """Store all changes so far at once, as before a node stops. Gives up if the catalog has a problem."""
         wanted = self._machine.log.last_sequence
         with trio.move_on_after(patience_s):
             while self._log.tap == self._take and self._sequence < wanted:

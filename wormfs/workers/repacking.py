@@ -4,6 +4,7 @@ The state reports each pack that loses an owner, so a round costs what was delet
 """
 
 import logging
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
@@ -93,7 +94,16 @@ def _has_space(batch: list[_Worn], worn: _Worn) -> bool:
 class Repacker:
     """The worker that gives back the space of removed and overwritten files in packs."""
 
-    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        master: MasterService,
+        connect: Connect,
+        update_catalog: Callable[[], Awaitable[None]],
+    ) -> None:
+        """`update_catalog`: returns when the catalog has all changes, or cannot get them now."""
+        self._update_catalog = update_catalog
         self._machine = machine
         self._nodes = nodes
         self._master = master
@@ -161,6 +171,7 @@ class Repacker:
     async def _merge(self, batch: list[_Worn], work: Shift) -> None:
         kind = batch[0].kind
         if packs.is_weakened(self._nodes.views(), self._machine.cluster.policies[kind.policy]):
+            await work.rest()  # thousands of worn packs may be waiting
             return
         fs = await work.client()
         with item(f"pack {batch[0].stripe.stripe_id}"):
@@ -206,3 +217,5 @@ class Repacker:
                 await self._master.perform(MERGE_PACKS, request)
         finally:
             fs.pack_builder.give_up(stripe)  # nothing, if files use it
+        # The old packs are deleted within seconds. A rescue from an older catalog would lose their files.
+        await self._update_catalog()
