@@ -21,8 +21,12 @@ LONG_FILE = 0.6
 """Share of the quota from which a file is worth defragmenting ..."""
 FREE_PAGES = 0.15
 """... if this share of the quota is free pages, or the alarm is raised."""
-SHRUNK_MAX_BYTES = 32 << 20
-"""Far below the quota, only a file with so little in use is defragmented: that takes a moment."""
+SHRUNK_MAX_BYTES = 64 << 20
+"""Far below the quota, only a file with so little in use is defragmented: that takes a moment.
+
+An idle member reports about 40 MiB in use for the log's tail of 16 MiB.
+"""
+SHRINK_GAIN_BYTES = 32 << 20
 SHRINK_AFTER_S = 60.0
 """It must have been mostly free for so long: a busy log soon fills the pages again."""
 _STATUS_S = 1.0
@@ -60,7 +64,8 @@ class MemberSpace:
     @property
     def is_mostly_free(self) -> bool:
         """Whether defragmenting would give much space back, and be quick."""
-        return 0 < self.used_bytes <= SHRUNK_MAX_BYTES <= (self.file_bytes - self.used_bytes) // 2
+        is_worth = self.file_bytes - self.used_bytes >= max(SHRINK_GAIN_BYTES, self.used_bytes)
+        return is_worth and 0 < self.used_bytes <= SHRUNK_MAX_BYTES
 
 
 class EtcdSpace:
@@ -75,10 +80,13 @@ class EtcdSpace:
         self._free_since_s: dict[str, float] = {}
         self._rest_until_s = float("-inf")
         self._may_shrink = True
+        self._all_answer = False
 
     async def measure(self) -> list[MemberSpace]:
         """The members that answer; at least one."""
-        answers = [each for each in await self._client.status(timeout_s=_STATUS_S) if not each.problem]
+        asked = await self._client.status(timeout_s=_STATUS_S)
+        answers = [each for each in asked if not each.problem]
+        self._all_answer = len(answers) == len(asked)
         if not answers:
             raise UnavailableError("no member of etcd reports the size of its database")
         return [await self._space_of(each) for each in answers]
@@ -130,9 +138,9 @@ class EtcdSpace:
         log.info("defragmented the etcd member %s, which had %s", member.endpoint, size)
 
     async def _shrink(self, members: list[MemberSpace]) -> None:
-        """Give back the free pages of one member that is far from its quota."""
+        """Give back the free pages of one member that is far from its quota, if the others can stand in."""
         now_s, before = trio.current_time(), self._free_since_s
-        free = [each for each in members if each.is_mostly_free and self._may_shrink]
+        free = [each for each in members if each.is_mostly_free and self._may_shrink and self._all_answer]
         self._free_since_s = {each.endpoint: before.get(each.endpoint, now_s) for each in free}
         due = [each for each in free if now_s - self._free_since_s[each.endpoint] >= SHRINK_AFTER_S]
         try:

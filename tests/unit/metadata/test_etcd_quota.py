@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from wormfs.core.errors import UnavailableError
-from wormfs.etcd.space import EtcdSpace
+from wormfs.etcd.space import EtcdSpace, MemberSpace
 from wormfs.etcd.types import EtcdStatus
 from wormfs.metadata.etcd_quota import WAIT_S, QuotaGuard
 from wormfs.metadata.etcd_trim import TrimLimits
@@ -24,11 +24,11 @@ class Etcd:
 
     def __init__(self):
         self.used, self.files, self.alarmed = 1, dict.fromkeys("abc", 1), False
-        self.calls = []
+        self.calls, self.silent = [], []
 
     async def status(self, timeout_s):
         alarms = ("alarm:NOSPACE",) if self.alarmed else ()
-        return [
+        return [EtcdStatus(name, problem="no answer") for name in self.silent] + [
             EtcdStatus(name, db_size_bytes=size * MIB, db_size_in_use_bytes=self.used * MIB, alarms=alarms)
             for name, size in self.files.items()
         ]
@@ -185,3 +185,19 @@ async def test_a_file_that_stays_mostly_free_is_shrunk_far_below_the_quota(autoj
     await trio.sleep(10)
     await space.defragment(await space.measure())
     assert etcd.files == {"a": 10, "b": 20, "c": 10}
+
+
+async def test_no_member_is_paused_for_shrinking_while_another_one_is_away(autojump_clock):
+    etcd = Etcd()
+    etcd.quota_bytes = AsyncMock(return_value=4096 * MIB)
+    etcd.files, etcd.used, space = {"a": 300, "b": 300}, 10, EtcdSpace(etcd)
+    for etcd.silent in (["c"], ["c"], ["c"], []):
+        await space.defragment(await space.measure())
+        await trio.sleep(100)
+    assert etcd.calls == []
+    await space.defragment(await space.measure())
+    assert etcd.files == {"a": 10, "b": 300}
+
+
+def test_the_sizes_that_a_real_idle_member_reports_are_worth_shrinking():
+    assert MemberSpace("a", 95 * MIB, 43 * MIB, 4096 * MIB, 1, alarmed=False).is_mostly_free
