@@ -128,6 +128,19 @@ async def test_the_loop_neither_commits_nor_moves_the_write_ahead_log(owner, mon
     assert threading.get_ident() not in {thread for _, thread in writes}
 
 
+async def test_a_commit_needs_none_of_the_threads_that_hung_data_disks_may_hold(owner):
+    owner.make(b"a")
+    threads = trio.to_thread.current_default_thread_limiter()
+    for borrower in range(threads.total_tokens):
+        threads.acquire_on_behalf_of_nowait(borrower)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(owner.machine.keeper.commit_when_settled)
+        await until(lambda: threads.statistics().tasks_waiting or committed_names(owner), "the commit is due")
+        found = committed_names(owner)
+        threads.release_on_behalf_of(0)
+    assert found == [b"a"]
+
+
 def drop_caches(owner):
     owner.machine.keeper.state.connection.execute("PRAGMA shrink_memory")
     descriptors = warming.open_descriptors(state_path(owner.machine.keeper.disk))

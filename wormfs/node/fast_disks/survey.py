@@ -34,8 +34,9 @@ class Calls:
                 self._running.discard(folder)
 
         if folder not in self._running:
+            own = trio.CapacityLimiter(1)  # a wait for a thread would count as the disk's silence
             with trio.move_on_after(ANSWER_S):
-                return await trio.to_thread.run_sync(call, abandon_on_cancel=True)
+                return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=own)
         raise TimeoutError(0, "it does not answer")
 
 
