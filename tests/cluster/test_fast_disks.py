@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 import yaml
 
+from tests.cluster.test_etcd_members import etcd_name, start_refused
 from tests.cluster.test_quorum_lost import lose
 from tests.harness import run, run_well, wait_until
 from tests.monitoring.watched import prepared
@@ -196,3 +197,61 @@ def test_a_home_from_an_old_image_is_refused_until_a_newer_copy_is_back(short_fo
         (tmp_path / "away").rename(one.disk(1))
         one.start(1)
         assert get(one, tmp_path, "file") == content
+
+
+def system_folders(cluster, node):
+    return [home(cluster, node), cluster.folder / f"node-{node}/etcd"]
+
+
+@pytest.mark.unsampled
+def test_system_disks_that_all_come_from_old_images_are_refused_and_rescued(short_folder, tmp_path):
+    with with_fast_homes(short_folder(), ON_ETCD) as three:
+        three.up()
+        wait_for_copies(three, dict.fromkeys((1, 2, 3), (1, 0)))
+        run_well("dev", "down", "--dir", three.folder)
+        folders = [each for node in (1, 2, 3) for each in system_folders(three, node)]
+        for at, folder in enumerate(folders):
+            shutil.copytree(folder, tmp_path / f"image-{at}")
+        three.up()
+        content, sequence = put(three, tmp_path, "file"), int(status(three)["sequence"])
+        wait_until(lambda: int(status(three)["catalog"]["sequence"]) >= sequence, "the catalog has it", 120)
+        run_well("dev", "down", "--dir", three.folder)
+        for at, folder in enumerate(folders):
+            shutil.rmtree(folder)
+            shutil.copytree(tmp_path / f"image-{at}", folder)
+        assert run("dev", "up", "--dir", three.folder).returncode
+        run_well("dev", "down", "--dir", three.folder)
+        assert any(
+            "put back to an earlier time" in log.read_text() for log in three.folder.glob("node-*/log")
+        )
+
+        for folder in folders:
+            shutil.rmtree(folder)
+        run_well("rescue", *three.folder.glob("node-*/disk-*"), "--to", tmp_path / "out", "--metadata-only")
+        for node in (2, 3):
+            run_well("metadata", "start-etcd", "--node-config", config_file(three, node))
+        backup = tmp_path / "out/metadata.backup"
+        run_well("metadata", "restore", backup, "--node-config", config_file(three, 1))
+        three.up()
+        wait_for_copies(three, dict.fromkeys((1, 2, 3), (1, 0)))
+        assert get(three, tmp_path, "file") == content
+        verify(three)
+
+
+@pytest.mark.unsampled
+def test_a_server_that_lost_home_and_etcd_together_comes_back_as_a_new_member(short_folder, tmp_path):
+    with with_fast_homes(short_folder(), ON_ETCD) as three:
+        three.up()
+        wait_for_copies(three, dict.fromkeys((1, 2, 3), (1, 0)))
+        content, lost = put(three, tmp_path, "file"), three.master()
+        lose(three, lost)
+        for folder in system_folders(three, lost):
+            shutil.rmtree(folder)
+        name = etcd_name(three, lost)
+        assert f"wormfs members remove {name}" in start_refused(three, lost)[1]
+        run_well("members", "remove", name, "--node-config", config_file(three, lost % 3 + 1))
+        run_well("members", "add", "--node-config", config_file(three, lost))
+        three.start(lost)
+        wait_for_copies(three, {lost: (1, 0)})
+        verify(three)
+        assert get(three, tmp_path, "file") == content

@@ -61,7 +61,7 @@ async def seed(client: EtcdClient, keys: EtcdKeys, replica: Replica) -> None:
 
 
 async def refuse_other_history(client: EtcdClient, keys: EtcdKeys, replica: Replica) -> None:
-    """Raise DataLossError when the replica holds entries that etcd's log never had; UnavailableError.
+    """Raise DataLossError when the replica holds or held entries that etcd's log lacks; UnavailableError.
 
     Call it only while nothing is appended to the replica.
     """
@@ -81,6 +81,12 @@ async def refuse_other_history(client: EtcdClient, keys: EtcdKeys, replica: Repl
         raise DataLossError(
             f"this node's metadata replica ends at entry {replica.sequence}, the log in etcd at "
             f"{head.sequence}: etcd has lost data, or was set up anew; {_WHAT_TO_DO}"
+        )
+    if replica.promised_sequence > head.sequence:  # a master would delete newer chunks, and the catalog
+        raise DataLossError(
+            f"the log in etcd ends at entry {head.sequence}, and there were {replica.promised_sequence}: "
+            "etcd and this node's fast disk were put back to an earlier time; get the newer metadata with "
+            "`wormfs rescue --metadata-only`, or give it up with `wormfs-node --forget-missing-disks`"
         )
 
 

@@ -69,6 +69,8 @@ class Replica:
         self.log = log
         self.keeper = keeper
         self._disks = list(disks)
+        self.promised_sequence = pointers.promised(disks, log.log_id)
+        """etcd had this entry before the start. The replica may lack it, if it comes from an old image."""
         self._care: trio.CancelScope | None = None  # of the keeper's run
         self._resting = trio.Event()  # the keeper's run has ended for an install
         self._installed = trio.Event()

@@ -7,8 +7,10 @@ from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from itertools import count
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
+import trio
 
 from tests.small_disks import small_disk, take_bytes
 from tests.storm.disks import LoopDisk, tool
@@ -26,7 +28,7 @@ from wormfs.node.fast_disks import folders, planner, speed, survey
 from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.node.space import places_of
 from wormfs.rpc.v1 import filesystem_pb2 as fs
-from wormfs.settings.node import NodeConfig, PolicyConfig, load_node_config
+from wormfs.settings.node import MetadataConfig, NodeConfig, PolicyConfig, load_node_config
 from wormfs.system.block_devices import Drive
 from wormfs.system.mounts import file_system_of
 
@@ -261,6 +263,54 @@ async def test_an_old_or_empty_home_is_never_served(moved, tmp_path, monkeypatch
     moved.disks[0].with_suffix(".away").rename(moved.disks[0])
     async with moved.running() as machine:
         assert names(machine) == [b"a", b"b"]
+
+
+async def test_fast_disks_that_all_come_from_an_old_image_are_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(planner, "POINTER_S", 0.0)
+    server = Server(tmp_path / "server", monkeypatch, m=1)
+    ssds = [server.home / "1", server.home / "2"]
+    monkeypatch.setattr(FastDisks, "_space", lambda _, folder, *__: (ssds.index(folder.parent), ""))
+    for ssd in ssds:
+        ssd.mkdir()
+    server.set(*ssds)
+    async with server.running(create=True):
+        await server.settle()
+    assert server.holding("log") == [ssd / "metadata-a" for ssd in ssds]
+    shutil.copytree(server.home, tmp_path / "image")
+    async with server.running() as machine:
+        make(machine, b"a")
+        await machine.log.wait_durable(machine.sequence)
+        await server.settle()
+    async with server.running():
+        pass
+    shutil.rmtree(server.home)
+    (tmp_path / "image").rename(server.home)
+    with pytest.raises(DiskError, match="is out of date"):
+        await server.running().__aenter__()
+
+
+async def test_hung_data_disks_do_not_silence_the_fast_one(tmp_path):
+    threads = trio.to_thread.current_default_thread_limiter()
+    threads.total_tokens = 1
+    async with threads:
+        assert await survey.Calls().on(tmp_path, os.path.isdir, tmp_path)
+
+
+@pytest.mark.parametrize(("catalog_every_s", "data_copies"), [(5.0, 0), (0.0, 1)])
+async def test_without_a_catalog_a_replica_keeps_a_copy_on_a_data_disk(server, catalog_every_s, data_copies):
+    formed(server.disks, 2, SEGMENT).close()
+    etcd = MetadataConfig(engine="etcd", endpoints=("a:1", "b:1", "c:1"))
+    config = replace(server.config, metadata=etcd, catalog_every_s=catalog_every_s)
+    with (
+        closing(FastDisks(config, [SimpleDisk(disk) for disk in server.disks])) as fast,
+        closing(Replica.open(server.disks, segment_bytes=SEGMENT, has_peers=True)) as replica,
+    ):
+        for _ in range(3):
+            await fast.look(lambda: replica.keeper, AsyncMock(return_value=3))
+            await replica.keeper.care()
+        await replica.log.wait_durable(replica.sequence)
+    assert server.holding("log") == [*server.disks[:data_copies], server.fast]
+    assert pointers.promised(server.disks, replica.log.log_id) == replica.sequence
 
 
 async def test_the_metadata_leaves_a_system_disk_that_fills_up_and_returns(moved, monkeypatch):

@@ -1,6 +1,7 @@
 """Entries that only etcd had must be on this server's disks before the log in etcd is created again."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -8,8 +9,12 @@ import pytest
 
 from tests.etcd_members import EtcdMembers
 from tests.unit.metadata.test_etcd_log import Node
+from tests.unit.metadata.test_metadata_copies import formed
+from wormfs.core.errors import DataLossError
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions
+from wormfs.metadata.etcd_seed import refuse_other_history, seed
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
 from wormfs.node.offline import recovery
@@ -59,6 +64,27 @@ async def test_entries_are_durable_here_before_etcd_drops_them(
         recovered = await recovery.begin_anew(config, [left], client)
         assert recovered.sequence == last
         assert durable[0] == last
+
+
+@pytest.mark.process
+async def test_etcd_and_replica_from_one_old_image_are_refused_until_a_recovery(
+    tmp_path: Path, members: EtcdMembers
+) -> None:
+    """The data disks know of later entries. A master would delete their chunks."""
+    keys, disks = EtcdKeys("c"), [tmp_path / "disk"]
+    disks[0].mkdir()
+    with closing(formed(disks, 1)) as machine:
+        log_id, last = machine.keeper.log.log_id, machine.sequence
+    pointers.write(disks[0], pointers.Pointer(log_id, last + 5, 1, ()))
+    async with EtcdClient(EtcdOptions(members.endpoints)) as client:
+        with closing(Replica.open(disks)) as replica:
+            await seed(client, keys, replica)
+            with pytest.raises(DataLossError, match="put back to an earlier time"):
+                await refuse_other_history(client, keys, replica)
+        config = NodeConfig(disks=tuple(disks), name="left", cluster=ClusterConfig(name="c"))
+        assert await recovery.begin_anew(config, disks, client) == recovery.Recovered(last, last + 5)
+        with closing(Replica.open(disks)) as replica:
+            await refuse_other_history(client, keys, replica)
 
 
 def test_each_recovery_keeps_what_etcd_held_before_it(tmp_path: Path) -> None:

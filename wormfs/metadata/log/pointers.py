@@ -25,7 +25,7 @@ class Pointer:
     """What the file says."""
 
     log_id: str
-    sequence: int  # this entry was durable; 0 with etcd, where other servers know it
+    sequence: int  # this entry was durable
     copies: int  # that the node wants
     folders: tuple[str, ...]  # fast ones that may hold a copy
 
@@ -59,6 +59,11 @@ def write(disk: Path, pointer: Pointer | None) -> None:
         write_file(path, json.dumps({**content, "checksum": files.json_checksum(content)}, indent=1).encode())
 
 
+def promised(disks: Iterable[Path], log_id: str) -> int:
+    """The last entry of this log that is known to have been durable; 0: none."""
+    return max((each.sequence for each in read_all(disks) if each.log_id == log_id), default=0)
+
+
 def forget_sequences(disks: Iterable[Path]) -> None:
     """Let the node go on with the newest metadata that it has now."""
     for disk in disks:
@@ -68,20 +73,20 @@ def forget_sequences(disks: Iterable[Path]) -> None:
 
 
 def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str) -> None:
-    """Raise DiskError if copies are missing, and those that are left end before a durable entry.
+    """Raise DiskError if the copies that are here end before a durable entry.
 
     Call it before the log is opened: that would give the old copies a newer generation. Raises as `recover`.
     """
-    pointers, folders = read_all(disks), [*fast, *disks]
-    here, copy_list = files.current_copies(folders) if pointers else ({}, None)
-    if copy_list is None or len(here) == len(copy_list.copies):
-        return
-    promised = max((each.sequence for each in pointers if each.log_id == copy_list.log_id), default=0)
-    recovered = recover(folders) if promised else None
-    if recovered is not None and recovered.last_sequence < promised:
+    folders = [*fast, *disks]
+    here, copy_list = files.current_copies(folders) if read_all(disks) else ({}, None)
+    if copy_list is None or (len(here) == len(copy_list.copies) and {*here.values()} & {*disks}):
+        return  # spares most starts a second reading of the log
+    durable = promised(disks, copy_list.log_id)
+    recovered = recover(folders) if durable else None
+    if recovered is not None and recovered.last_sequence < durable:
         raise DiskError(
             f"the metadata in {', '.join(map(str, here.values()))} is out of date: it ends at entry "
-            f"{recovered.last_sequence}, and there were {promised}; bring the other metadata disks back, or, "
+            f"{recovered.last_sequence}, and there were {durable}; bring the other metadata disks back, or, "
             f"if they are lost for good, {remedy}"
         )
 

@@ -36,7 +36,7 @@ RETRY_MIN_S = 60.0
 RETRY_MAX_S = 3600.0
 """The pause before a fast disk that has failed is tried again doubles between these."""
 POINTER_S = 30.0
-"""With the embedded engine, data disks without a copy learn so often how far the log is."""
+"""Data disks without a copy learn so often how far the log is."""
 STOP_S = 2.0
 INODES_NEEDED = 256
 log = logging.getLogger(__name__)
@@ -135,7 +135,7 @@ class FastDisks:
         try:
             await worker.run(lambda: self.look(keeper, replicas), LOOK_S, at_once=True)
         finally:
-            if replicas is None:
+            if replicas is None or keeper().mover.plan is not None:  # else the replica may be an old one
                 with trio.move_on_after(STOP_S, shield=True):
                     await self._point(keeper(), every_s=0)
 
@@ -244,6 +244,8 @@ class FastDisks:
             self._many_replicas_s = now_s  # the others may be starting, too
         if not usable:
             return min(REPLICA_COPIES, len(self._disks))
+        if not config.catalog_every_s:  # the data disks would have no metadata at all
+            return REPLICA_COPIES
         if self._many_replicas_s is None or now_s > self._many_replicas_s + config.repair_after_s:
             return REPLICA_COPIES
         are_chosen = bool(config.metadata.fast_folders)
@@ -277,7 +279,7 @@ class FastDisks:
     async def _point(self, keeper: StateKeeper, every_s: float, copies: int = 0) -> bool:
         """Bring the data disks' pointers up to date. True if one of them is."""
         named = tuple(sorted(map(str, {*self._fast, *self._outside, *self._failures})))
-        sequence = 0 if keeper.has_peers else keeper.log.durable_sequence
+        sequence = keeper.log.durable_sequence
         pointer = (
             Pointer(keeper.log.log_id, sequence, copies or keeper.copies_wanted, named) if named else None
         )

@@ -23,6 +23,7 @@ from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.member.process import find_running
 from wormfs.etcd.types import delete, prefix_end
 from wormfs.metadata.etcd_seed import seed
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import TrimmedError
 from wormfs.node.offline.migration import disks_of, open_stopped
@@ -139,12 +140,12 @@ async def begin_anew(config: NodeConfig, disks: Sequence[Path], client: EtcdClie
     keys = EtcdKeys(config.cluster.name)
     replica = await open_stopped(config, disks)
     try:
-        lacking = 0
+        lacking = replica.promised_sequence
         try:
             await replica.catch_up(client, keys)
         except TrimmedError as error:  # the log no longer has the entries that this replica needs
             heads = (await client.range(keys.head)).kvs  # the entries behind the gap are lost, too
-            lacking = max([error.floor, *(LogHead.FromString(kv.value).sequence for kv in heads)])
+            lacking = max([lacking, error.floor, *(LogHead.FromString(kv.value).sequence for kv in heads)])
         with suppress(UnavailableError):  # no other node answers, or none has newer metadata
             peers = await peers_of(client, keys, config.name)
             await fetch_checkpoint(replica, peers, replica.sequence + 1, None)
@@ -152,6 +153,7 @@ async def begin_anew(config: NodeConfig, disks: Sequence[Path], client: EtcdClie
         names = (keys.head, keys.epoch, keys.leader, keys.floor, keys.begun)
         await client.txn([], [*map(delete, names), delete(keys.log, prefix_end(keys.log))])
         await seed(client, keys, replica)
+        pointers.forget_sequences(disks)
         return Recovered(replica.sequence, lacking if lacking > replica.sequence else 0)
     finally:
         replica.close()
