@@ -38,7 +38,7 @@ class BackgroundWrite:
         self._ended = ended = trio.Event()
         try:
             with trio.CancelScope(shield=True):
-                # Commands wait for this, and data disks that hang may hold all threads of the default limiter.
+                # Commands wait for this, and hung data disks may hold all threads of the default limiter.
                 await trio.to_thread.run_sync(self._finish, limiter=trio.CapacityLimiter(1))
         finally:
             self._ended = None
