@@ -17,6 +17,7 @@ MODULES = {
     "wormfs.cli.snapshot_writer": "wormfs.fs.replication.writer",
     "wormfs.cli.tree": "wormfs.fs.tree",
     "wormfs.client.content.extent_room": "wormfs.client.content.inline_space",
+    "wormfs.client.content.joined_ranges": "wormfs.client.content.file_reader",
     "wormfs.client.content.patch_reader": "wormfs.client.content.segment_reader",
     "wormfs.client.going_over": "wormfs.client.tls_migration",
     "wormfs.client.leases.credits": "wormfs.client.leases.reservations",
