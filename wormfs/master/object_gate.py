@@ -26,7 +26,7 @@ def serving_objects(
         if needs_admin(request):
             authorize(context.principal, Permission.ADMINISTER)
         if isinstance(request, PutObjectRequest) and request.HasField("pack"):
-            writers.check(request, request.pack.stripe_id)
+            await writers.check(context, request, request.pack)
         _set_user(machine, context.principal, request)
         reply = await handler(context, request, data)
         if operation.decide is not None:

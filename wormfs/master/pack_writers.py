@@ -7,10 +7,15 @@ from wormfs.core.errors import StaleError
 from wormfs.core.features import Feature
 from wormfs.core.lru import LruDict
 from wormfs.core.namespace.space_settings import OFF, settings_for
+from wormfs.master.admission import SessionAdmission
+from wormfs.master.nodes import Nodes
+from wormfs.master.placing import is_outdated
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.registry import RequestContext
 from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest, FileMapReply
 from wormfs.rpc.v1.objects_pb2 import PutObjectRequest
+from wormfs.rpc.v1.types_pb2 import Stripe
 
 _PACKS_MAX = 4096
 """The master remembers who wrote so many packs. A file of a forgotten one is stored again."""
@@ -19,8 +24,10 @@ _PACKS_MAX = 4096
 class PackWriters:
     """Sessions by the stripe ids of their packs. The state forgets them when a pack gets its first file."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, nodes: Nodes, admission: SessionAdmission) -> None:
         self._machine = machine
+        self._nodes = nodes
+        self._admission = admission
         self._sessions = LruDict[int, int](_PACKS_MAX)
 
     def offer(self, reply: FileMapReply) -> None:
@@ -36,10 +43,19 @@ class PackWriters:
         if self._machine.cluster.has(Feature.PACKS):
             self._machine.read(fill)
 
-    def check(self, request: CommitWriteRequest | PutObjectRequest, stripe_id: int) -> None:
-        """Raise StaleError unless the request's session wrote the pack, or the request is a retry."""
-        machine = self._machine
+    async def check(
+        self, context: RequestContext, request: CommitWriteRequest | PutObjectRequest, pack: Stripe
+    ) -> None:
+        """Raise StaleError if the pack is another session's, or is outdated. A retry passes."""
+        machine, session, stripe_id = self._machine, request.caller.session_id, pack.stripe_id
+        await self._admission.admit(session, context.connection)  # kept entries may have this very request
         if (allocation := machine.read(lambda state: state.allocations.get(stripe_id))) is not None:
             self._sessions.put(stripe_id, allocation.session_id)
-        if self._sessions.get(stripe_id) != request.caller.session_id and machine.remembered(request) is None:
-            raise StaleError(f"the pack {stripe_id} was written in another session, or under another master")
+        if self._sessions.get(stripe_id) != session:
+            why = "was written in another session, or under another master"
+        elif is_outdated(self._nodes, pack):
+            why = "is on disks that have left"
+        else:
+            return
+        if machine.remembered(request) is None:
+            raise StaleError(f"the pack {stripe_id} {why}")

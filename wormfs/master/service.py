@@ -115,7 +115,7 @@ class MasterService:
         self.changes = ChangeFeed(machine)
         self._unpaid = UnpaidShares(machine)
         self.formats: FormatGate = FormatGate(machine, nodes, self._admission)
-        self._pack_writers = PackWriters(machine)
+        self._pack_writers = PackWriters(machine, nodes, self._admission)
         capabilities, numbers = Capabilities(machine, nodes, capability_keys), NumberGrants(capability_keys)
         own_gate = DelegatedGate(machine, self._admission, capabilities, self._unpaid, self.formats, nodes)
         self.delegated_queues = queues = DelegatedQueues(machine, self._admission, own_gate)
@@ -342,7 +342,7 @@ class MasterService:
             if self._machine.remembered(request) is None:
                 raise StaleError(f"inode {request.inode}: disks of a new stripe have left: store it again")
         if content.names_pack(request):
-            self._pack_writers.check(request, request.stripes[0].stripe_id)
+            await self._pack_writers.check(context, request, request.stripes[0])
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
             with suppress(WormError):  # the commit is done; the client's Sync gets the error

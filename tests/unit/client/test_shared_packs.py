@@ -130,7 +130,7 @@ async def test_a_pack_that_no_object_takes_is_given_up(tmp_path, monkeypatch):
         assert bucket.world.packs == (1, 1)
 
 
-@pytest.mark.parametrize("trouble", ["full disks", "another policy", "no parity"])
+@pytest.mark.parametrize("trouble", ["full disks", "another policy", "no parity", "a forgotten disk"])
 async def test_small_objects_go_inline_if_their_pack_cannot_be_used(tmp_path, monkeypatch, patient, trouble):
     async with new_bucket(tmp_path, monkeypatch) as bucket:
         world, write = bucket.world, bucket.world.one.pack_builder.write
@@ -143,13 +143,37 @@ async def test_small_objects_go_inline_if_their_pack_cannot_be_used(tmp_path, mo
                 raise NoSpaceError("the disks are full")
             if trouble == "another policy":
                 set_policy(Policy(1, 1, 1 << 20))
-            return await write(*arguments)
+            written = await write(*arguments)
+            if trouble == "a forgotten disk":
+                written.stripe.disks[0] = 99
+            return written
 
         if trouble == "no parity":
             set_policy(Policy(2, 0, 1 << 20))
         monkeypatch.setattr(world.one.pack_builder, "write", troubled)
         await bucket.put_many(INLINE + FILES_MIN)
         assert (world.packs, len(world.files)) == ((0, 0), INLINE + FILES_MIN)
+
+
+@pytest.mark.parametrize("is_freed", [False, True])
+async def test_an_object_replaces_the_only_other_one_of_its_pack(tmp_path, monkeypatch, is_freed):
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        world, fs, data = bucket.world, bucket.world.one, [b"1" * 3000, b"2" * 3000]
+        kind = pack_kind(await bucket.find(b"key", to_write=True), world.row(bucket.root).share, 3000)
+        stripe, offsets = await fs.pack_builder.write(kind, bucket.root, data)
+        first, second = [shared_packs.PackPlace(stripe, offset) for offset in offsets]
+        await bucket.commit(fs, b"key", data[0], {}, first)
+        old, _ = world.files.popitem()
+        if is_freed:
+            await fs.unlink(bucket.root, b"key")
+            await fs.sync()
+            world.node.machine.garbage.free_small_orphans([old])
+            with pytest.raises(StaleError):
+                await bucket.commit(fs, b"key", data[1], {}, second)
+        else:
+            await bucket.commit(fs, b"key", data[1], {}, second)
+            world.node.machine.garbage.free_small_orphans([old])
+            assert world.packs == (1, 1)
 
 
 async def test_another_session_cannot_make_an_object_of_a_pack(tmp_path, monkeypatch):
