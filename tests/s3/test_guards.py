@@ -269,6 +269,19 @@ def test_policies_and_acls_count_at_once(admin, guest, bucket):
     assert outcomes("k") == outcomes("k?versionId=null") == {DENIED}
 
 
+@pytest.mark.parametrize("size_bytes", [1000, 100_000, 3 << 20], ids=["inline", "packed", "striped"])
+def test_a_put_that_is_denied_while_its_body_arrives_stores_nothing(admin, guest, bucket, size_bytes):
+    admin.ok(f"PUT {bucket}?policy", policy("Allow", "PutObject"))
+    guest.ok(f"PUT {bucket}/early")
+    with guest.connect() as sock:
+        sock.sendall(guest.head(f"PUT {bucket}/late", size_bytes, expect="100-continue"))
+        assert b"100 Continue" in sock.recv(100)
+        admin.ok(f"DELETE {bucket}?policy")
+        sock.sendall(bytes(size_bytes))
+        assert receive(sock).outcome == DENIED
+    assert admin.outcome(f"GET {bucket}/late") == "NoSuchKey"
+
+
 def test_a_parameter_does_not_evade_a_denial(admin, bucket):
     admin.ok(f"PUT {bucket}?versioning", VERSIONING)
     admin.ok(f"PUT {bucket}?policy", policy("Deny", "PutBucketObjectLockConfiguration"))

@@ -6,7 +6,6 @@ writer never waits for others.
 
 import logging
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -17,7 +16,15 @@ from wormfs.client.content.pack_builder import PackBuilder, WrittenPack
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MAX, FILES_MIN, has_space
-from wormfs.core.errors import InvalidError, NoKeyError, NotSupportedError, StaleError, WormError
+from wormfs.core.errors import (
+    BucketChangedError,
+    InvalidError,
+    NoKeyError,
+    NotSupportedError,
+    S3Error,
+    StaleError,
+    WormError,
+)
 from wormfs.core.limits import INLINE_MAX_BYTES, PACK_WAIT_S
 from wormfs.rpc.v1 import types_pb2
 
@@ -33,6 +40,8 @@ PAUSE_S = 30.0
 """After a pack has failed, small files go into the metadata for so long."""
 _REFUSALS = (StaleError, NotSupportedError, InvalidError, NoKeyError)
 """The session, the policy or the key has changed, the pack is gone, or a program is too old for packs."""
+_FINAL = (S3Error, BucketChangedError)
+"""These are among _REFUSALS by their types, but refuse the object. A second try could evade a denial."""
 
 
 class PackPlace(NamedTuple):
@@ -123,14 +132,18 @@ class SharedPacks:
                 await batch.is_written.wait()
             if batch.error is not None or not batch.is_written.is_set():
                 self._paused_until_s = trio.current_time() + PAUSE_S
-            with suppress(*_REFUSALS):
-                if batch.error is not None and is_long:
-                    raise type(batch.error)(batch.error.message)
-                if batch.pack is not None:
-                    await commit(PackPlace(batch.pack.stripe, batch.pack.offsets_bytes[position]))
-                    batch.is_used = True
-                    return True
+            if batch.error is not None and is_long:
+                raise type(batch.error)(batch.error.message)
+            if batch.pack is None:
+                return False
+            await commit(PackPlace(batch.pack.stripe, batch.pack.offsets_bytes[position]))
+        except _FINAL:
+            raise
+        except _REFUSALS:
             return False
+        else:
+            batch.is_used = True
+            return True
         finally:
             if not batch.is_written.is_set():  # the caller may reuse its buffer for other files
                 batch.contents[position] = bytes(len(batch.contents[position]))
