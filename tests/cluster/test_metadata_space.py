@@ -184,7 +184,7 @@ async def test_chunks_leave_inodes_for_the_metadata_and_give_theirs_back(make_di
         for number in count(1):
             await put(store, ChunkKey(number, number, 0), 64)
             keys.append(ChunkKey(number, number, 0))
-    assert 50 < len(keys) < 100
+    assert 150 < len(keys) < 225  # of 256 inodes
     assert os.statvfs(disk.path).f_favail >= 32
     assert disk.usable_bytes < before // 20
     assert disk.is_low_on_inodes
