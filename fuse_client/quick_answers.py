@@ -8,6 +8,7 @@ import errno
 import struct
 from typing import TYPE_CHECKING
 
+from fuse_client import native
 from fuse_client.attributes import ReplyPacker
 from fuse_client.counters import traffic
 from fuse_client.handlers import MountOperations
@@ -92,13 +93,13 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.OPEN)
     def open(self, inode: int, body: bytes) -> Answer:
-        """Open a file for reading."""
+        """Open a file for reading or appending."""
         if not self._may_open(inode):
             return None
         handle = self._filesystem.known_open(inode, *_OPEN_IN.unpack_from(body))
         if handle is None:
             return None
-        opened = OpenFile(handle, take_set_id=False)
+        opened = OpenFile(handle, take_set_id=handle.writable and native.requests.asker()[1] != 0)
         flags = _KEEP_CACHE if self._keeps_cache(opened) else 0
         return OPEN_OUT.pack(self._files.add(opened), flags, 0)
 

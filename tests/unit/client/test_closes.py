@@ -11,9 +11,12 @@ import trio
 from tests.unit.client.masters import Masters, Mount, masters
 from tests.waiting import until
 from wormfs.client.content.entries import Handle
+from wormfs.client.leases import open_reports
 from wormfs.client.leases.open_reports import CLOSE_LINGER_S
 from wormfs.client.master import session
+from wormfs.core.errors import NotPermittedError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.inode_flags import IMMUTABLE
 from wormfs.rpc.methods import METADATA_CLOSE_FILES, METADATA_MAKE_NODE, METADATA_OPEN_FILE
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -157,3 +160,66 @@ async def test_an_open_that_was_given_up_does_not_stay(tmp_path: Path) -> None:
         made.answer_all()
         await one.fs.getattr(ROOT_INODE)
         assert opens(made, one) == {}
+
+
+async def append(mount: Mount, inode: int, line: bytes) -> None:
+    handle = await mount.fs.open(inode, os.O_WRONLY | os.O_APPEND)
+    await mount.fs.write(handle, 0, line)
+    await mount.fs.flush(handle)
+    await mount.fs.release(handle)
+
+
+async def content(mount: Mount, inode: int) -> bytes:
+    handle = await mount.fs.open(inode, os.O_RDONLY)
+    data = bytes(await mount.fs.read(handle, 0, 1000))
+    await mount.fs.release(handle)
+    return data
+
+
+@pytest.fixture
+async def log(tmp_path, monkeypatch):
+    """A file with one line, whose close is not reported yet."""
+    monkeypatch.setattr(open_reports, "CLOSE_LINGER_S", 600)
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        inode = (await one.fs.make_node(ROOT_INODE, b"log", FILE, 0, 0)).attributes.inode
+        await append(one, inode, b"0")
+        made.asked.clear()
+        yield made, one, inode
+
+
+async def test_a_log_is_opened_again_without_a_request(log) -> None:
+    made, one, inode = log
+    for line in b"1", b"2", b"3":
+        await append(one, inode, line)
+    assert await content(one, inode) == b"0123"
+    assert (made.asked["OpenFile"], made.asked["AcquireWriteLease"], made.asked["CommitWrite"]) == (0, 0, 3)
+    await append(one, inode, b"4")
+    await one.fs.inodes.reports.wait_closes_told()
+    assert (opens(made, one), one.fs.inodes.states) == ({}, {})
+
+
+@pytest.mark.parametrize("how", ["another mount", "reported", "connection lost", "failover"])
+async def test_a_lingering_close_loses_no_line(log, how: str) -> None:
+    made, one, inode = log
+    if how == "reported":
+        await one.fs.inodes.reports.wait_closes_told()
+    elif how == "connection lost":
+        one.fs.session.give_up_connection()
+        await one.fs.sync()
+    elif how == "failover":
+        await made.lead(1)
+        await one.fs.sync()
+    assert (inode in one.fs.inodes.states) == (how == "another mount")
+    async with made.mount("two") as two:
+        for mount, line in (two, b"1"), (one, b"2"), (one, b"3"), (two, b"4"), (one, b"5"):
+            await append(mount, inode, line)
+        assert await content(two, inode) == b"012345"
+    await one.fs.inodes.reports.wait_closes_told()
+    assert (opens(made, one), one.fs.inodes.states) == ({}, {})
+
+
+async def test_a_log_that_became_immutable_is_not_opened_again(log) -> None:
+    _, one, inode = log
+    await one.fs.setattr(inode, flags=IMMUTABLE)
+    with pytest.raises(NotPermittedError):
+        await one.fs.open(inode, os.O_WRONLY | os.O_APPEND)

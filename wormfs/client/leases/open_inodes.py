@@ -1,5 +1,6 @@
 """The inodes that are open or have dirty bytes: their states, from the first open to the last close."""
 
+import os
 from collections.abc import Sequence
 
 from wormfs.client.content.entries import Entry, Handle
@@ -20,6 +21,11 @@ from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 REMEMBERED_CHANGES = 100_000
+
+
+def only_appends(flags: int) -> bool:
+    """Whether these flags of open(2) are those of a shell's `>>`."""
+    return flags & (os.O_ACCMODE | os.O_APPEND | os.O_TRUNC) == os.O_WRONLY | os.O_APPEND
 
 
 class OpenInodes:
@@ -46,7 +52,7 @@ class OpenInodes:
         self.states: dict[int, InodeState] = {}
         self.returns = LeaseReturns()
         self.unreported = Marks(Kind.LOST_BYTES)
-        self.reports = OpenReports(session)
+        self.reports = OpenReports(session, self.let_go_if_unused)
         self.resizes = Resizes(self.states, reader)
         self.page_changes = LruDict[int, int](REMEMBERED_CHANGES)
         """The `change` of closed files whose pages the kernel may still have."""
@@ -111,12 +117,20 @@ class OpenInodes:
         if self._writer.kept is not None and state.has_dirty:
             self._writer.kept.give_up(state.inode)
 
-    def closed(self, state: InodeState) -> None:
+    def closed(self, handle: Handle) -> None:
         """Count the end of one open. The file has no dirty data."""
-        self.reports.closed(state)
+        state = handle.state
+        is_sound = state.leases.can_write and state.lost is None and state.failure is None
+        is_log = self._session.owner.has_kernel and only_appends(handle.flags) and state.kernel_pages is None
+        self.reports.closed(state, may_linger=is_log and is_sound)
         if not state.leases.open_count:
             state.reserved_bytes = 0
-        self.let_go_if_unused(state)
+            self._drop_kept_lease(state)
+
+    def _drop_kept_lease(self, state: InodeState) -> None:
+        if state.kept_lease is not None:
+            state.kept_lease.drop()
+            state.kept_lease = None
 
     def let_go_if_unused(self, state: InodeState) -> None:
         """Drop the state if the file is closed and nothing waits for it."""
@@ -134,9 +148,7 @@ class OpenInodes:
         self._writer.let_go(state)
         self._reader.drop(inode)
         del self.states[inode]
-        if state.kept_lease is not None:
-            state.kept_lease.drop()
-            state.kept_lease = None
+        self._drop_kept_lease(state)
         if state.lost is not None:
             self.unreported.discard(inode)
 

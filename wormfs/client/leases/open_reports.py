@@ -4,9 +4,13 @@ Under a read lease, a program can open a file for reading before the master know
 open). The open is reported only if it lasts, so that its read lease does not expire. Most end sooner and are
 never reported. Closes are reported a moment later. Before the master frees a removed file, it asks the mounts
 whether they use the file, so no unreported open loses its file.
+
+Until a close is reported, the master counts the file as open, and the write lease is valid. The state of a
+file that was appended to *lingers* for that long: the next open withdraws the close, and needs no request.
 """
 
 import logging
+from collections.abc import Callable
 
 import trio
 
@@ -31,8 +35,11 @@ class OpenReports:
     Reports are numbered and go out one after the other.
     """
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, let_go: Callable[[InodeState], None]) -> None:
+        """`let_go` is called for a state that lingers no longer."""
         self._session = session
+        self._let_go = let_go
+        self._lingering: dict[int, InodeState] = {}  # each is in `_closed`
         self._unreported: dict[int, tuple[InodeState, float]] = {}  # by inode: state, time to report it
         self._closed: list[int] = []
         self._sent = metadata_pb2.CloseFilesRequest()  # the report without a reply yet
@@ -48,18 +55,32 @@ class OpenReports:
 
     def opened(self, state: InodeState) -> None:
         """Note a file that was opened without a request to the master."""
+        if self._lingering.pop(state.inode, None) is state:
+            self._closed.remove(state.inode)
+        else:
+            self._note_unreported(state)
+
+    def _note_unreported(self, state: InodeState) -> None:
         state.leases.open_unreported()
         if state.inode not in self._unreported:
             self._unreported[state.inode] = (state, trio.current_time() + OPEN_LINGER_S)
             self._opening.set()
 
-    def closed(self, state: InodeState) -> None:
-        """Note that one open of a file ended."""
+    def closed(self, state: InodeState, *, may_linger: bool) -> None:
+        """Note that one open of a file ended. Its state lingers if it may, or else is let go."""
         if state.leases.closed():
             self._closed.append(state.inode)
             self._due.set()
+            if may_linger and not state.leases.open_count:
+                self._lingering[state.inode] = state
+                return
         elif not state.leases.unreported_opens:
             del self._unreported[state.inode]
+        self._let_go(state)
+
+    def _end_lingering(self) -> None:
+        while self._lingering:
+            self._let_go(self._lingering.popitem()[1])
 
     def hurry(self) -> None:
         """Report the closes so far now: another mount may soon want these files."""
@@ -68,6 +89,7 @@ class OpenReports:
 
     def resuming(self) -> None:
         """Drop all reports: the session resumes, and sends a list of all open files."""
+        self._end_lingering()
         self._closed.clear()
         del self._sent.inodes[:]
         del self._sent.opened[:]
@@ -110,6 +132,7 @@ class OpenReports:
                 self._due.set()
 
     async def _report(self) -> None:
+        self._end_lingering()
         now_s = trio.current_time()
         request = self._sent = metadata_pb2.CloseFilesRequest(
             session_id=self._session.session_id, inodes=self._closed, number=self._number + 1
@@ -138,7 +161,7 @@ class OpenReports:
         self._sent = metadata_pb2.CloseFilesRequest()
         if request.session_id != self._session.session_id:  # the new session's list is older than this
             for inode in request.opened:
-                self.opened(states[inode])
+                self._note_unreported(states[inode])
             self._closed[:0] = request.inodes
             self._due.set()
         else:

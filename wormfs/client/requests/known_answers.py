@@ -19,7 +19,7 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.leases.file_locks import FileLocks
-from wormfs.client.leases.open_inodes import OpenInodes
+from wormfs.client.leases.open_inodes import OpenInodes, only_appends
 from wormfs.client.master.session import Session
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
@@ -127,10 +127,11 @@ class KnownAnswers:
         return entry
 
     def known_open(self, inode: int, flags: int) -> Handle | None:
-        """Open a file for reading. The open is reported to the master later (open_reports.py)."""
-        if flags & (os.O_ACCMODE | os.O_TRUNC) != os.O_RDONLY or inode in self._inodes.resizes:
+        """Open a file to read, or to append under a write lease. The master learns of it later."""
+        if flags & (os.O_ACCMODE | os.O_TRUNC) != os.O_RDONLY and not self._may_append(inode, flags):
             return None
-        if not self._kernel.has_kernel:  # the master would free a removed file without asking here
+        # Without a kernel, the master would free a removed file without asking here.
+        if inode in self._inodes.resizes or not self._kernel.has_kernel:
             return None
         state = self._states.get(inode)
         if state is not None:
@@ -158,6 +159,12 @@ class KnownAnswers:
         state.leases.opened()
         self._inodes.reports.opened(state)
         return Handle(state, flags, keep_cache=keep_cache)
+
+    def _may_append(self, inode: int, flags: int) -> bool:
+        state = self._states.get(inode)
+        if state is None or not only_appends(flags) or state.attributes.flags:
+            return False
+        return state.leases.can_write and not state.leases.recalls
 
     def _unconfirmed_state(self, inode: int) -> InodeState | None:
         """The state of a held file that waits for its pack. To ask the master would cut the pack short."""
@@ -213,7 +220,7 @@ class KnownAnswers:
         handle.open = False
         self._locks.released(handle)
         state.end_append(handle)
-        self._inodes.closed(state)
+        self._inodes.closed(handle)
         return True
 
     # --- fetching ahead ---------------------------------------------------------------------------

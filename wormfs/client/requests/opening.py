@@ -9,7 +9,6 @@ import trio
 
 from wormfs.client.content.entries import Entry, Handle, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
-from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LostChanges
@@ -169,15 +168,15 @@ class OpenRequests:
             return
         handle.open = False
         self._locks.released(handle)
-        state = handle.state
-        state.end_append(handle)
+        handle.state.end_append(handle)
         try:
-            await self._close(state)
+            await self._close(handle)
         except trio.Cancelled:
-            self._nursery.start_soon(self._close, state)  # finish the close although the caller is gone
+            self._nursery.start_soon(self._close, handle)  # finish the close although the caller is gone
             raise
 
-    async def _close(self, state: InodeState) -> None:
+    async def _close(self, handle: Handle) -> None:
+        state = handle.state
         if state.leases.open_count == 1 and state.has_dirty:
             async with locked_for_writing(state):
                 try:
@@ -189,4 +188,4 @@ class OpenRequests:
                             self._losses.add_dropped(state.inode)
                         self._writer.discard(state, error)
                         state.leases.read_ended()  # so that the kernel's pages of dropped bytes are not kept
-        self._inodes.closed(state)
+        self._inodes.closed(handle)
