@@ -1,7 +1,7 @@
 """What a node that is not master says of who is."""
 
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -37,7 +37,7 @@ async def test_an_empty_replica_does_not_stand_for_election_when_a_restore_begin
 
     role = SimpleNamespace(
         _parts=SimpleNamespace(disks=[SimpleNamespace(cluster_id="c")], credentials=None),
-        _replica=SimpleNamespace(cluster_id="", sequence=0),
+        _replica=Mock(cluster_id="", sequence=0, **{"keeper.space.places.fast": ()}),
         _client=SimpleNamespace(range=read),
         _keys=keys,
         _told_empty=True,
