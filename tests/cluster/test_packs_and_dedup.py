@@ -35,11 +35,12 @@ def usage(cluster: Cluster) -> Any:
     return json.loads(cluster.wormfs("usage", "--json"))["total"]
 
 
+@pytest.mark.usefixtures("without_packs")
 def test_the_commands_save_space_and_the_files_survive_sigkill_and_lost_disks(
     cluster: ClusterFactory,
 ) -> None:
     one = cluster(nodes=1, disks=6)
-    files = fill(one.mount() / "d", 30, 7 << 20)  # a shorter tail may go into a pack, which dedup skips
+    files = fill(one.mount() / "d", 30, 5 << 20)
     times = [(path.stat().st_mtime_ns, path.stat().st_ctime_ns) for path in files]
     one.remount(one.mounts[0])
     assert "pack /d: done" in one.wormfs("pack", "/d", "--watch")
@@ -47,7 +48,7 @@ def test_the_commands_save_space_and_the_files_survive_sigkill_and_lost_disks(
     found = usage(one)
     assert int(found["metadata_bytes"]) == 0
     assert int(found["saved"]["packing_bytes"]) > 0
-    assert int(found["saved"]["dedup_bytes"]) >= 21 << 20
+    assert int(found["saved"]["dedup_bytes"]) >= 15 << 20
     wait_until(lambda: "by dedup" in one.wormfs("status"), "the master has counted the savings")
     one.fsck()
     one.stop(1, kill=True)
