@@ -30,6 +30,8 @@ _SHORT_BATCH_BYTES: Final = 4 << 20
 _SHARED_ROUND_BYTES: Final = 8 << 20
 _SHARED_S: Final = 2.0
 """For so long after a short synced put, a spinning disk has shorter rounds: the next one waits less."""
+_BULK_BYTES: Final = 128 << 10
+"""A pack's chunk of this length comes from a copy of many files: its flush serves their stripes, too."""
 _CLOSE_S: Final = 1.0
 _STOPPING: Final = "the node is stopping"
 _RANKS_IN_ROUND: Final = {
@@ -89,6 +91,10 @@ class _PutQueue:
     def oldest(self) -> list[tuple[Rank, float]]:
         with self._lock:
             return [(rank, waiting[0].since_s) for rank, waiting in self.waiting.items() if waiting]
+
+    def are_all_longer(self, rank: Rank, length_bytes: int) -> bool:
+        with self._lock:
+            return min((each.put.length_bytes for each in self.waiting[rank]), default=0) >= length_bytes
 
     def unfinished(self) -> set[ChunkKey]:
         with self._lock:
@@ -269,6 +275,8 @@ class WriteLane:
         now_s = trio.current_time()
         is_shared = self._disk.spins and now_s < self._shared_until_s
         flushed, removals = [], []
+        if rank is Rank.SMALL and self._disk.spins and self._synced.are_all_longer(rank, _BULK_BYTES):
+            rank, is_shared = Rank.STREAM, True
         if rank is not Rank.BACKGROUND:
             flushed = self._unflushed.choose(rank, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES)
         if rank is not Rank.SMALL:

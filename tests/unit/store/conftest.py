@@ -22,3 +22,15 @@ async def store(folder: Path, nursery: trio.Nursery) -> AsyncIterator[ChunkStore
     yield store
     nursery.cancel_scope.cancel()
     store.close()
+
+
+@pytest.fixture
+async def spinning(folder: Path, nursery: trio.Nursery, monkeypatch) -> AsyncIterator[ChunkStore]:
+    monkeypatch.setattr("wormfs.store.chunk_writer._RUNS_FREE_BYTES", 0)
+    disk = open_disk(folder)
+    disk.spins = True
+    store = ChunkStore([disk], cluster_id=CLUSTER, options=StoreOptions(health_interval_s=3600))
+    await nursery.start(store.run)
+    yield store
+    nursery.cancel_scope.cancel()
+    store.close()

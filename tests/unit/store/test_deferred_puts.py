@@ -277,6 +277,14 @@ async def test_a_round_for_streams_is_not_filled_by_small_puts(
     assert 1 < syncs.of("chunk").index(99) <= (8 if length == 64 else 4)
 
 
+@pytest.mark.parametrize(("pack_bytes", "flushed"), [(LONG, [1, 2]), (4096, [2])])
+async def test_a_long_pack_shares_its_flush_with_streams(spinning, syncs, pack_bytes, flushed):
+    await defer(spinning, 1, LONG)
+    data = content_of(key := ChunkKey(KEY.file + 1, 2, KEY.index), pack_bytes)
+    await put_as(spinning, replace(header_of(key, data), stripe_index=PACK_INDEX), data)
+    assert syncs.of("chunk") == flushed
+
+
 def test_no_rank_starves() -> None:
     turns, chosen = Turns(), []
     for step in range(1000):

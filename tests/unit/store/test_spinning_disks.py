@@ -2,36 +2,22 @@
 
 import os
 import threading
-from collections.abc import AsyncIterator
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 import trio
 import trio.testing
 
-from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put_as
+from tests.unit.store.samples import content_of, get, header_of, put_as
 from tests.waiting import until
 from wormfs.core.errors import ChunkCorruptError
 from wormfs.core.types import ChunkKey
 from wormfs.store import chunk_reader, read_lane, reserved_runs
-from wormfs.store.chunk_store import ChunkStore, StoreOptions
+from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.read_lane import Arm
 from wormfs.store.turns import Rank
 
 LONG = 256 << 10
-
-
-@pytest.fixture
-async def spinning(folder: Path, nursery: trio.Nursery, monkeypatch) -> AsyncIterator[ChunkStore]:
-    monkeypatch.setattr("wormfs.store.chunk_writer._RUNS_FREE_BYTES", 0)
-    disk = open_disk(folder)
-    disk.spins = True
-    store = ChunkStore([disk], cluster_id=CLUSTER, options=StoreOptions(health_interval_s=3600))
-    await nursery.start(store.run)
-    yield store
-    nursery.cancel_scope.cancel()
-    store.close()
 
 
 def key_of(index: int, file: int = 1) -> ChunkKey:
