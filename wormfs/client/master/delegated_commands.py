@@ -8,7 +8,7 @@ import logging
 import os
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import NamedTuple, NoReturn, Protocol
 
 import trio
@@ -37,6 +37,7 @@ IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - (256 << 10)
 LINGER_S = 0.05
 """Commands are confirmed together after this time."""
 SENT_S = 0.1
+JUST_SENT = 16
 RETRY_S = 0.1
 
 Place = tuple[int, bytes]
@@ -168,6 +169,10 @@ class DelegatedCommands:
     def waits_for_pack(self, inode: int) -> bool:
         """Whether bytes of this file are to go into a pack."""
         return inode in self.contents or inode in self._tails
+
+    def has_just_changed(self, inode: int) -> bool:
+        """Whether one of the last few commands changes this inode, and is not confirmed yet."""
+        return any(inode in each.inodes for each in islice(reversed(self._sent), JUST_SENT))
 
     def waits_for_flush(self, inode: int) -> bool:
         """Whether an unconfirmed command commits stripes of this file."""

@@ -167,13 +167,20 @@ class KnownAnswers:
         return state.leases.can_write and not state.leases.recalls
 
     def _unconfirmed_state(self, inode: int) -> InodeState | None:
-        """The state of a held file that waits for its pack. To ask the master would cut the pack short."""
-        data = self._session.own.contents.get(inode)
-        if data is None or inode in self._inodes.returns:
+        """The state of a held file that was just written. To ask the master would cut a pack short."""
+        own = self._session.own
+        data = own.contents.get(inode)
+        if data is None and (not own.has_just_changed(inode) or self._holdings.is_busy([inode])):
+            return None
+        if inode in self._inodes.returns:
             return None
         row, left_s = self._holdings.row(inode), self._session.lease.valid_s()
-        if row is None or left_s < OPEN_LEFT_S:
+        if row is None or not row.is_file or left_s < OPEN_LEFT_S:
             return None
+        if data is None:  # the first read fetches the map; rsync opens its files only for fchmod(2)
+            state = InodeState(attributes_message(row))
+            state.leases.read_granted_unopened(trio.current_time() + left_s)
+            return state
         shown = metadata_pb2.FileMapReply(attributes=attributes_message(row), count=FILE_MAP_PAGE_DEFAULT)
         return _unopened_state(shown, [Extent(0, data)], trio.current_time() + left_s)
 
