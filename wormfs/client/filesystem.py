@@ -126,7 +126,12 @@ class FileSystem:
         self.credits = credits = Reservations(session, inodes, nursery)
         self.pack_builder = PackBuilder(self.stripe_writer, keys, pool)
         self.shared_packs = SharedPacks(self.pack_builder, nursery)
-        session.own.packs = packs = PackStore(self.pack_builder, wanted=options.packs and options.overlays)
+        session.own.packs = packs = PackStore(
+            self.pack_builder,
+            self.peers,
+            self.stripe_writer.window,
+            wanted=options.packs and options.overlays,
+        )
         session.own.stripes = ClosedStripes(self.peers, losses, options)
         self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
         self.own = DelegatedOperations(

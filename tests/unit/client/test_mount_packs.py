@@ -1,7 +1,7 @@
 """A mount puts new files into packs. A closed file is never lost, whether its pack comes or not."""
 
 import os
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 
 import pytest
 import trio
@@ -13,6 +13,7 @@ from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
+from wormfs.client.master.peers import PeerTable
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
 from wormfs.core.placement.policies import decide_set_policy
@@ -346,7 +347,59 @@ async def test_packed_files_can_be_changed_and_their_space_comes_back(tmp_path):
         await world.check()
 
 
-async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path):
+def let_disks_spin(monkeypatch, spin):
+    monkeypatch.setattr(PeerTable, "spinning_disks", property(lambda _: spin * [1], lambda *_: None), False)
+
+
+@pytest.mark.parametrize(
+    ("cause", "size_bytes", "how", "packed"),
+    [
+        ("disks", 256 << 10, {}, 0),
+        ("disks", 100_000, {"encrypted": True}, 0),
+        ("disks", (256 << 10) + 1, {}, 1),
+        ("disks", 100_000, {"m": 0}, 1),
+        ("stream", 100_000, {}, 0),
+        ("", 100_000, {}, 1),
+    ],
+    ids=str,
+)
+async def test_a_synced_file_waits_for_no_slow_pack(tmp_path, monkeypatch, cause, size_bytes, how, packed):
+    let_disks_spin(monkeypatch, cause == "disks")
+    async with mounted(tmp_path, **how) as world:
+        _, handle = await world.one.create(world.folder, b"saved", 0o644, 0, 0, os.O_WRONLY)
+        data = world.files[handle.inode] = world.random.randbytes(size_bytes)
+        await world.one.write(handle, 0, data)
+        async with world.one.stripe_writer.window if cause == "stream" else nullcontext():
+            await world.one.fsync(handle)
+        assert (world.packs[1], bool(chunk_files(tmp_path))) == (packed, packed)
+        assert world.row(handle.inode).size_bytes == size_bytes
+        await world.one.release(handle)
+        await photos(world, 2)
+        await world.one.sync()
+        assert world.packs[1] == packed + 2
+        await world.check()
+
+
+async def test_a_file_is_opened_again_for_its_mode_and_cuts_no_pack_short(tmp_path):
+    async with mounted(tmp_path) as world:
+        await photos(world, 1)
+        (short,) = await photos(world, 1, 100)
+        handle = await world.one.open(short, os.O_RDONLY)
+        await world.one.setattr(short, mode=0o600)
+        assert not chunk_files(tmp_path)
+        assert bytes(await world.one.read(handle, 0, 1000)) == world.files[short]
+        writing = await world.other.open(short, os.O_WRONLY)
+        await world.other.write(writing, 100, b"more")
+        await world.other.release(writing)
+        world.files[short] += b"more"
+        assert bytes(await world.one.read(handle, 0, 1000)) == world.files[short]
+        await world.one.release(handle)
+        await world.check()
+
+
+@pytest.mark.parametrize("spin", [False, True])
+async def test_a_file_that_stays_open_after_its_fsync_can_be_written_on(tmp_path, monkeypatch, spin):
+    let_disks_spin(monkeypatch, spin)
     async with mounted(tmp_path) as world:
         _, handle = await world.one.create(world.folder, b"log", 0o644, 0, 0, os.O_RDWR)
         data = b""

@@ -17,6 +17,11 @@ class Window:
         self._taken = 0
         self._waiting = trio.lowlevel.ParkingLot()
 
+    @property
+    def is_used(self) -> bool:
+        """Whether a stripe is in flight."""
+        return self._taken > 0
+
     def note(self, took_s: float, stripe_size_bytes: int) -> None:
         """A full stripe has arrived, or has failed."""
         wanted = self.size + 1 if took_s < self._slow_s else self.size // 2

@@ -273,8 +273,8 @@ class DelegatedOperations:
         # A pack without parity is less safe than the metadata.
         return kind if is_in_burst and kind.has_parity and self._fits_pack(state, dirty) else None
 
-    def commit(self, state: InodeState) -> Inode | None:
-        """Commit a file's dirty data, if `can_commit`."""
+    def commit(self, state: InodeState, *, synced: bool = False) -> Inode | None:
+        """Commit a file's dirty data, if `can_commit`. `synced`: a program waits until they are durable."""
         now_s = trio.current_time()
         if not self.can_commit(state) or not self._commands.has_credit(now_s, state.size_bytes):
             return None
@@ -283,6 +283,7 @@ class DelegatedOperations:
         pieces, file = dirty.pieces, None
         if kind := self._pack_kind(state, dirty, now_s):
             file = PackFile(kind, row.inode, _joined(dirty), now_s)
+            file.is_tried = synced and self._packs.is_log_faster(file)
             pieces = _pieces_of(file.data)
         commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)
         if not self._send([row.inode], self._now_ns(), commands, file):

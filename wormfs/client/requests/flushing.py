@@ -80,7 +80,8 @@ class FlushRequests:
         """Commit dirty data. True if the commit has also done the work of a Sync, as `sync` allows."""
         # A synced file gets a pack to itself, so sending a long one to the master would gain nothing.
         if self._own.can_commit(state) and not (sync and state.size_bytes > OWN_PART_MAX_BYTES):
-            await self._own.attempt(partial(self._own.commit, state), file_bytes=state.size_bytes)
+            commit = partial(self._own.commit, state, synced=sync)
+            await self._own.attempt(commit, file_bytes=state.size_bytes)
         elif not sync and state.has_dirty:
             await self._own.commit_long(state)
         if not state.has_dirty:
