@@ -144,13 +144,14 @@ class FileSystem:
         known = KnownAnswers(
             session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead), reader.segments
         )
-        self._offer_names(known)
-        self._offer_content(known)
+        uploads = UploadPacks(self.shared_packs, self.commits, writer)
+        self._offer_names(known, uploads)
+        self._offer_content(known, uploads)
 
     # Each operation is described where it is done. Those named `known_...` answer without waiting: None or
     # False means that the master must be asked.
 
-    def _offer_names(self, known: KnownAnswers) -> None:
+    def _offer_names(self, known: KnownAnswers, uploads: UploadPacks) -> None:
         """Operations on names and attributes; opening and closing."""
         session, inodes, caches, leases = self.session, self.inodes, self.caches, self.leases
         writer, locks, losses, nursery = self.writer, self.locks, self.losses, self._nursery
@@ -169,6 +170,7 @@ class FileSystem:
             losses,
             self.own,
             self.credits,
+            uploads,
             nursery,
         )
         self.lookup = names.lookup
@@ -201,7 +203,7 @@ class FileSystem:
         self.known_open = known.known_open
         self.known_release = known.known_release
 
-    def _offer_content(self, known: KnownAnswers) -> None:
+    def _offer_content(self, known: KnownAnswers, uploads: UploadPacks) -> None:
         """Operations on the content of open files."""
         session, inodes, maps, leases = self.session, self.inodes, self.maps, self.leases
         writer, locks, options = self.writer, self.locks, self._options
@@ -226,7 +228,7 @@ class FileSystem:
             self.losses,
             self.own,
             self.pages,
-            UploadPacks(self.shared_packs, self.commits, writer),
+            uploads,
             options,
             is_heard=self._kernel.is_heard,
         )

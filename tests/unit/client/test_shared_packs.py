@@ -13,6 +13,7 @@ from tests.waiting import until
 from wormfs.client.content import shared_packs
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
+from wormfs.client.requests import upload_packs
 from wormfs.client.user_filesystem import UserFileSystem
 from wormfs.core.auth.permissions import User
 from wormfs.core.content.packs import FILES_MIN
@@ -97,6 +98,7 @@ async def new_bucket(tmp_path, monkeypatch):
 def patient(monkeypatch):
     monkeypatch.setattr(shared_packs, "GATHER_S", 3600)
     monkeypatch.setattr(shared_packs, "CROWDED_S", 3600)
+    monkeypatch.setattr(upload_packs, "RECENT_S", 3600)
 
 
 async def test_sequential_puts_never_wait_and_concurrent_ones_share_a_pack(tmp_path, monkeypatch, patient):
@@ -202,7 +204,7 @@ async def test_uploads_that_are_published_together_share_a_pack(tmp_path, monkey
         lone = await written_upload(world, fs, directory, 70_000)
         await lone.publish()
         assert world.packs == (0, 0)
-        uploads = [await written_upload(world, fs, directory, 3000) for _ in range(INLINE + FILES_MIN)]
+        uploads = [await written_upload(world, fs, directory, 3000) for _ in range(FILES_MIN)]
         async with trio.open_nursery() as nursery:
             for new in uploads:
                 nursery.start_soon(new.publish)
@@ -213,6 +215,21 @@ async def test_uploads_that_are_published_together_share_a_pack(tmp_path, monkey
             world.files[new.made.inode] = data = data[:5] + b"new" + data[8:]
             assert await fs.read(new.handle, 0, 1 << 20) == data
             await new.aclose()
+
+
+@pytest.mark.parametrize("others", ["are closed", "are old"])
+async def test_a_lone_upload_waits_for_no_pack(tmp_path, monkeypatch, patient, others):
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        world, fs = bucket.world, bucket.world.one
+        for _ in range(FILES_MIN):
+            other = await NewFile.begin(fs, Destination(ROOT_INODE, b"other"), 0o644, (0, 0))
+            if others == "are closed":
+                await other.aclose()
+        lone = await written_upload(world, fs, ROOT_INODE, 3000)
+        if others == "are old":
+            monkeypatch.setattr(upload_packs, "RECENT_S", 0)
+        await lone.publish()
+        assert world.packs == (0, 0)
 
 
 async def test_a_commit_gives_a_pack_only_to_an_empty_file_of_its_writer(tmp_path, monkeypatch):

@@ -88,18 +88,22 @@ class SharedPacks:
         *,
         alone: bool = False,
         only_shared: bool = False,
+        expects_more: bool = False,
     ) -> None:
         """Put a file into a pack if that pays, and commit it. `inode`, `data`: as for PackBuilder.write.
 
         `commit(None)` must store the file in another way; it also follows if the master refuses the place.
         `alone`: the master takes no pack with several files. `only_shared`: also a file that is too long for
-        the metadata goes into a pack only with others. Raises what `commit` and PackBuilder raise.
+        the metadata goes into a pack only with others. `expects_more`: enough files for a pack are about to
+        arrive. Raises what `commit` and PackBuilder raise.
         """
         is_long = len(data) > INLINE_MAX_BYTES and not only_shared
         is_small = not is_long and len(data) >= FILE_MIN_BYTES
         self._count(is_small)
         try:
-            is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
+            now_s = trio.current_time()
+            has_others = expects_more or now_s < self._crowded_until_s
+            is_crowded = is_small and has_others and self._paused_until_s <= now_s
             kind = await self._kind(find_kind) if is_crowded or is_long else None
             # A pack without parity is less safe than the metadata.
             may_pack = kind is not None and (is_long or kind.has_parity)

@@ -19,7 +19,7 @@ from wormfs.client.master.session import Session
 from wormfs.client.requests.attributes import AttributeChanges
 from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.client.requests.names import NameRequests
-from wormfs.client.requests.upload_packs import offered_kind
+from wormfs.client.requests.upload_packs import UploadPacks
 from wormfs.core.auth.acls import under_umask
 from wormfs.core.errors import IsADirectoryWormError, WormError
 from wormfs.core.model.inode_flags import check_writable
@@ -43,6 +43,7 @@ class OpenRequests:
         losses: LostChanges,
         own: DelegatedOperations,
         credits: Reservations,
+        uploads: UploadPacks,
         nursery: trio.Nursery,
     ) -> None:
         self._session = session
@@ -56,6 +57,7 @@ class OpenRequests:
         self._losses = losses
         self._own = own
         self._reservations = credits
+        self._uploads = uploads
         self._nursery = nursery
 
     async def create(
@@ -112,7 +114,7 @@ class OpenRequests:
         reply = await self._session.command(methods.METADATA_MAKE_NODE, request)
         self._losses.made(reply.message.attributes.inode)
         handle = self._inodes.opened(reply, flags, returned)
-        handle.state.upload_kind = offered_kind(reply.message)
+        self._uploads.begin(handle, reply.message)
         return self._inodes.entry(handle.state.attributes, reply.pushes_seen), handle
 
     async def open(self, inode: int, flags: int) -> Handle:
