@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import stat
+import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
@@ -84,6 +85,7 @@ def fill(cluster: Cluster, mount: Path) -> None:
 def save_space(cluster: Cluster, mount: Path) -> None:
     """Packs, equal stripes, a clone, and a snapshot that alone has a file."""
     (mount / "packed").mkdir()
+    subprocess.run(["sync", mount], check=True)  # ends the burst, in which the mount would pack them itself
     for number in range(12):
         (mount / f"packed/{number}").write_bytes(Random(number).randbytes(9000))
     assert "105.5 KiB packed" in cluster.wormfs("pack", "/packed", "--watch")
