@@ -168,5 +168,5 @@ class InlineBuffer:
             if leases is not None and leases.recalls:  # others wait for this session's flush
                 break
             await trio.sleep(_POLL_S)
+            self.held_s += trio.current_time() - now_s
             now_s = trio.current_time()
-        self.held_s += now_s - began_s

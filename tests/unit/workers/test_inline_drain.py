@@ -267,7 +267,8 @@ async def test_a_writer_waits_at_the_bound(tmp_path: Path, monkeypatch: pytest.M
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(write)
-            await until(lambda: inline_bytes(world) > 30_000, "the bytes are committed")
+            await until(lambda: buffer.held_s, "the reply is held back")
+            assert inline_bytes(world) > 30_000
             await world.write(inodes[1], 0, b"a few bytes pass")
             assert not synced.is_set()
             if end == "drain":
@@ -278,7 +279,6 @@ async def test_a_writer_waits_at_the_bound(tmp_path: Path, monkeypatch: pytest.M
                 before_commit(monkeypatch, fail)
                 with pytest.raises(NoSpaceError):
                     await world.drain.look(3600)
-        assert buffer.held_s > 0
         await world.one.release(handle)
         await world.check()
 
