@@ -29,26 +29,27 @@ PROGRAM = [sys.executable, str(Path(__file__).with_name("hostile_node.py"))]
 Attack = Callable[..., None]
 
 
-def _with_enemy(folder: Path) -> Iterator[HostedCluster]:
+def _with_enemy(folder: Path, repair_after: str) -> Iterator[HostedCluster]:
     """The server has four chunks of each stripe of /private/file, and the enemy two."""
     (folder / "file").write_bytes(CONTENT)
-    with hosted_cluster(folder / "c", [], disks=4, settings={"repair_after": "2s"}) as made:
+    with hosted_cluster(folder / "c", [], disks=4, settings={"repair_after": repair_after}) as made:
         made.wormfs("user", "add", "mallory", "--no-password")
         made.add_host("mallory", PROGRAM)
         made.wait_online()
         made.wormfs("put", folder / "file", "/private/file")
+        wait_until(lambda: {len(each) for each in made.places("/private/file")} == {6}, "it is wide", 60)
         yield made
 
 
 @pytest.fixture(scope="module")
 def cluster(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
-    yield from _with_enemy(short_folder())
+    yield from _with_enemy(short_folder(), "2s")
 
 
 @pytest.fixture
 def unsuspecting(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
     """Earlier attacks leave the shared cluster with chunks to move and stripes to widen, at any moment."""
-    yield from _with_enemy(short_folder())
+    yield from _with_enemy(short_folder(), "1h")  # a host that is slow is not given up
 
 
 @pytest.fixture
@@ -224,9 +225,7 @@ def restored(cluster: HostedCluster, meanwhile: Callable[[], None]) -> Iterator[
         assert host.process.poll() is None, host.log
         return f"{ENEMY} has joined" in text and "node-1 serves" in text
 
-    # Else a host that takes 2 s to come back is given up, and its chunks are rebuilt, not adopted.
-    command = [*server.process.args, "--set", "repair_after=1h"]
-    with server.log.open("wb") as log, subprocess.Popen(command, stderr=log) as process:
+    with server.log.open("wb") as log, subprocess.Popen(server.process.args, stderr=log) as process:
         try:
             wait_until(partial(is_back, process), "the host is back", 90)
             yield

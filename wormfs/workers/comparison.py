@@ -68,6 +68,10 @@ class Comparison:
         """Whether no chunk may be deleted on this disk yet."""
         return not self.is_done and disk not in self._compared
 
+    def awaits(self, disk: int) -> bool:
+        """Whether this disk has not had its turn: a chunk that it lacks may only have moved."""
+        return not self.is_done and disk not in self._tried
+
     def may_need(self, disk: int) -> bool:
         """Whether files may need chunks on this disk although the metadata names none there."""
         return self.holds(disk) and self._unreadable != 0

@@ -164,6 +164,8 @@ class Repair:
         """
         if key.stripe_id in self.doubted and disk not in self._nodes.hosted:  # the seal checks such a rebuild
             return
+        if self.comparison.awaits(disk):  # else the disk, or its host, would be blamed for the restore
+            return
         known = self.damaged.get(key.stripe_id, set())
         if key.index in known or (not known and len(self.damaged) >= DAMAGED_MAX):
             return

@@ -178,3 +178,17 @@ async def test_chunks_that_changed_places_are_adopted_and_can_be_removed(tmp_pat
         assert await world.fsck(verify_data=True) == []
         world.machine.execute(filesystem_pb2.UnlinkRequest(parent=1, name=b"file"))
         await until(lambda: not chunk_files(tmp_path), "the chunks are deleted")
+
+
+async def test_a_chunk_that_has_moved_is_not_rebuilt_and_counts_against_no_disk(tmp_path):
+    """A read or a proof can miss it before the comparison has found it."""
+    inode, stripes = await restored_behind(tmp_path, JOBS["replace"])
+    async with one_node(tmp_path, FIVE) as world:
+        upkeep, key = Maintenance(world), ChunkKey(inode, stripes[0].stripe_id, 0)
+        upkeep.repair.note_damaged(1, key)
+        assert (upkeep.repair.damaged, upkeep.repair.bad_chunks) == ({}, {})
+        async with upkeep.running():
+            await upkeep.idle()
+        assert world.stripes(inode) == stripes
+        upkeep.repair.note_damaged(5, key)
+        assert (upkeep.repair.damaged, upkeep.repair.bad_chunks) == ({key.stripe_id: {0}}, {5: 1})
