@@ -70,7 +70,7 @@ class ClientOptions:
     writers wait.
 
     Stripes that sequential writers are filling do not count until they take four times as much. Full stripes
-    take up to 1.5 times as much while they wait for the flush of their disks.
+    take up to 1.5 times as much while they wait for the flush of their disks; 3 times if disks spin.
     """
     write_back_s: float = setting(duration(0.1, 3600), default=2.0)
     """Bytes that are dirty for this long are written back, even while the file is open."""

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 import trio
+import trio.testing
 
 from tests.unit.client.masters import Kernel
 from tests.unit.client.test_journal import Memory
@@ -135,6 +136,28 @@ async def test_a_stream_is_flushed_in_batches_and_committed_only_then(tmp_path, 
         assert len(own_stripes(world, inode)) == 40
         assert flushes.ticket_counts[:6] == [12] * 6
         assert sum(flushes.ticket_counts) == 3 * 40
+        await world.check()
+
+
+async def test_an_fsync_flushes_once_although_its_last_stripe_is_late(tmp_path, flushes):
+    async with mounted(tmp_path) as world:
+        handle = await written(world, 2 * STRIPE)
+        deferrals = [each.deferral for each in handle.state.storing.values()]
+        await until(lambda: all(each.stripe for each in deferrals), "the nodes have the chunks")
+        await trio.testing.wait_all_tasks_blocked()
+        world.files[handle.inode] += (last := b"x" * STRIPE)
+        await world.one.write(handle, 2 * STRIPE, last)
+        await world.one.fsync(handle)
+        assert flushes.ticket_counts == [3, 3, 3]
+        await world.one.release(handle)
+        await world.check()
+
+
+async def test_batches_are_twice_as_long_with_spinning_disks(tmp_path, flushes):
+    async with mounted(tmp_path, options=replace(PATIENT, dirty_bytes=8 * STRIPE)) as world:
+        world.one.peers.spinning_disks = frozenset({1})
+        await photo(world, 24 * STRIPE)
+        assert flushes.ticket_counts == [12] * 6
         await world.check()
 
 

@@ -21,7 +21,7 @@ from wormfs.rpc.v1 import types_pb2
 LINGER_S = 0.8
 """A batch that is not full is flushed after this time. A moment later the nodes would flush it themselves."""
 HURRIED_S = 0.1
-"""A stripe for which somebody waits lets other such stripes catch up for at most this long."""
+"""A file for which somebody waits lets other such files catch up for at most this long."""
 CLOSE_WAIT_S = 1.0
 """How long a stripe of a new file waits for a delegated close, before it is committed by itself."""
 BATCH_STRIPES_MIN = 3
@@ -34,11 +34,13 @@ class Deferral:
     def __init__(
         self,
         flushes: "DeferredFlushes",
+        inode: int,
         size_bytes: int,
         kind: PackKind | None,
         on_written: Callable[[], None],
     ) -> None:
         self.flushes = flushes
+        self.inode = inode
         self.size_bytes = size_bytes
         self.kind = kind
         """Set while a delegated close may commit the stripe, or has done so."""
@@ -119,12 +121,16 @@ class DeferredFlushes:
         self._peers = peers
         self._nursery = nursery
         self._options = options
-        self._batch_bytes = options.dirty_bytes * 3 // 4
         self._open: dict[Deferral, None] = {}
         self._open_bytes = 0
         self._batch: FlushBatch | None = None
         self._flushing = 0  # batches
         self._freed = trio.lowlevel.ParkingLot()
+
+    @property
+    def _batch_bytes(self) -> int:
+        # A flush takes a spinning disk as long as writing 1.7 MB, so there the batches are twice as long.
+        return self._options.dirty_bytes * 3 // (2 if self._peers.spinning_disks else 4)
 
     def _is_full(self, count: int, size_bytes: int, batches: int = 1) -> bool:
         return count >= batches * BATCH_STRIPES_MAX or (
@@ -139,9 +145,11 @@ class DeferredFlushes:
                     each.hurry()
             await self._freed.park()
 
-    def begin(self, size_bytes: int, kind: PackKind | None, on_written: Callable[[], None]) -> Deferral:
+    def begin(
+        self, inode: int, size_bytes: int, kind: PackKind | None, on_written: Callable[[], None]
+    ) -> Deferral:
         """Count a stripe, until `end`."""
-        deferral = Deferral(self, size_bytes, kind, on_written)
+        deferral = Deferral(self, inode, size_bytes, kind, on_written)
         self._open[deferral] = None
         self._open_bytes += size_bytes
         return deferral
@@ -181,7 +189,12 @@ class DeferredFlushes:
         batch = self._batch
         if batch is None:
             return
-        is_wanted = any(each.is_hurried for each in batch.members)
+        # Who waits for a stripe mostly waits for its whole file, so an earlier flush would only add one.
+        # But the next content of a closed file may wait for the master, and the master for this flush.
+        unwritten = {each.inode for each in self._open if not each.written.is_set()}
+        is_wanted = any(
+            each.is_hurried and (each.is_closed or each.inode not in unwritten) for each in batch.members
+        )
         if self._is_full(len(batch.members), batch.size_bytes) or (
             is_wanted and all(each.written.is_set() for each in self._open if each.is_hurried)
         ):

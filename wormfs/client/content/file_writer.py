@@ -217,7 +217,9 @@ class FileWriter:
             if other.deferral is not None:
                 other.deferral.leave_close()
         # The stripe's task has not run yet.
-        storing.deferral = self._flushes.begin(state.stripe_size_bytes, kind, self._slots.release)
+        storing.deferral = self._flushes.begin(
+            state.inode, state.stripe_size_bytes, kind, self._slots.release
+        )
 
     async def _seal(self, state: InodeState, index: int) -> StripeInFlight:
         """Close a dirty stripe to further writes and start storing it."""
