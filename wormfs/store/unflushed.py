@@ -18,8 +18,8 @@ from wormfs.store.disk import Disk
 from wormfs.store.turns import Rank
 from wormfs.system import descriptors
 
-AGE_MAX_S: Final = 0.8
-"""Then a chunk is flushed although nobody has asked for it."""
+AGE_MAX_S: Final = 1.2
+"""Then a chunk is flushed although nobody has asked for it. A live writer asks sooner, for all its chunks."""
 CHUNKS_MAX: Final = 256
 MAX_BYTES: Final = 64 << 20
 """At either limit deferred puts wait. At half of it a flush begins."""

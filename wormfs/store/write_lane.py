@@ -31,7 +31,7 @@ _SHARED_ROUND_BYTES: Final = 8 << 20
 _SHARED_S: Final = 2.0
 """For so long after a short synced put, a spinning disk has shorter rounds: the next one waits less."""
 _BULK_BYTES: Final = 128 << 10
-"""A pack's chunk of this length comes from a copy of many files: its flush serves their stripes, too."""
+"""A synced chunk of this length is mostly a pack of a bulk copy: its flush serves the copy's stripes, too."""
 _CLOSE_S: Final = 1.0
 _STOPPING: Final = "the node is stopping"
 _RANKS_IN_ROUND: Final = {
@@ -92,9 +92,10 @@ class _PutQueue:
         with self._lock:
             return [(rank, waiting[0].since_s) for rank, waiting in self.waiting.items() if waiting]
 
-    def are_all_longer(self, rank: Rank, length_bytes: int) -> bool:
+    def has_only(self, rank: Rank, is_such: Callable[[Put], bool]) -> bool:
+        """Whether puts of this rank wait, and all are of one kind."""
         with self._lock:
-            return min((each.put.length_bytes for each in self.waiting[rank]), default=0) >= length_bytes
+            return bool(self.waiting[rank]) and all(is_such(each.put) for each in self.waiting[rank])
 
     def unfinished(self) -> set[ChunkKey]:
         with self._lock:
@@ -261,9 +262,12 @@ class WriteLane:
                 await self._give_up_unflushed()
             now_s = trio.current_time()
             next_s = self._unflushed.ask_overdue(now_s)
-            waiting = self._synced.oldest() + self._unflushed.waiting()
-            # Deletes rather share the flush that is about to come.
-            if self._removals and (not self._unflushed or now_s > self._removals[0].since_s + AGE_MAX_S):
+            waiting = self._unflushed.waiting() + [
+                (rank, since_s)
+                for rank, since_s in self._synced.oldest()
+                if not (rank is Rank.BACKGROUND and self._catalog_shares() and self._awaits_flush(since_s))
+            ]
+            if self._removals and not self._awaits_flush(self._removals[0].since_s):
                 waiting.append((Rank.BACKGROUND, self._removals[0].since_s))
             if not waiting:
                 await self._synced.sleep(next_s)
@@ -271,11 +275,26 @@ class WriteLane:
             await trio.lowlevel.checkpoint_if_cancelled()
             await self._round(self._turns.choose(dict(sorted(waiting, reverse=True)), now_s))
 
+    def _awaits_flush(self, since_s: float) -> bool:
+        """Whether work that nobody waits for should share the flush that is about to come."""
+        return bool(self._unflushed) and trio.current_time() <= since_s + AGE_MAX_S
+
+    def _catalog_shares(self) -> bool:
+        return self._disk.spins and self._synced.has_only(
+            Rank.BACKGROUND, lambda put: put.is_catalog and not put.is_long
+        )
+
+    def _is_bulk(self) -> bool:
+        """Whether all small work belongs to a bulk copy."""
+        return self._synced.has_only(Rank.SMALL, lambda put: put.length_bytes >= _BULK_BYTES) and all(
+            rank is not Rank.SMALL for rank, _ in self._unflushed.waiting()
+        )
+
     async def _round(self, rank: Rank) -> None:
         now_s = trio.current_time()
         is_shared = self._disk.spins and now_s < self._shared_until_s
         flushed, removals = [], []
-        if rank is Rank.SMALL and self._disk.spins and self._synced.are_all_longer(rank, _BULK_BYTES):
+        if rank is Rank.SMALL and self._disk.spins and self._is_bulk():
             rank, is_shared = Rank.STREAM, True
         if rank is not Rank.BACKGROUND:
             flushed = self._unflushed.choose(rank, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES)
@@ -284,7 +303,7 @@ class WriteLane:
         placed, removed = [each.put for each in flushed], [each.removal for each in removals]
         taken, hang = await self._synced.write(
             lambda arriving: self._writer.write_round(arriving, placed, removed),
-            _RANKS_IN_ROUND[rank],
+            tuple(Rank) if rank is Rank.STREAM and self._catalog_shares() else _RANKS_IN_ROUND[rank],
             _SHARED_ROUND_BYTES if is_shared else _ROUND_MAX_BYTES,
         )
         for put in placed:

@@ -285,6 +285,19 @@ async def test_a_long_pack_shares_its_flush_with_streams(spinning, syncs, pack_b
     assert syncs.of("chunk") == flushed
 
 
+async def test_records_of_the_catalog_share_the_flush_of_a_stream(spinning, syncs, monkeypatch):
+    monkeypatch.setattr(write_lane, "AGE_MAX_S", 3600)
+    ticket = await defer(spinning, 1, LONG)
+    data = content_of(key := ChunkKey(KEY.file + 1, 2, KEY.index), 4096)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: put_as(spinning, header_of(key, data), data, catalog=True))
+        await trio.testing.wait_all_tasks_blocked()
+        await spinning.flush(1, [ticket])
+    assert [call for call in syncs.calls if call[0] != "folder"] == [
+        (what, stripe) for what in ("data", "chunk") for stripe in (1, 2)
+    ]
+
+
 def test_no_rank_starves() -> None:
     turns, chosen = Turns(), []
     for step in range(1000):
