@@ -108,8 +108,9 @@ def following(disk: Disk, header: ChunkHeader, after_id: int, count: int) -> lis
             names = os.listdir(f"{disk.chunks_path}/{layout.stripe_folder(stripe_id)}")
             keys = (layout.parse_catalog_name(name) for name in sorted(names) if name.startswith(prefix))
             found += [key for key in keys if key and key.stripe_id > after_id and key.index < header.k]
-        if len(found) >= count:
-            break
+        last_id = found[-1].stripe_id if found else after_id
+        if len(found) >= count or last_id % layout.STRIPES_IN_FOLDER < layout.STRIPES_IN_FOLDER * 3 // 4:
+            break  # the file hardly goes on in the next folder, and to look there may cost two seeks
     return found[:count]
 
 

@@ -38,6 +38,8 @@ _CHUNK_INODES: Final = 3  # the chunk, and at most two folders
 _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 """So much of the metadata's need is covered by the space that placement keeps free on every disk."""
 _PROBE_NAME: Final = "probe"
+_HELD_NAMES: Final = (layout.IDENTITY_NAME, layout.CHUNKS_NAME, layout.TEMPORARY_NAME, "metadata")
+"""The node looks at these every few seconds. While they are open, the kernel keeps their inodes cached."""
 _FIRST_PROBES: Final = 3
 """Many virtual and USB disks say that they rotate. One quick sync refutes that."""
 _TEST_SYNCS: Final = 2
@@ -106,6 +108,7 @@ class Disk:
         self.metadata_bytes = 0  # free space that the metadata need on this file system; the node sets it
         self._reserve_bytes = reserve_bytes
         self._lock = lock
+        self._held: dict[str, int] = {}  # descriptors, by name
         self._identity_stat = (0, 0)
         self._take_identity(identity)
 
@@ -160,6 +163,8 @@ class Disk:
 
     def close(self) -> None:
         """Release the folder: another process may open it."""
+        while self._held:
+            os.close(self._held.popitem()[1])
         if self._lock >= 0:
             os.close(self._lock)
             self._lock = -1
@@ -316,6 +321,8 @@ class Disk:
                 self.online, self.problem = True, ""
                 logger.warning("disk %d (%s) is back", self.number, self.path)
             self.runs.expire()
+            if self.spins:
+                self._hold_open()
             self._measure_space()
             if probe:
                 began_s = perf_counter()
@@ -339,6 +346,12 @@ class Disk:
             for _ in range(_TEST_SYNCS):
                 file.write(data)
                 os.fsync(file.fileno())
+
+    def _hold_open(self) -> None:
+        for name in _HELD_NAMES:
+            if name not in self._held and self._lock >= 0:
+                with suppress(OSError):
+                    self._held[name] = os.open(name, os.O_PATH | os.O_CLOEXEC, dir_fd=self._lock)
 
     def _check_identity(self) -> None:
         seen = os.stat(self.path / layout.IDENTITY_NAME)
@@ -490,3 +503,5 @@ def _refuse_foreign_files(path: Path) -> None:
 
 def _write_identity(path: Path, identity: DiskIdentity) -> None:
     write_file(path / layout.IDENTITY_NAME, (json.dumps(identity, indent=1) + "\n").encode())
+    with suppress(OSError):  # the node tries again
+        spares.keep(path / layout.IDENTITY_NAME)

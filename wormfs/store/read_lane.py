@@ -24,6 +24,7 @@ from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES, PATIENCE_S, ChunkData, OpenChunk
 from wormfs.store.disk import Disk
 from wormfs.store.disk_threads import DiskThreads
+from wormfs.store.layout import STRIPES_IN_FOLDER
 from wormfs.store.turns import Rank, Turns
 
 AHEAD_MAX_BYTES: Final = 8 << 20
@@ -184,7 +185,8 @@ class ReadLane:
             chunk, data = await self.threads.run(self._read, key, opened, offset, length, True)
         else:
             async with self._arm.turn(Rank.STREAM, key.file, key.stripe_id):
-                was_ready = self._take_ready(key)
+                if not (was_ready := self._take_ready(key)):
+                    await self._read_skipped(key)
                 chunk, data = await self.threads.run(self._read, key, opened, offset, length, was_ready)
         if len(data.data) == chunk.header.chunk_length_bytes >= DIRECT_READ_MIN_BYTES:
             self._note_whole(chunk.header, was_ready)
@@ -201,6 +203,22 @@ class ReadLane:
         if is_ahead:
             opened.drop_pages()
         return opened, data
+
+    async def _read_skipped(self, key: ChunkKey) -> None:
+        """Read the few chunks between a reader's last one and this: their requests were overtaken."""
+        stream = self._streams.get(key.file)
+        if stream is None or not 1 < key.stripe_id - stream.until_id < STRIPES_IN_FOLDER:
+            return
+        found = await self.threads.run(
+            chunk_listing.following, self._disk, stream.last, stream.until_id, _NEAR_STRIPES
+        )
+        for skipped in found[: found.index(key)] if key in found else ():
+            await self._read_into_cache(stream, skipped)
+
+    async def _read_into_cache(self, stream: _Stream, key: ChunkKey) -> None:
+        await self.threads.run(chunk_reader.read_into_cache, self._disk, key)
+        stream.ready.add(key.stripe_id)
+        stream.until_id = max(stream.until_id, key.stripe_id)
 
     def _take_ready(self, key: ChunkKey) -> bool:
         stream = self._streams.get(key.file)
@@ -234,9 +252,7 @@ class ReadLane:
                 chunk_listing.following, self._disk, header, stream.until_id, count
             )
             for done, key in enumerate(found, 1):
-                await self.threads.run(chunk_reader.read_into_cache, self._disk, key)
-                stream.ready.add(key.stripe_id)
-                stream.until_id = max(stream.until_id, key.stripe_id)
+                await self._read_into_cache(stream, key)
                 if done >= 2 and arm.waited_s(Rank.SMALL) >= 0:
                     break
                 if 2 * done >= count and arm.waited_s(Rank.STREAM) > _OVERTAKEN_S:

@@ -51,7 +51,8 @@ class ReservedRuns:
                 is_full = header.stripe_length_bytes >= header.stripe_size_bytes and not header.compressed
                 if index < FIRST_STRIPE or not is_full or len(self._files) >= FILES_MAX:
                     return ""
-                runs = self._files[header.file] = _Runs(length_bytes, end_index=index)
+                start = FIRST_STRIPE if index < 2 * FIRST_STRIPE else index  # chunks arrive out of order
+                runs = self._files[header.file] = _Runs(length_bytes, end_index=start)
             if length_bytes != runs.length_bytes:
                 return ""
             runs.used_s = monotonic()

@@ -44,7 +44,8 @@ async def test_a_frozen_disk_holds_up_neither_the_scrub_nor_other_spares(tmp_pat
     monkeypatch.setattr(spares, "keep", keep)
     monkeypatch.setattr(own_files, "KEEP_S", 0.1)
     monkeypatch.setattr(own_files, "_outside_disks", lambda _: ())
-    files = own_files.OwnFiles(MagicMock(), [MagicMock(path=tmp_path / name) for name in ("frozen", "sound")])
+    disks = [MagicMock(path=tmp_path / name, spins=False) for name in ("frozen", "sound")]
+    files = own_files.OwnFiles(MagicMock(), disks)
     files.add_replica(lambda: keeper)
     try:
         with trio.fail_after(10):
@@ -54,6 +55,24 @@ async def test_a_frozen_disk_holds_up_neither_the_scrub_nor_other_spares(tmp_pat
         assert (keeper.scrub.await_count, entered.count("frozen")) == (3, 1)
     finally:
         thawed.set()
+
+
+async def test_a_spinning_disk_has_only_its_changed_files_read_at_once(tmp_path, monkeypatch):
+    read, now_s = [], [0.0]
+    monkeypatch.setattr(spares, "keep", lambda path: read.append(path.name))
+    monkeypatch.setattr(own_files, "monotonic", lambda: now_s[0])
+    monkeypatch.setattr(own_files, "_outside_disks", lambda _: ())
+    files = own_files.OwnFiles(MagicMock(), [MagicMock(path=tmp_path, spins=True)])
+
+    async def round_at(time_s):
+        read.clear()
+        now_s[0] = time_s
+        await files._keep_spares()
+        return [*read]
+
+    assert (len(await round_at(0)), await round_at(5)) == (3, [])
+    (tmp_path / "wormfs-health.json").touch()
+    assert (await round_at(10), len(await round_at(120))) == (["wormfs-health.json"], 3)
 
 
 async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, monkeypatch):

@@ -149,6 +149,7 @@ def test_one_process_at_a_time(folder: Path) -> None:
 )
 def test_a_damaged_identity_is_named(folder: Path, text: str) -> None:
     open_disk(folder).close()
+    (folder / f"{layout.IDENTITY_NAME}.spare").unlink()  # it would mend some of these
     (folder / layout.IDENTITY_NAME).write_text(text)
     with pytest.raises(DiskError, match=r"wormfs-disk\.json"):
         Disk.open(folder)

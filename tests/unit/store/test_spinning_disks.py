@@ -48,11 +48,47 @@ async def test_a_long_file_gets_its_temp_files_ahead_and_gives_back_the_rest(spi
     assert [each.problem for each in (await spinning.list(1, verify=True)).chunks] == [""] * 7
 
 
-async def test_only_a_sequential_reader_gets_its_data_chunks_read_ahead(spinning, monkeypatch):
-    ahead, real = [], chunk_reader.read_into_cache
+async def test_a_chunk_that_was_overtaken_keeps_its_place_in_the_first_run(spinning, folder):
+    await write(spinning, 4)
+    first = os.stat(folder / "tmp" / "run-0").st_ino
+    await write(spinning, 3)
+    assert spinning.chunk_path(1, key_of(3)).stat().st_ino == first
+
+
+async def test_the_checks_of_a_spinning_disk_keep_its_folders_open(spinning, folder):
+    def held():
+        paths = (os.path.realpath(f"/proc/self/fd/{name}") for name in os.listdir("/proc/self/fd"))
+        return sorted(os.path.basename(path) for path in paths if os.path.dirname(path) == str(folder))
+
+    for _ in range(2):
+        await spinning.check_disks(probe=False)
+    assert held() == ["chunks", "tmp", "wormfs-disk.json"]
+    spinning.close()
+    assert held() == []
+
+
+@pytest.fixture
+def ahead(monkeypatch):
+    """The chunks that were read ahead."""
+    keys, real = [], chunk_reader.read_into_cache
     monkeypatch.setattr(
-        chunk_reader, "read_into_cache", lambda disk, key: real(disk, key) or ahead.append(key)
+        chunk_reader, "read_into_cache", lambda disk, key: real(disk, key) or keys.append(key)
     )
+    return keys
+
+
+@pytest.mark.parametrize(("second", "skipped"), [(3, [1, 2]), (9, [])])
+async def test_requests_out_of_order_do_not_move_the_arm_back(spinning, ahead, second, skipped):
+    for index in range(10):
+        await write(spinning, index)
+    for index in (0, second):
+        assert await get(spinning, key_of(index)) == content_of(key_of(index), LONG)
+    assert ahead[:2] == [key_of(index) for index in skipped]
+    for index in skipped:
+        assert await get(spinning, key_of(index)) == content_of(key_of(index), LONG)
+
+
+async def test_only_a_sequential_reader_gets_its_data_chunks_read_ahead(spinning, ahead):
     for index in range(10):
         await write(spinning, index)
         await write(spinning, index, file=2)
