@@ -109,7 +109,7 @@ class FileSystem:
         self.merger = StripeMerger(self.stripe_writer, reader, session, pool, maps, keys)
         self.commits = commits = Commits(session, reader, keys)
         self.writer = writer = FileWriter(
-            self.merger, flushes, commits, reader, session, pool, nursery, options
+            self.merger, flushes, commits, reader, session, self.peers, pool, nursery, options
         )
 
         # Open files, and the leases that they are held under.
@@ -126,12 +126,7 @@ class FileSystem:
         self.credits = credits = Reservations(session, inodes, nursery)
         self.pack_builder = PackBuilder(self.stripe_writer, keys, pool)
         self.shared_packs = SharedPacks(self.pack_builder, nursery)
-        session.own.packs = packs = PackStore(
-            self.pack_builder,
-            self.peers,
-            self.stripe_writer.window,
-            wanted=options.packs and options.overlays,
-        )
+        session.own.packs = packs = PackStore(self.pack_builder, wanted=options.packs and options.overlays)
         session.own.stripes = ClosedStripes(self.peers, losses, options)
         self._grants = grants = Grants(session, caches.holdings, caches.misses, packs, nursery)
         self.own = DelegatedOperations(

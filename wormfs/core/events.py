@@ -451,7 +451,8 @@ class NewerProgramNeeded(Event):
 class LongFileInlined(Event):
     """Changes nothing. Makes release 0.4.0 stop at this log entry, which it would take for damaged.
 
-    It precedes a FileWritten with the bytes of a file whose pack never came (core/content/mount_packs.py).
+    It precedes a FileWritten with the bytes of a file whose pack never came (core/content/mount_packs.py),
+    or that was saved into the write buffer.
     """
 
 

@@ -41,7 +41,7 @@ DELEGATED_STRIPES_MAX = 8
 OWN_PART_MAX_BYTES = 768 * 1024
 """One delegated command carries so much of such a file: a log entry must be able to take it."""
 SCATTERED_MAX_BYTES = 512 * 1024
-"""The same limit for a long stripe. It is higher, because random writes would else rewrite many stripes."""
+"""INLINE_MAX_BYTES for a long stripe. It is higher, because random writes would else rewrite many stripes."""
 PAGE_INLINE_MAX_BYTES = 28 << 20
 """With more bytes of extents on a page of a file's map, no stripe may have over INLINE_MAX_BYTES of them.
 

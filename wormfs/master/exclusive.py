@@ -22,6 +22,7 @@ from wormfs.core.state import Decision
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.delegated_queue import DelegatedQueues
 from wormfs.master.format_gate import FormatGate
+from wormfs.master.inline_buffer import InlineBuffer
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
@@ -64,6 +65,7 @@ class Exclusive:
         queues: DelegatedQueues,
         formats: FormatGate,
         numbers: NumberGrants,
+        inline: InlineBuffer,
     ) -> None:
         self._machine = machine
         self._leases = leases
@@ -75,6 +77,7 @@ class Exclusive:
         self._queues = queues
         self._formats = formats
         self._numbers = numbers
+        self._inline = inline
         quotas.recall_exclusive = self.recall_sessions
         self._recalling_all = 0
         machine.gate_events(self._recall_retained)
@@ -217,6 +220,7 @@ class Exclusive:
         settings = settings_for(state, row)
         # Dedup skips packs.
         reply.takes_packs = settings.dedup == OFF and self._formats.allows(Feature.PACKS)
+        reply.buffers_saves = self._inline.takes_saves(state, row, reply.policy_number)
         reply.compress = settings.compression != OFF
         self._leases.exclusive.grant(session, granted)
 

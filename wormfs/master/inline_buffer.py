@@ -15,8 +15,12 @@ from typing import Any, NamedTuple
 
 import trio
 
+from wormfs.core.features import Feature
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import INLINE_BUFFER_DEFAULT_BYTES
+from wormfs.core.model.records import Inode
+from wormfs.core.namespace.space_settings import OFF, settings_for
+from wormfs.core.state import StateView
 from wormfs.metadata.operations import content, delegated
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -72,6 +76,18 @@ class InlineBuffer:
     def is_half_full(self) -> bool:
         """Whether the drain must take no rests."""
         return 2 * self.waiting_bytes >= self.bound_bytes
+
+    def takes_saves(self, state: StateView, row: Inode, policy: int) -> bool:
+        """Whether clients may save whole files here: this file, or the new ones in this directory.
+
+        Only if the drain will take them, and it is neither behind nor turned off. Dedup skips its packs.
+        """
+        return (
+            self.waiting_bytes < self.bound_bytes
+            and state.features.has(Feature.RELOCATION)
+            and state.policies.all[policy].m > 0
+            and settings_for(state, row).dedup == OFF
+        )
 
     def note(self, inode: int, added_bytes: int) -> None:
         """A file has more inline data, or less. If all of it is replaced, the file counts as new."""

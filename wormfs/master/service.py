@@ -61,6 +61,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations import attributes, content, delegated, names, saving_space, sessions
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.methods import METHODS, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
@@ -129,6 +130,7 @@ class MasterService:
             queues,
             self.formats,
             numbers,
+            self.inline,
         )
         self._order = DelegatedOrder(self._admission, queues, self._exclusive)
         self.share_keys = ShareKeyService(
@@ -173,6 +175,7 @@ class MasterService:
             machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats, self._unpaid
         )
         self._make_plain = self._requests.handler(names.MAKE_NODE)
+        self._open_plain = self._requests.handler(content.OPEN_FILE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
         self._take_lease = self._requests.handler(content.ACQUIRE_WRITE_LEASE)
         self._replace = self._requests.handler(content.REPLACE_STRIPE)
@@ -201,6 +204,7 @@ class MasterService:
             attributes.GET_XATTR: self.figures.getting(self._requests.handler(attributes.GET_XATTR)),
             attributes.SET_XATTR: self.figures.setting(self._requests.handler(attributes.SET_XATTR)),
             sessions.SYNC: self._sync,
+            content.OPEN_FILE: self._open_file,
             content.COMMIT_WRITE: self._commit,
             content.CLOSE_FILES: self._close_files,
             content.ALLOCATE_STRIPES: self._allocate,
@@ -325,6 +329,8 @@ class MasterService:
             self.quotas.add_reservation(session, reply)
             if request.unnamed:
                 self._pack_writers.offer(reply)
+            else:
+                self._offer_buffer(reply)
             return reply
         # The file existed before, or this is a retry: get its write lease and its newest map first.
         query = metadata_pb2.AcquireWriteLeaseRequest(caller=request.caller, inode=inode)
@@ -333,6 +339,21 @@ class MasterService:
         reply = await self._take_lease(context, query, data)
         reply.created = created
         return reply
+
+    async def _open_file(
+        self, context: RequestContext, request: metadata_pb2.OpenFileRequest, data: DataBuffer | None
+    ) -> metadata_pb2.FileMapReply:
+        reply: metadata_pb2.FileMapReply = await self._open_plain(context, request, data)
+        if reply.write_lease and not reply.attributes.allocated_bytes:
+            self._offer_buffer(reply)
+        return reply
+
+    def _offer_buffer(self, reply: metadata_pb2.FileMapReply) -> None:
+        def takes_saves(state: SqliteState) -> bool:
+            row = state.inodes.get(reply.attributes.inode)
+            return row is not None and self.inline.takes_saves(state, row, row.policy)
+
+        reply.buffers_saves = self._machine.read(takes_saves)
 
     async def _commit(
         self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None

@@ -2,6 +2,7 @@
 
 import os
 from contextlib import asynccontextmanager, nullcontext
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -15,10 +16,13 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.client.master.peers import PeerTable
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.events import NewFormatUsed
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
 from wormfs.core.placement.policies import decide_set_policy
+from wormfs.core.state import Decision
 from wormfs.core.types import Policy
-from wormfs.master import delegated_queue
+from wormfs.master import delegated_queue, inline_buffer
+from wormfs.workers import inline_drain
 
 pytestmark = pytest.mark.timeout(60)
 PHOTO_BYTES = 150_000
@@ -351,32 +355,90 @@ def let_disks_spin(monkeypatch, spin):
     monkeypatch.setattr(PeerTable, "spinning_disks", property(lambda _: spin * [1], lambda *_: None), False)
 
 
+async def opened_for_save(world, way):
+    if way == "delegated":
+        return (await world.one.create(world.folder, b"saved", 0o644, 0, 0, os.O_WRONLY))[1]
+    await world.node.master.admit_to_names()  # as after a pause: the mount holds no directory
+    _, handle = await world.other.create(world.folder, b"saved", 0o644, 0, 0, os.O_WRONLY)
+    if way == "new":
+        return handle
+    await world.other.write(handle, 0, b"old")
+    await world.other.release(handle)
+    return await world.other.open(handle.inode, os.O_WRONLY | os.O_TRUNC)
+
+
+async def save(world, way, size_bytes, *, beside_stream=False):
+    fs, handle = world.one if way == "delegated" else world.other, await opened_for_save(world, way)
+    data = world.files[handle.inode] = world.random.randbytes(size_bytes)
+    await fs.write(handle, 0, data)
+    async with fs.stripe_writer.window if beside_stream else nullcontext():
+        await fs.fsync(handle)
+    assert world.row(handle.inode).size_bytes == size_bytes
+    assert (fs.caches.holdings.row(handle.inode) is not None) == (way == "delegated")
+    await fs.release(handle)
+    return handle.inode
+
+
+@pytest.mark.parametrize("way", ["delegated", "new", "truncated"])
 @pytest.mark.parametrize(
-    ("cause", "size_bytes", "how", "packed"),
+    ("cause", "size_bytes", "how", "is_inline"),
     [
-        ("disks", 256 << 10, {}, 0),
-        ("disks", 100_000, {"encrypted": True}, 0),
-        ("disks", (256 << 10) + 1, {}, 1),
-        ("disks", 100_000, {"m": 0}, 1),
-        ("stream", 100_000, {}, 0),
-        ("", 100_000, {}, 1),
+        ("disks", 256 << 10, {}, True),
+        ("disks", 256 << 10, {"encrypted": True}, True),
+        ("disks", (256 << 10) + 1, {}, False),
+        ("disks", 100_000, {"m": 0}, False),
+        ("disks", 100_000, {"dedup": "on"}, False),
+        ("stream", 100_000, {}, True),
+        ("", 100_000, {}, False),
     ],
     ids=str,
 )
-async def test_a_synced_file_waits_for_no_slow_pack(tmp_path, monkeypatch, cause, size_bytes, how, packed):
+async def test_a_synced_save_waits_for_no_slow_disk(
+    tmp_path, monkeypatch, way, cause, size_bytes, how, is_inline
+):
     let_disks_spin(monkeypatch, cause == "disks")
     async with mounted(tmp_path, **how) as world:
-        _, handle = await world.one.create(world.folder, b"saved", 0o644, 0, 0, os.O_WRONLY)
-        data = world.files[handle.inode] = world.random.randbytes(size_bytes)
-        await world.one.write(handle, 0, data)
-        async with world.one.stripe_writer.window if cause == "stream" else nullcontext():
-            await world.one.fsync(handle)
-        assert (world.packs[1], bool(chunk_files(tmp_path))) == (packed, packed)
-        assert world.row(handle.inode).size_bytes == size_bytes
-        await world.one.release(handle)
-        await photos(world, 2)
-        await world.one.sync()
-        assert world.packs[1] == packed + 2
+        world.drain.watch()
+        inode = await save(world, way, size_bytes, beside_stream=cause == "stream")
+        assert bool(chunk_files(tmp_path)) != is_inline
+        assert (world.node.master.inline.waiting_bytes > size_bytes) == is_inline
+        await world.check()
+        monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 0)
+        await world.closed()
+        await world.drain.look(0)
+        assert world.stripe_ids(inode)
+        await world.check()
+
+
+@pytest.mark.parametrize("way", ["delegated", "new"])
+@pytest.mark.parametrize("why", ["the drain is off", "the upgrade is not finalized"])
+async def test_a_synced_save_stays_out_of_a_buffer_that_nothing_drains(
+    tmp_path, monkeypatch, request, way, why
+):
+    let_disks_spin(monkeypatch, True)
+    if why == "the drain is off":
+        monkeypatch.setattr(inline_buffer, "INLINE_BUFFER_DEFAULT_BYTES", 0)
+    else:
+        request.getfixturevalue("formed_by_older_release")
+    async with mounted(tmp_path) as world:
+        world.node.machine.change(lambda _: Decision((NewFormatUsed(),)))
+        assert world.stripe_ids(await save(world, way, 100_000))
+        await world.check()
+
+
+async def test_a_save_whose_commit_has_failed_is_written_on(tmp_path, monkeypatch):
+    let_disks_spin(monkeypatch, True)
+    async with mounted(tmp_path) as world:
+        fs, handle = world.other, await opened_for_save(world, "new")
+        data = world.files[handle.inode] = world.random.randbytes(600_000)
+        await fs.write(handle, 0, data[:200_000])
+        with monkeypatch.context() as patch:
+            patch.setattr(fs.commits, "send", AsyncMock(side_effect=NoSpaceError("etcd is full")))
+            with pytest.raises(NoSpaceError):
+                await fs.fsync(handle)
+        await fs.write(handle, 200_000, data[200_000:])
+        await fs.fsync(handle)
+        await fs.release(handle)
         await world.check()
 
 

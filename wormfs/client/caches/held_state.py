@@ -60,6 +60,7 @@ class HeldDirectory:
     quota: int = 0  # the nearest directory with a quota, or 0
     packs: PackKind | None = None  # for its new files; None: they go into no pack
     bounds: tuple[bytes, ...] = ()
+    buffers_saves: bool = False  # for its new files, as in InodeState
 
     @property
     def is_whole(self) -> bool:

@@ -24,8 +24,10 @@ from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.journal.records import Record
 from wormfs.client.master.pack_files import PackKind
+from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import Session
 from wormfs.client.options import ClientOptions
+from wormfs.core.content.packs import save_max_bytes
 from wormfs.core.errors import (
     NoSpaceError,
     NotSupportedError,
@@ -62,6 +64,7 @@ class FileWriter:
         commits: Commits,
         reader: FileReader,
         session: Session,
+        peers: PeerTable,
         pool: BytesPool,
         nursery: trio.Nursery,
         options: ClientOptions,
@@ -70,6 +73,7 @@ class FileWriter:
         self._commits = commits
         self._reader = reader
         self._session = session
+        self._peers = peers
         self._pool = pool
         self._nursery = nursery
         self._options = options
@@ -403,7 +407,7 @@ class FileWriter:
 
     async def flush(self, state: InodeState) -> None:
         """Commit all dirty bytes, under the lock. Raises the first error; failed bytes stay dirty."""
-        if self._is_small_change(state):
+        if self._is_small_change(state) or (state.wants_sync and self.prepare_save(state)):
             await self._flush_small(state, [*state.dirty])
             self._clean(state)
             return
@@ -447,6 +451,20 @@ class FileWriter:
             and len(dirty.pieces) + len(extents) <= PIECES_MAX
             and state.has_map(index)
         )
+
+    def prepare_save(self, state: InodeState) -> bool:
+        """True: a synced file goes into the write buffer, and its dirty pieces are fit for extents now.
+
+        It does if a stripe or a pack would wait for a spinning disk, or behind a stream.
+        """
+        if not state.buffers_saves or state.size_bytes > save_max_bytes(state.stripe_size_bytes):
+            return False
+        if not (self._peers.spinning_disks or self._slots.is_used) or not state.is_all_new:
+            return False
+        state.version += 1  # reads under way may have the buffer
+        if (buffer := state.dirty[0].into_short_pieces()) is not None:
+            self._pool.release(buffer)
+        return True
 
     async def _flush_small(self, state: InodeState, indexes: list[int]) -> None:
         """Commit these dirty stripes as extents. After an error they are dirty again."""

@@ -90,6 +90,7 @@ class InodeState:
 
     __slots__ = (
         "attributes",
+        "buffers_saves",
         "dirty",
         "extents",
         "failed_s",
@@ -141,6 +142,7 @@ class InodeState:
         self.unanswered: dict[int, int] = {}
         self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
         self.upload_kind: PackKind | None = None  # the same, if it has no name: requests/upload_packs.py
+        self.buffers_saves = False  # the master's write buffer takes a synced save of the whole file
         self.version = 0
         self.map_version = 0
         self.wants_sync = False  # an fsync holds the lock, and waits for one small commit
@@ -159,6 +161,14 @@ class InodeState:
     def has_dirty(self) -> bool:
         """Whether bytes wait to be committed."""
         return bool(self.dirty or self.storing)
+
+    @property
+    def is_all_new(self) -> bool:
+        """Whether the file has no committed bytes, and the dirty ones of its first stripe fill it."""
+        dirty = self.dirty.get(0)
+        if dirty is None or self.storing or self.attributes.allocated_bytes:
+            return False
+        return dirty.covers(0, self.size_bytes)
 
     @property
     def scattered_bytes(self) -> int:

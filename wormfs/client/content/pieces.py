@@ -61,6 +61,11 @@ def overlay(pieces: Sequence[Piece], new: Piece) -> list[Piece]:
     return [*pieces[:first], *laid, *pieces[end:]]
 
 
+def pieces_of(data: bytes) -> list[Piece]:
+    """The first bytes of a stripe, in pieces that are short enough for extents."""
+    return [Piece(at, data[at : at + INLINE_MAX_BYTES]) for at in range(0, len(data), INLINE_MAX_BYTES)]
+
+
 def total_bytes(pieces: Sequence[Piece]) -> int:
     """Bytes in all pieces."""
     return sum(map(len, map(_DATA, pieces)))
@@ -141,6 +146,12 @@ class DirtyStripe:
         self.pieces = []
         self._piece_bytes = 0
 
+    def into_short_pieces(self) -> bytearray | None:
+        """Move the bytes, which begin at 0 and have no gap, into `pieces_of`. Returns the former buffer."""
+        buffer, data = self.buffer, self.joined()
+        self.buffer, self.ranges, self.pieces, self._piece_bytes = None, [], pieces_of(data), len(data)
+        return buffer
+
     def write(self, start_bytes: int, data: Buffer) -> None:
         """Lay `data` over what is here."""
         end = start_bytes + len(data)
@@ -182,6 +193,10 @@ class DirtyStripe:
             view = memoryview(self.buffer)
             for low, high in self.ranges:
                 yield low, view[low:high]
+
+    def joined(self) -> bytes:
+        """All dirty bytes, without their gaps."""
+        return b"".join([span for _, span in self.spans()])
 
     def held_ranges(self) -> list[tuple[int, int]]:
         """Every dirty range as (start, end), in order."""

@@ -200,6 +200,7 @@ class Grants:
                 reply.policy_number, share, policy.k, policy.stripe_size_bytes, reply.compress, policy.m > 0
             )
             held = HeldDirectory(reply.policy_number, {}, reply.quota, kind if reply.takes_packs else None)
+            held.buffers_saves = reply.buffers_saves
             if known := state.directories.get(inode):
                 held = replace(held, names=known.names, bounds=known.bounds)
             held.add_page(reply.after, reply.last or NAMES_END, entries)

@@ -21,7 +21,7 @@ from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
-from wormfs.client.content.pieces import DirtyStripe, Piece
+from wormfs.client.content.pieces import DirtyStripe, Piece, pieces_of
 from wormfs.client.delegated.grants import Grants
 from wormfs.client.delegated.packs import PackStore
 from wormfs.client.leases.lost_changes import LostChanges
@@ -49,14 +49,6 @@ from wormfs.rpc.v1 import metadata_pb2
 
 T = TypeVar("T")
 _PIECES_MAX = 64
-
-
-def _joined(dirty: DirtyStripe) -> bytes:
-    return b"".join([span for _, span in dirty.spans()])
-
-
-def _pieces_of(data: bytes) -> list[Piece]:
-    return [Piece(at, data[at : at + INLINE_MAX_BYTES]) for at in range(0, len(data), INLINE_MAX_BYTES)]
 
 
 class DelegatedOperations:
@@ -202,7 +194,7 @@ class DelegatedOperations:
     def _open_empty(self, row: Inode, directory: HeldDirectory, flags: int) -> Handle:
         state = self._states[row.inode] = InodeState(attributes_message(row))
         state.pages.add(0)
-        state.pack_kind = directory.packs
+        state.pack_kind, state.buffers_saves = directory.packs, directory.buffers_saves
         state.leases.opened()
         state.leases.write_granted()
         if self._reservations.are_needed:
@@ -280,11 +272,9 @@ class DelegatedOperations:
             return None
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
-        pieces, file = dirty.pieces, None
-        if kind := self._pack_kind(state, dirty, now_s):
-            file = PackFile(kind, row.inode, _joined(dirty), now_s)
-            file.is_tried = synced and self._packs.is_log_faster(file)
-            pieces = _pieces_of(file.data)
+        kind = None if synced and self._writer.prepare_save(state) else self._pack_kind(state, dirty, now_s)
+        file = None if kind is None else PackFile(kind, row.inode, dirty.joined(), now_s)
+        pieces = dirty.pieces if file is None else pieces_of(file.data)
         commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)
         if not self._send([row.inode], self._now_ns(), commands, file):
             return None
@@ -384,10 +374,10 @@ class DelegatedOperations:
         head = {"inode": state.inode, "size_bytes": state.size_bytes - tail_bytes, "mtime_ns": mtime_ns}
         commands = [{"commit_write": head | {"stripes": stripes}}]
         if tail_bytes:
-            data = _joined(state.dirty[count])
+            data = state.dirty[count].joined()
             if tail_bytes >= FILE_MIN_BYTES:
                 file = PackFile(kind, state.inode, data, now_s, is_tail=True)
-            commands += self._inline_commands(state, count, _pieces_of(data), for_pack=file is not None)
+            commands += self._inline_commands(state, count, pieces_of(data), for_pack=file is not None)
         long_file = LongFile(state.inode, stripes, deferrals, now_s)
         if not self._send([state.inode], self._now_ns(), commands, file, long_file):
             return None

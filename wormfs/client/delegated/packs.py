@@ -10,9 +10,7 @@ from math import inf
 import trio
 
 from wormfs.client.content.pack_builder import PackBuilder
-from wormfs.client.content.window import Window
 from wormfs.client.master.pack_files import PackFile
-from wormfs.client.master.peers import PeerTable
 from wormfs.core.errors import WormError
 from wormfs.core.limits import PACK_WAIT_S
 from wormfs.core.wording import counted
@@ -20,7 +18,6 @@ from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
 
-SYNCED_INLINE_MAX_BYTES = 256 << 10
 STORE_S = PACK_WAIT_S - 0.5
 PAUSE_S = 30.0
 """After a pack has failed, files get their own stripes for so long: then `close` reports what is wrong."""
@@ -29,22 +26,14 @@ PAUSE_S = 30.0
 class PackStore:
     """Implements PackWriter of client/master/delegated_commands.py."""
 
-    def __init__(self, builder: PackBuilder, peers: PeerTable, window: Window, *, wanted: bool) -> None:
+    def __init__(self, builder: PackBuilder, *, wanted: bool) -> None:
         self._builder = builder
-        self._peers = peers
-        self._window = window
         self._from_s = -inf if wanted else inf
 
     @property
     def are_written(self) -> bool:
         """Whether files that are closed now should go into packs."""
         return trio.current_time() >= self._from_s
-
-    def is_log_faster(self, file: PackFile) -> bool:
-        """Whether a synced file goes into the write buffer: its pack would wait for a disk, or a stream."""
-        if len(file.data) > SYNCED_INLINE_MAX_BYTES or not file.kind.has_parity:  # the drain would leave it
-            return False
-        return bool(self._peers.spinning_disks) or self._window.is_used
 
     async def write(self, packs: Sequence[Sequence[PackFile]]) -> None:
         """Write these packs side by side, and note the result in their files."""

@@ -77,6 +77,7 @@ class OpenInodes:
             state = self.states[inode] = InodeState(attributes)
             state.gate.returning = self.returns.returning(inode)
         state.leases.opened()
+        state.buffers_saves |= reply.message.buffers_saves
         self._maps.adopt(state, reply)
         recalled = (
             state.leases.recalls

@@ -65,7 +65,7 @@ class PackFile:
     inode: int
     data: bytes
     since_s: float
-    is_tried: bool = False  # its pack is written, has failed, or is not wanted
+    is_tried: bool = False  # its pack is written, or has failed
     stripe: types_pb2.Stripe | None = None  # the pack
     offset_bytes: int = 0
     is_tail: bool = False  # `data` follows the file's own stripes

@@ -35,12 +35,9 @@ def _offered_kind(reply: metadata_pb2.FileMapReply) -> PackKind | None:
 
 def _fits(state: InodeState) -> bool:
     """Whether all bytes of a file are dirty, and are its first ones."""
-    dirty = state.dirty.get(0)
-    if dirty is None or state.kernel_attributes is not None or not state.leases.can_write:
+    if state.kernel_attributes is not None or not state.leases.can_write or state.unanswered:
         return False
-    if state.storing or state.unanswered or state.attributes.allocated_bytes:
-        return False
-    return state.size_bytes <= file_max_bytes(state.stripe_size_bytes) and dirty.covers(0, state.size_bytes)
+    return state.size_bytes <= file_max_bytes(state.stripe_size_bytes) and state.is_all_new
 
 
 class UploadPacks:

@@ -30,7 +30,7 @@ from wormfs.core.model.patches import (
     page_of,
     unpack,
 )
-from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
+from wormfs.core.model.records import Extent, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.stripe_notes import Pack
 from wormfs.core.namespace.space_settings import OFF, settings_for
 from wormfs.core.placement.new_stripes import DiskView, new_k
@@ -70,6 +70,21 @@ def has_space(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: in
 def file_max_bytes(stripe_size_bytes: int) -> int:
     """The longest file that a pack takes: it leaves space for another one."""
     return min(MOUNT_PACKED_MAX_BYTES, stripe_size_bytes // 2)
+
+
+def save_max_bytes(stripe_size_bytes: int) -> int:
+    """The longest file that one synced commit may put into the write buffer as a whole."""
+    return min(FILE_MAX_BYTES, file_max_bytes(stripe_size_bytes))
+
+
+def is_save(row: Inode, extents: Sequence[Extent]) -> bool:
+    """Whether the extents of a commit are all bytes of such a file."""
+    end_bytes = 0
+    for offset_bytes, data, _ in extents:
+        if offset_bytes != end_bytes:
+            return False
+        end_bytes += len(data)
+    return row.size_bytes <= end_bytes <= save_max_bytes(row.stripe_size_bytes)
 
 
 def fits(view: StateView, row: Inode) -> bool:

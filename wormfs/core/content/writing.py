@@ -11,6 +11,7 @@ from wormfs.core.events import (
     FileTruncated,
     FileWritten,
     HolePunched,
+    LongFileInlined,
     NewerProgramNeeded,
     NewFormatUsed,
     OrphanFreed,
@@ -76,8 +77,12 @@ def decide_commit_write(
     patches: tuple[RangePatches, ...] = (),
     size_bytes: int = 0,
     mtime_ns: int = 0,
+    is_long_save: bool = False,
 ) -> Decision:
-    """Switch a file over to new stripes and extents, or to an overlay, atomically. The size only grows."""
+    """Switch a file over to new stripes and extents, or to an overlay, atomically. The size only grows.
+
+    `is_long_save`: the extents may exceed INLINE_MAX_BYTES (`is_save` in packs.py).
+    """
     row = existing_inode(view, inode)
     check_content(row)
     if row.flags:
@@ -103,10 +108,12 @@ def decide_commit_write(
         raise InvalidError(f"inode {inode}: data up to {end} in a file of {size} bytes")
     mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns
     event = FileWritten(inode, complete, laid, size, mtime_ns, patches)
-    change = plan_write(view, row, event, at, limited=True)
+    change = plan_write(view, row, event, at, limited=not is_long_save)
     events: tuple[Event, ...] = (event,)
     if patches:
         events = (NewFormatUsed(), event)
+    elif is_long_save:
+        events = (LongFileInlined(), event)
     elif change.scattered or (complete and any(stripe.holes for stripe in complete)):
         events = (NewerProgramNeeded(), event)
     return Decision(events, change.inode, (Touch(inode, (), True, True),), change=change)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from wormfs.core.auth.access import Permission
 from wormfs.core.content.copying import decide_copy
 from wormfs.core.content.mount_packs import decide_own_pack
-from wormfs.core.content.packs import PACK_INDEX
+from wormfs.core.content.packs import PACK_INDEX, is_save
 from wormfs.core.content.writing import (
     WrittenStripe,
     decide_commit_write,
@@ -18,7 +18,7 @@ from wormfs.core.content.writing import (
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import RangeCopied
 from wormfs.core.layout.owners import owners_of
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
 from wormfs.core.model.patches import PACK_NUMBER, PATCH_BYTES, newest
 from wormfs.core.namespace.changes import check_content, existing_inode
@@ -145,6 +145,8 @@ def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) 
 
 def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, session_id: int) -> Decision:
     """Decide a commit that names no pack. A delegated one has no caller of its own."""
+    extents = extent_records(request.extents[:])
+    is_long = bool(extents) and not extents[0].offset_bytes and request.size_bytes > INLINE_MAX_BYTES
     return decide_commit_write(
         state,
         at,
@@ -152,9 +154,10 @@ def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, s
         inode=request.inode,
         stripes=list(map(written_stripe, request.stripes[:])),
         patches=patch_records(request.patches),
-        extents=extent_records(request.extents[:]),
+        extents=extents,
         size_bytes=request.size_bytes,
         mtime_ns=request.mtime_ns,
+        is_long_save=is_long and is_save(existing_inode(state, request.inode), extents),
     )
 
 

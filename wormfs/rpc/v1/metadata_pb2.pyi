@@ -380,7 +380,7 @@ class GetFileMapRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ...) -> None: ...
 
 class FileMapReply(_message.Message):
-    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent", "packs")
+    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent", "packs", "buffers_saves")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -393,6 +393,7 @@ class FileMapReply(_message.Message):
     CREATED_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     PACKS_FIELD_NUMBER: _ClassVar[int]
+    BUFFERS_SAVES_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     first_index: int
     count: int
@@ -405,7 +406,8 @@ class FileMapReply(_message.Message):
     created: bool
     parent: _types_pb2.Attributes
     packs: PackOffer
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., packs: _Optional[_Union[PackOffer, _Mapping]] = ...) -> None: ...
+    buffers_saves: bool
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., packs: _Optional[_Union[PackOffer, _Mapping]] = ..., buffers_saves: _Optional[bool] = ...) -> None: ...
 
 class PackOffer(_message.Message):
     __slots__ = ("policy", "k", "has_parity", "compress")
@@ -836,7 +838,7 @@ class WantedPage(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., after: _Optional[bytes] = ..., last: _Optional[bytes] = ..., names_max: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveReply(_message.Message):
-    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress", "number_grant", "after", "last", "is_large")
+    __slots__ = ("directory", "entries", "policy_number", "policy", "share_root", "quota", "limited_uids", "first_number", "end_number", "sequence", "time_ns", "more", "takes_packs", "compress", "number_grant", "after", "last", "is_large", "buffers_saves")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     POLICY_NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -855,6 +857,7 @@ class TakeExclusiveReply(_message.Message):
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
     IS_LARGE_FIELD_NUMBER: _ClassVar[int]
+    BUFFERS_SAVES_FIELD_NUMBER: _ClassVar[int]
     directory: _types_pb2.Attributes
     entries: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.DirEntry]
     policy_number: int
@@ -873,7 +876,8 @@ class TakeExclusiveReply(_message.Message):
     after: bytes
     last: bytes
     is_large: bool
-    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ..., number_grant: _Optional[_Union[NumberGrant, _Mapping]] = ..., after: _Optional[bytes] = ..., last: _Optional[bytes] = ..., is_large: _Optional[bool] = ...) -> None: ...
+    buffers_saves: bool
+    def __init__(self, directory: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., entries: _Optional[_Iterable[_Union[_filesystem_pb2.DirEntry, _Mapping]]] = ..., policy_number: _Optional[int] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., share_root: _Optional[int] = ..., quota: _Optional[int] = ..., limited_uids: _Optional[_Iterable[int]] = ..., first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., sequence: _Optional[int] = ..., time_ns: _Optional[int] = ..., more: _Optional[_Iterable[_Union[TakeExclusiveReply, _Mapping]]] = ..., takes_packs: _Optional[bool] = ..., compress: _Optional[bool] = ..., number_grant: _Optional[_Union[NumberGrant, _Mapping]] = ..., after: _Optional[bytes] = ..., last: _Optional[bytes] = ..., is_large: _Optional[bool] = ..., buffers_saves: _Optional[bool] = ...) -> None: ...
 
 class NumberGrant(_message.Message):
     __slots__ = ("first_number", "end_number", "first_operation", "mac")
