@@ -309,14 +309,13 @@ class MountOperations(pyfuse3.Operations):
     @answers_errno
     async def open(self, inode: int, flags: int, ctx: RequestContext) -> FileInfo:
         """Open an inode; O_TRUNC and O_APPEND are passed on."""
-        loses_set_id = ctx.uid != 0 and flags & os.O_ACCMODE != os.O_RDONLY
         with self._changing(*((inode,) if flags & os.O_TRUNC else ())):
             if flags & os.O_TRUNC:
                 await take_set_id(self._filesystem, inode, ctx)
             handle = await self._filesystem.open(inode, flags)
         await self.sizes.prepare_open(inode)
         await self._close_unheard(handle)
-        return self._opened(OpenFile(handle, loses_set_id))
+        return self._opened(OpenFile.opened_by(ctx.uid, handle))
 
     @answers_errno
     async def create(
@@ -335,7 +334,7 @@ class MountOperations(pyfuse3.Operations):
                 await self._filesystem.release(handle)
                 raise
             await self._close_unheard(handle)
-            return self._opened(OpenFile(handle, ctx.uid != 0)), self._given(entry)
+            return self._opened(OpenFile.opened_by(ctx.uid, handle)), self._given(entry)
 
     @answers_errno
     async def read(self, fh: int, off: int, size: int) -> bytes:

@@ -99,7 +99,7 @@ class QuickAnswers:
         handle = self._filesystem.known_open(inode, *_OPEN_IN.unpack_from(body))
         if handle is None:
             return None
-        opened = OpenFile(handle, take_set_id=handle.writable and native.requests.asker()[1] != 0)
+        opened = OpenFile.opened_by(native.requests.asker()[1], handle)
         flags = _KEEP_CACHE if self._keeps_cache(opened) else 0
         return OPEN_OUT.pack(self._files.add(opened), flags, 0)
 

@@ -94,7 +94,7 @@ class QuickChanges:
         handle = self._own.create(inode, body[_CREATE_IN.size : -1], mode, uid, gid, flags, umask)
         if handle is None:
             return None
-        opened = OpenFile(handle, take_set_id=uid != 0)
+        opened = OpenFile.opened_by(uid, handle)
         self._operations.keeps_cache(opened)
         row = self._filesystem.caches.holdings.row(handle.inode)
         return self._named(inode, row, self._tables.files.add(opened))

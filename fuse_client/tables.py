@@ -161,6 +161,11 @@ class OpenFile:
     slot: int = 0  # in the journal
     later_slots = ()
 
+    @classmethod
+    def opened_by(cls, uid: int, handle: Handle) -> "OpenFile":
+        """A file that this user has just opened."""
+        return cls(handle, take_set_id=handle.writable and uid != 0)
+
     def keep_in(self, journal: Journal, number: int) -> None:
         """Add the file to the journal."""
         handle = self.handle
