@@ -126,12 +126,9 @@ class OpenInodes:
         self.reports.closed(state, may_linger=is_log and is_sound)
         if not state.leases.open_count:
             state.reserved_bytes = 0
-            self._drop_kept_lease(state)
-
-    def _drop_kept_lease(self, state: InodeState) -> None:
-        if state.kept_lease is not None:
-            state.kept_lease.drop()
-            state.kept_lease = None
+            if state.kept_lease is not None:  # only an open file has one
+                state.kept_lease.drop()
+                state.kept_lease = None
 
     def let_go_if_unused(self, state: InodeState) -> None:
         """Drop the state if the file is closed and nothing waits for it."""
@@ -149,7 +146,6 @@ class OpenInodes:
         self._writer.let_go(state)
         self._reader.drop(inode)
         del self.states[inode]
-        self._drop_kept_lease(state)
         if state.lost is not None:
             self.unreported.discard(inode)
 
