@@ -13,7 +13,6 @@ from tests.waiting import until
 from wormfs.client.content import shared_packs
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
-from wormfs.client.requests import upload_packs
 from wormfs.client.user_filesystem import UserFileSystem
 from wormfs.core.auth.permissions import User
 from wormfs.core.content.packs import FILES_MIN
@@ -98,7 +97,7 @@ async def new_bucket(tmp_path, monkeypatch):
 def patient(monkeypatch):
     monkeypatch.setattr(shared_packs, "GATHER_S", 3600)
     monkeypatch.setattr(shared_packs, "CROWDED_S", 3600)
-    monkeypatch.setattr(upload_packs, "RECENT_S", 3600)
+    monkeypatch.setattr(shared_packs, "EXPECTED_S", 3600)
 
 
 async def test_sequential_puts_never_wait_and_concurrent_ones_share_a_pack(tmp_path, monkeypatch, patient):
@@ -227,7 +226,7 @@ async def test_a_lone_upload_waits_for_no_pack(tmp_path, monkeypatch, patient, o
                 await other.aclose()
         lone = await written_upload(world, fs, ROOT_INODE, 3000)
         if others == "are old":
-            monkeypatch.setattr(upload_packs, "RECENT_S", 0)
+            monkeypatch.setattr(shared_packs, "EXPECTED_S", 0)
         await lone.publish()
         assert world.packs == (0, 0)
 

@@ -7,6 +7,7 @@ writer never waits for others.
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from itertools import takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -34,6 +35,8 @@ GATHER_S = 0.05
 """The first file of a pack waits at most so long for others."""
 CROWDED_S = 0.25
 """Small files wait for others for so long after there were enough of them for a pack."""
+EXPECTED_S = 1.0
+"""An upload is expected to share a pack for so long after it began. Older ones are long, or slow."""
 ENOUGH_BYTES = 1 << 20
 """A pack of this length does not wait for the one before."""
 PAUSE_S = 30.0
@@ -75,9 +78,24 @@ class SharedPacks:
         self._filling: dict[PackKind, _Batch] = {}
         self._changed = trio.lowlevel.ParkingLot()
         self._small = 0  # files under way that go into a pack only with others
+        self._expected: dict[int, float] = {}  # when uploads began, by inode; the oldest first
         self._arriving = 0  # files that are finding out their kind
         self._writing = 0
         self._crowded_until_s = self._paused_until_s = -inf
+
+    def expect(self, inode: int) -> None:
+        """An upload has begun. It counts as under way: inline commits are so quick that few overlap."""
+        self._forget_old()
+        self._expected[inode] = trio.current_time()
+
+    def forget(self, inode: int) -> None:
+        """An upload is flushed or closed."""
+        self._expected.pop(inode, None)
+
+    def _forget_old(self) -> None:
+        since_s = trio.current_time() - EXPECTED_S
+        for inode in list(takewhile(lambda each: self._expected[each] <= since_s, self._expected)):
+            del self._expected[inode]
 
     async def store(
         self,
@@ -88,22 +106,20 @@ class SharedPacks:
         *,
         alone: bool = False,
         only_shared: bool = False,
-        expects_more: bool = False,
     ) -> None:
         """Put a file into a pack if that pays, and commit it. `inode`, `data`: as for PackBuilder.write.
 
         `commit(None)` must store the file in another way; it also follows if the master refuses the place.
-        `alone`: the master takes no pack with several files. `only_shared`: also a file that is too long for
-        the metadata goes into a pack only with others. `expects_more`: enough files for a pack are about to
-        arrive. Raises what `commit` and PackBuilder raise.
+        `alone`: the master takes no pack with several files. `only_shared`: it is an upload, and goes into
+        a pack only with others, even if it is too long for the metadata.
+        Raises what `commit` and PackBuilder raise.
         """
         is_long = len(data) > INLINE_MAX_BYTES and not only_shared
         is_small = not is_long and len(data) >= FILE_MIN_BYTES
-        self._count(is_small)
+        self._forget_old()
+        self._count(is_small, len(self._expected) if only_shared else 0)
         try:
-            now_s = trio.current_time()
-            has_others = expects_more or now_s < self._crowded_until_s
-            is_crowded = is_small and has_others and self._paused_until_s <= now_s
+            is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
             kind = await self._kind(find_kind) if is_crowded or is_long else None
             # A pack without parity is less safe than the metadata.
             may_pack = kind is not None and (is_long or kind.has_parity)
@@ -113,8 +129,8 @@ class SharedPacks:
         finally:
             self._count(-is_small)
 
-    def _count(self, added: int) -> None:
-        if max(self._small, self._small + added) >= FILES_MIN:
+    def _count(self, added: int, expected: int = 0) -> None:
+        if max(self._small, self._small + added) + expected >= FILES_MIN:
             self._crowded_until_s = trio.current_time() + CROWDED_S
         self._small += added
 

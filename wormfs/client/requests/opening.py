@@ -114,7 +114,7 @@ class OpenRequests:
         reply = await self._session.command(methods.METADATA_MAKE_NODE, request)
         self._losses.made(reply.message.attributes.inode)
         handle = self._inodes.opened(reply, flags, returned)
-        self._uploads.begin(handle, reply.message)
+        self._uploads.begin(handle.state, reply.message)
         return self._inodes.entry(handle.state.attributes, reply.pushes_seen), handle
 
     async def open(self, inode: int, flags: int) -> Handle:
@@ -170,6 +170,7 @@ class OpenRequests:
             return
         handle.open = False
         self._locks.released(handle)
+        self._uploads.end(handle.state)
         handle.state.end_append(handle)
         try:
             await self._close(handle)

@@ -4,24 +4,17 @@ An upload is a file without a name that a command, REST or the library writes. I
 durable, so the packs of delegated operations do not serve it.
 """
 
-from collections import deque
 from collections.abc import Awaitable, Callable
 
-import trio
-
 from wormfs.client.content.commits import Commits
-from wormfs.client.content.entries import Handle
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.shared_packs import PackPlace, SharedPacks
 from wormfs.client.master.pack_files import PackKind
-from wormfs.core.content.packs import FILES_MAX, FILES_MIN, file_max_bytes
+from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import SessionExpiredError, StaleError
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
-
-RECENT_S = 1.0
-"""An open upload is expected to share a pack for so long. Older ones are long, or have a slow sender."""
 
 
 def _offered_kind(reply: metadata_pb2.FileMapReply) -> PackKind | None:
@@ -47,27 +40,25 @@ class UploadPacks:
         self._packs = packs
         self._commits = commits
         self._writer = writer
-        self._recent = deque[tuple[float, Handle]](maxlen=FILES_MAX)  # uploads, and when they began
 
-    def begin(self, handle: Handle, reply: metadata_pb2.FileMapReply) -> None:
+    def begin(self, state: InodeState, reply: metadata_pb2.FileMapReply) -> None:
         """Note a new upload, with the reply that has made it."""
-        handle.state.upload_kind = _offered_kind(reply)
-        if handle.state.upload_kind is not None:
-            self._forget_ended()
-            self._recent.append((trio.current_time(), handle))
+        state.upload_kind = _offered_kind(reply)
+        if state.upload_kind is not None:
+            self._packs.expect(state.inode)
 
-    def _forget_ended(self) -> None:
-        since_s = trio.current_time() - RECENT_S
-        going_on = [(at_s, handle) for at_s, handle in self._recent if handle.open and at_s > since_s]
-        self._recent.clear()
-        self._recent.extend(going_on)
+    def end(self, state: InodeState) -> None:
+        """A file is flushed or closed: no later flush puts it into a pack."""
+        state.upload_kind = None
+        self._packs.forget(state.inode)
 
     async def flush(self, state: InodeState, flush: Callable[[InodeState], Awaitable[bool | None]]) -> bool:
         """Commit the dirty bytes as a part of a pack, or else by `flush`. The caller holds the lock.
 
         True if `flush` has returned True. Raises what it raises.
         """
-        kind, state.upload_kind = state.upload_kind, None
+        kind = state.upload_kind
+        self.end(state)
         if kind is None or not _fits(state):
             return bool(await flush(state))
         result: bool | None = None
@@ -84,12 +75,7 @@ class UploadPacks:
 
         spans = [span for _, span in state.dirty[0].spans()]
         data = spans[0] if len(spans) == 1 else b"".join(spans)
-        # A commit of inline data is so quick that few flushes overlap, however many uploads there are.
-        self._forget_ended()
-        expects_more = len(self._recent) >= FILES_MIN
-        await self._packs.store(
-            data, state.inode, find_kind, commit, only_shared=True, expects_more=expects_more
-        )
+        await self._packs.store(data, state.inode, find_kind, commit, only_shared=True)
         return bool(result)
 
     async def _commit(self, state: InodeState, place: PackPlace) -> None:
