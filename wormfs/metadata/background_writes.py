@@ -13,6 +13,7 @@ import trio
 
 from wormfs.metadata.cold_pages import misses
 from wormfs.system.disk_waits import waiting_for_helper
+from wormfs.system.threads import in_own_thread
 
 _execute, _execute_many = sqlite3.Connection.execute, sqlite3.Connection.executemany
 Runner = Callable[[Callable[[], None]], None]
@@ -38,8 +39,7 @@ class BackgroundWrite:
         self._ended = ended = trio.Event()
         try:
             with trio.CancelScope(shield=True):
-                # Commands wait for this, and hung data disks may hold all threads of the default limiter.
-                await trio.to_thread.run_sync(self._finish, limiter=trio.CapacityLimiter(1))
+                await in_own_thread(self._finish)  # commands wait for this
         finally:
             self._ended = None
             ended.set()

@@ -8,12 +8,11 @@ from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
-import trio
-
 from wormfs.core.timings import BOUNDS_S, Timing
 from wormfs.metrics.process import ProcessFigures
 from wormfs.security.credentials import own
 from wormfs.system.machine import package_version
+from wormfs.system.threads import in_own_thread
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -77,10 +76,7 @@ class MetricsPage:
 
 async def new_page(figures: ProcessFigures, role: str) -> MetricsPage:
     """A page with the metrics that nodes and mounts have in common. `role`: node or mount."""
-    # With a limiter of its own: disks that hang may have all other threads.
-    await trio.to_thread.run_sync(
-        importlib.import_module, "prometheus_client", limiter=trio.CapacityLimiter(1)
-    )
+    await in_own_thread(importlib.import_module, "prometheus_client")
     page = MetricsPage()
     page.gauge("build_info", "The program of this process.", 1, version=package_version(), role=role)
     page.histogram("event_loop_lag_seconds", "How late a timer of the process fired.", figures.lag)

@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 import trio
 
 from wormfs.core.auth.access import Principal
+from wormfs.system.threads import in_own_thread
 
 GRPC_FIRST_BYTE = b"P"[0]
 """Every gRPC connection without TLS begins with the word PRI."""
@@ -74,10 +75,7 @@ def _new_name() -> str:
 async def _pass_on(source: socket.socket, target: socket.socket) -> None:
     """Pass bytes on until the source ends, then end the target."""
     try:
-        # A thread of its own: the shared ones are for disks, and this may take long.
-        await trio.to_thread.run_sync(
-            _splice, source, target, limiter=trio.CapacityLimiter(1), abandon_on_cancel=True
-        )
+        await in_own_thread(_splice, source, target, abandon_on_cancel=True)  # this may take long
     finally:
         for each in (source, target):  # also ends an abandoned thread
             with suppress(OSError):

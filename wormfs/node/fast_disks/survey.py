@@ -9,6 +9,7 @@ import trio
 
 from wormfs.core.placement.fast_disks import Speed, is_faster
 from wormfs.node.fast_disks import speed
+from wormfs.system.threads import in_own_thread
 
 ANSWER_S = 20.0
 PAUSE_MIN_S = 0.2
@@ -34,9 +35,8 @@ class Calls:
                 self._running.discard(folder)
 
         if folder not in self._running:
-            own = trio.CapacityLimiter(1)  # a wait for a thread would count as the disk's silence
-            with trio.move_on_after(ANSWER_S):
-                return await trio.to_thread.run_sync(call, abandon_on_cancel=True, limiter=own)
+            with trio.move_on_after(ANSWER_S):  # a wait for a thread would count as the disk's silence
+                return await in_own_thread(call, abandon_on_cancel=True)
         raise TimeoutError(0, "it does not answer")
 
 
