@@ -10,12 +10,13 @@ import trio
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
+from wormfs.client.content.pieces import pieces_of
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.client.master.peers import PeerTable
-from wormfs.core.errors import NoSpaceError
+from wormfs.core.errors import InvalidError, NoSpaceError
 from wormfs.core.events import NewFormatUsed
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
 from wormfs.core.placement.policies import decide_set_policy
@@ -424,6 +425,18 @@ async def test_a_synced_save_stays_out_of_a_buffer_that_nothing_drains(
         world.node.machine.change(lambda _: Decision((NewFormatUsed(),)))
         assert world.stripe_ids(await save(world, way, 100_000))
         await world.check()
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "kept"), [((256 << 10) + 1, slice(None)), (200_000, slice(0, None, 2))]
+)
+async def test_the_master_takes_only_a_whole_small_file_as_a_save(tmp_path, size_bytes, kept):
+    async with mounted(tmp_path) as world:
+        handle = await opened_for_save(world, "new")
+        pieces = [(0, piece) for piece in pieces_of(bytes(size_bytes))[kept]]
+        with pytest.raises(InvalidError, match="inline bytes over stripe 0"):
+            await world.other.commits.send_pieces(handle.state, pieces)
+        await world.other.release(handle)
 
 
 async def test_a_save_whose_commit_has_failed_is_written_on(tmp_path, monkeypatch):
