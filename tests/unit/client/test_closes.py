@@ -223,3 +223,21 @@ async def test_a_log_that_became_immutable_is_not_opened_again(log) -> None:
     await one.fs.setattr(inode, flags=IMMUTABLE)
     with pytest.raises(NotPermittedError):
         await one.fs.open(inode, os.O_WRONLY | os.O_APPEND)
+
+
+async def test_a_long_file_that_is_read_in_parts_is_opened_without_requests(log) -> None:
+    made, one, inode = log
+    async with made.mount("two") as two:
+        await two.fs.setattr(inode, size_bytes=1 << 30)
+        await one.fs.inodes.reports.wait_closes_told()
+        made.asked.clear()
+        for _ in range(10):
+            assert await content(one, inode) == b"0".ljust(1000, b"\0")
+        assert made.asked["OpenFile"] == 2
+        handle = await two.fs.open(inode, os.O_WRONLY)
+        await two.fs.write(handle, 0, b"new")
+        await two.fs.flush(handle)
+        await two.fs.release(handle)
+        assert await content(one, inode) == b"new".ljust(1000, b"\0")
+    await one.fs.inodes.reports.wait_closes_told()
+    assert (opens(made, one), one.fs.inodes.states) == ({}, {})

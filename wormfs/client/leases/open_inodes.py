@@ -28,6 +28,14 @@ def only_appends(flags: int) -> bool:
     return flags & (os.O_ACCMODE | os.O_APPEND | os.O_TRUNC) == os.O_WRONLY | os.O_APPEND
 
 
+def _comes_back(handle: Handle) -> bool:
+    """Whether the file is probably opened again at once: a log, or a long file that is read in parts."""
+    state = handle.state
+    if handle.writable:
+        return only_appends(handle.flags) and state.leases.can_write
+    return handle.keep_cache and state.size_bytes > state.stripe_size_bytes and not state.leases.can_write
+
+
 class OpenInodes:
     """The table of open and dirty inodes.
 
@@ -121,9 +129,8 @@ class OpenInodes:
     def closed(self, handle: Handle) -> None:
         """Count the end of one open. The file has no dirty data."""
         state = handle.state
-        is_sound = state.leases.can_write and state.lost is None and state.failure is None
-        is_log = self._session.owner.has_kernel and only_appends(handle.flags) and state.kernel_pages is None
-        self.reports.closed(state, may_linger=is_log and is_sound)
+        may_linger = _comes_back(handle) and self._session.owner.has_kernel and state.kernel_pages is None
+        self.reports.closed(state, may_linger=may_linger and state.lost is None and state.failure is None)
         if not state.leases.open_count:
             state.reserved_bytes = 0
             if state.kept_lease is not None:  # only an open file has one

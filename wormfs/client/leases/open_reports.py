@@ -5,8 +5,9 @@ open). The open is reported only if it lasts, so that its read lease does not ex
 never reported. Closes are reported a moment later. Before the master frees a removed file, it asks the mounts
 whether they use the file, so no unreported open loses its file.
 
-Until a close is reported, the master counts the file as open, and the write lease is valid. The state of a
-file that was appended to *lingers* for that long: the next open withdraws the close, and needs no request.
+Until a close is reported, the master counts the file as open, and its leases are valid. The state of a file
+that was appended to, or of a long one that was read again, *lingers* for that long: the next open withdraws
+the close, and needs no request.
 """
 
 import logging
