@@ -34,6 +34,7 @@ from wormfs.core.model.records import (
     Share,
     Snapshot,
     SpaceSettings,
+    StripePlace,
     Unmarked,
     WrappedKey,
 )
@@ -427,6 +428,16 @@ def _orphan_freed(state: State, event: ev.OrphanFreed, at: At) -> None:
 @_applies(ev.ChunksCollected)
 def _chunks_collected(state: State, event: ev.ChunksCollected, _at: At) -> None:
     state.garbage.delete(event.disk, event.stripe_ids)
+
+
+@_applies(ev.StripesUnchecked)
+def _stripes_unchecked(state: State, event: ev.StripesUnchecked, _at: At) -> None:
+    state.unchecked.put(map(StripePlace, event.inodes, event.indexes, event.stripe_ids))
+
+
+@_applies(ev.StripesChecked)
+def _stripes_checked(state: State, event: ev.StripesChecked, _at: At) -> None:
+    state.unchecked.delete(event.stripe_ids)
 
 
 @_applies(ev.StripeReplaced)

@@ -472,6 +472,22 @@ class ChunksCollected(Independent, Maintenance):
 
 
 @dataclass(frozen=True, slots=True)
+class StripesUnchecked(Event):
+    """These stripes are about to be committed, although their mount has not confirmed their flush."""
+
+    inodes: tuple[int, ...]
+    indexes: tuple[int, ...]
+    stripe_ids: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class StripesChecked(Independent):
+    """These stripes need no more checks: all their chunks are durable, or no file has them."""
+
+    stripe_ids: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class StripeReplaced(Event):
     """Repair wrote a stripe's bytes again: the stripe's record changes, the file does not."""
 

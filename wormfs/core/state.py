@@ -28,6 +28,7 @@ from wormfs.core.model.records import (
     SpaceSettings,
     Span,
     Stripe,
+    StripePlace,
     Unmarked,
     WrappedKey,
 )
@@ -264,6 +265,16 @@ class Garbage(GarbageView, Protocol):
 
     def delete_disk(self, disk: int) -> None:
         """Forget all chunks of a disk that left the cluster."""
+
+
+class UncheckedStripes(Protocol):
+    """Stripes of which chunks may be missing, because nobody has confirmed their flush."""
+
+    def put(self, places: Iterable[StripePlace]) -> None:
+        """Make or replace."""
+
+    def delete(self, stripe_ids: Iterable[int]) -> None:
+        """Unknown ones are ignored."""
 
 
 class SessionsView(Protocol):
@@ -779,6 +790,10 @@ class State(StateView, Protocol):
     @property
     def garbage(self) -> Garbage:
         """Chunks that no file needs."""
+
+    @property
+    def unchecked(self) -> UncheckedStripes:
+        """Stripes whose flush nobody has confirmed."""
 
     @property
     def sessions(self) -> Sessions:

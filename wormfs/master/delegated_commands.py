@@ -98,15 +98,15 @@ class DelegatedCommandService:
             await self._perform_again(context, request, reply)
             return self._with_failed(request, reply)
         through = max(request.operations, default=0)
-        unflushed = self._queues.place(
-            session, through, self._gate.packs(session, request.packs), request.failed
-        )
+        try:
+            self._queues.place(session, through, self._gate.packs(session, request.packs), request.failed)
+        except NoSpaceError as error:
+            raise UnavailableError(error.message) from error
         while not self._perform_some(session, through):
             await trio.lowlevel.checkpoint()
             await self._machine.log.admit()
             await self._machine.prepare()
             self._admission.check(session, context.connection)
-        self._queues.unflushed.check(unflushed)
         reply.sequences.extend([self._result(session, operation) for operation in request.operations])
         if not all(reply.sequences):
             raise UnavailableError(f"session {session} must send its delegated commands again")
@@ -160,8 +160,8 @@ class DelegatedCommandService:
         notes.changed_by_others = {last: changed}
         self._queues.drop(session)  # they all came again
         give_places(commands, self._gate.packs(session, request.packs))
-        self._queues.unflushed.check(replace_failed(commands, request.failed))
         try:
+            self._queues.unflushed.check(session, replace_failed(commands, request.failed))
             for command in commands:
                 sequence = self._result(session, command.operation)
                 if not sequence:

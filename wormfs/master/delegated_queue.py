@@ -21,13 +21,7 @@ from wormfs.core.limits import NUMBER_MAX, OWN_PART_MAX_BYTES, PACK_WAIT_S
 from wormfs.core.wording import counted
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.delegated_gate import DelegatedGate, weight_bytes
-from wormfs.master.unflushed_stripes import (
-    StripePlace,
-    UnflushedStripes,
-    places_of,
-    replace_failed,
-    waits_for_mount,
-)
+from wormfs.master.unflushed_stripes import UnflushedStripes, places_of, replace_failed, waits_for_mount
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -92,7 +86,7 @@ class DelegatedQueues:
         self._queues: dict[int, _Queue] = {}  # by session; none is empty
         self.sessions: Collection[int] = self._queues.keys()
         """Those with waiting commands."""
-        self.unflushed = UnflushedStripes()
+        self.unflushed = UnflushedStripes(machine)
 
     def add(self, command: metadata_pb2.OwnCommand) -> None:
         """Let a command wait. Its caller and time are final. Raises as `perform`."""
@@ -136,14 +130,13 @@ class DelegatedQueues:
         through: int,
         packs: Iterable[metadata_pb2.OwnPack],
         failed: Sequence[metadata_pb2.FailedStripe] = (),
-    ) -> list[StripePlace]:
-        """Note where the bytes of commands up to an operation lie. Returns as `replace_failed`."""
+    ) -> None:
+        """Note where the bytes of commands up to an operation lie. Raises as Machine.change."""
         if queue := self._queues.get(session):
             commands = (each.command for each in queue.waiting)
             due = list(takewhile(lambda each: each.operation <= through, commands))
             give_places(due, packs)
-            return replace_failed(due, failed)
-        return []
+            self.unflushed.check(session, replace_failed(due, failed))
 
     def perform(self, session: int, through: int = NUMBER_MAX, most: int | None = None) -> bool:
         """Perform the waiting commands up to an operation, and those behind it that need no pack or flush.
@@ -159,7 +152,7 @@ class DelegatedQueues:
         if through == NUMBER_MAX and (places := places_of(due)):
             if queue.flushed is None:
                 queue.flushed = self.unflushed.flush(due)
-            self.unflushed.check(places)
+            self.unflushed.check(session, places)
         with self._machine.together():
             for command in due:
                 self._gate.perform(command)

@@ -367,9 +367,10 @@ class MasterService:
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
             with suppress(WormError):  # the commit is done; the client's Sync gets the error
-                await self.delegated_queues.unflushed.wait_flushed(lambda each: each == request.inode)
-                await self._machine.log.wait_durable(self._machine.sequence)
-                reply.synced = True
+                # Only Sync waits for a stripe. Its replacement needs the lease that a committing mount holds.
+                if all(each.inode != request.inode for each in self.delegated_queues.unflushed.not_durable()):
+                    await self._machine.log.wait_durable(self._machine.sequence)
+                    reply.synced = True
         return reply
 
     async def _allocate(
@@ -462,8 +463,10 @@ class MasterService:
             self._admission.hear(request.session_id, context.connection)
             self._admission.check(request.session_id, context.connection)
         if held := self.leases.sessions.get(request.session_id):
-            unflushed = self.delegated_queues.unflushed
-            await unflushed.wait_flushed(lambda each: each in held.opens or each in held.reads)
+            await self.delegated_queues.unflushed.wait_durable(
+                (request.inode,) if request.HasField("inode") else held.opens,
+                lambda each: not request.inode and (each in held.opens or each in held.reads),
+            )
         await self._machine.log.wait_durable(self._machine.sequence)
         return types_pb2.Empty()
 

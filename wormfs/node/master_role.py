@@ -249,8 +249,7 @@ class MasterRole:
         nursery.start_soon(comparison.run)
         nursery.start_soon(cluster.repair.run)
         nursery.start_soon(cluster.repair.spreader.run)
-        unflushed = master.delegated_queues.unflushed
-        nursery.start_soon(StripeChecks(machine, cluster.links, cluster.repair, unflushed).run)
+        nursery.start_soon(self._check_stripes, cluster)
         self._start_saving(cluster, nursery)
         nursery.start_soon(cluster.jobs.run)
         nursery.start_soon(self._start_disk_care, cluster, nursery)
@@ -279,6 +278,11 @@ class MasterRole:
         purpose = "records enrolled machines, and retires an old CA"
         trust = Worker("trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))
         nursery.start_soon(partial(trust.run, at_once=True), self._keep_trust, HEARTBEAT_S)
+
+    async def _check_stripes(self, cluster: Cluster) -> None:
+        await cluster.master.wait_kept_entries()  # a stripe that is written anew must not come before them
+        unflushed = cluster.master.delegated_queues.unflushed
+        await StripeChecks(self._machine, cluster.links, cluster.repair, unflushed).run()
 
     async def _start_disk_care(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         await cluster.repair.comparison.settled()  # a new catalog deletes the one from before a restore

@@ -190,6 +190,9 @@ class Dedup:
             return None
 
     def _is_as_safe(self, kept: FileStripe, freed: FileStripe) -> bool:
+        unchecked = self._master.delegated_queues.unflushed.places()
+        if any(each.stripe_id == kept.stripe.stripe_id for each in unchecked):
+            return False
         disks = {*kept.stripe.disks, *freed.stripe.disks}
         unsound = {disk for disk in disks if not self._nodes.is_online(disk)} | self._nodes.drained
         return is_as_safe(kept.stripe, freed.stripe, unsound, self._nodes.node_of)

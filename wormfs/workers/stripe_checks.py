@@ -1,6 +1,7 @@
 """Flushes and checks the stripes of files whose mount died right after their close.
 
-A server that lost its power at the same moment may lack their chunks. Repair then rebuilds these.
+A server that lost its power at the same moment may lack their chunks. Repair then rebuilds these. A stripe
+without a spare chunk is written anew at once, because an fsync of its file waits for that.
 """
 
 import logging
@@ -9,22 +10,29 @@ from contextlib import suppress
 import trio
 
 from wormfs.client.content.chunk_calls import flush_chunks
-from wormfs.core.errors import WormError
+from wormfs.core.errors import NotMasterError, WormError
+from wormfs.core.model.records import FileStripe, Stripe, StripePlace
 from wormfs.core.types import ChunkKey
 from wormfs.master.links import NodeLinks
-from wormfs.master.unflushed_stripes import FLUSH_S, StripePlace, UnflushedStripes
+from wormfs.master.unflushed_stripes import Finding, UnflushedStripes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_CHECK_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, item
 from wormfs.workers.repair import Repair
 
 log = logging.getLogger(__name__)
 
+FLUSH_S = 8.0
+"""A disk that takes longer for a flush counts as failed."""
 CHECK_S = 10.0
 AGAIN_S = 5.0
 """The pause before a disk that did not answer is asked again."""
+
+
+_Answers = dict[tuple[int, int], bool]
+"""Whether a chunk is sound and durable, by its index and its disk."""
 
 
 class StripeChecks:
@@ -35,7 +43,7 @@ class StripeChecks:
         self._links = links
         self._repair = repair
         self._wanted = wanted
-        self._checked: dict[StripePlace, set[int]] = {}  # the disks that have answered
+        self._answers: dict[int, _Answers] = {}  # by stripe id
 
     async def run(self) -> None:
         """Work until cancelled or no longer master."""
@@ -47,10 +55,15 @@ class StripeChecks:
         """Do all that waits, as far as the disks answer."""
         await self._flush()
         silent: set[int] = set()
-        for place in list(self._wanted.to_check):
-            if await self._check(place, silent):
-                del self._wanted.to_check[place], self._checked[place]
+        done = []
+        for place in self._wanted.places():
+            with item(f"stripe {place.stripe_id}"):
+                if await self._check(place, silent):
+                    done.append(place.stripe_id)
             await self._flush()  # commits wait for it
+        self._wanted.remove(done)
+        for stripe_id in done:
+            self._answers.pop(stripe_id, None)
 
     async def _flush(self) -> None:
         async def flush(disk: int) -> None:
@@ -60,33 +73,63 @@ class StripeChecks:
         wanted = self._wanted
         while due := wanted.to_flush:
             disks = due.disks & {each.number for each in self._machine.cluster.disks()}
-            wanted.to_flush, wanted.flushing = None, due
+            wanted.to_flush = None
             with trio.move_on_after(FLUSH_S):
                 async with trio.open_nursery() as nursery:
                     for disk in disks:
                         nursery.start_soon(flush, disk)
-            wanted.flushing = None
             due.tried.set()
 
     async def _check(self, place: StripePlace, silent: set[int]) -> bool:
-        """False: a disk has not answered. It is added to `silent`."""
-        checked = self._checked.setdefault(place, set())
-        stripe = self._machine.content.stripe_by_id(place.inode, place.stripe_id, place.stripe_index)
-        if stripe is None:
-            return True
-        for index, disk in enumerate(stripe.disks):
-            if disk in checked or disk in silent:
-                continue
-            key = ChunkKey(place.inode, place.stripe_id, index)
-            request = chunk_pb2.CheckChunksRequest(disk=disk, chunks=[id_from(key)], verify=True)
-            try:
-                peer = self._links.of_disk(disk)
-                await flush_chunks(peer, disk, (), timeout_s=CHECK_S)
-                reply = await peer.call(CHUNKS_CHECK_CHUNKS, request, timeout_s=CHECK_S)
-            except WormError:
-                silent.add(disk)
-                continue
-            checked.add(disk)
-            if reply.message.damaged:
-                self._repair.note_damaged(disk, key, place.stripe_index)
-        return checked.issuperset(stripe.disks)
+        """True if the stripe needs no more checks. Disks that do not answer are added to `silent`."""
+        content, stripe_id = self._machine.content, place.stripe_id
+        if each := content.owner(*place):
+            answers = self._answers.setdefault(stripe_id, {})
+            async with trio.open_nursery() as nursery:
+                for chunk in enumerate(each.stripe.disks):
+                    if chunk not in answers and chunk[1] not in silent:
+                        nursery.start_soon(self._ask, place.inode, each.stripe, *chunk, silent)
+            sound, missing = (
+                self._chunks(each.stripe, is_sound=True),
+                self._chunks(each.stripe, is_sound=False),
+            )
+            if len(sound) == len(each.stripe.disks):
+                return True
+            if len(sound) == each.stripe.k and self._repair.comparison.is_settled():
+                await self._rewrite(each, sound)
+            for index in missing:
+                key = ChunkKey(place.inode, stripe_id, index)
+                self._repair.note_damaged(each.stripe.disks[index], key, place.stripe_index)
+            if len(sound) <= each.stripe.k:
+                self._wanted.note(stripe_id, Finding.LOST if len(missing) > each.stripe.m else Finding.WEAK)
+        if content.owner(*place) or content.is_allocated(stripe_id):  # then its commit may still come
+            return False
+        self._wanted.note(stripe_id, Finding.DURABLE)  # as whatever has replaced it
+        return True
+
+    def _chunks(self, stripe: Stripe, *, is_sound: bool) -> set[int]:
+        answers = self._answers[stripe.stripe_id]
+        return {index for index, disk in enumerate(stripe.disks) if answers.get((index, disk)) is is_sound}
+
+    async def _ask(self, file: int, stripe: Stripe, index: int, disk: int, silent: set[int]) -> None:
+        chunk = id_from(ChunkKey(file, stripe.stripe_id, index))
+        request = chunk_pb2.CheckChunksRequest(disk=disk, chunks=[chunk], verify=True)
+        try:
+            peer = self._links.of_disk(disk)
+            await flush_chunks(peer, disk, (), timeout_s=CHECK_S)
+            reply = await peer.call(CHUNKS_CHECK_CHUNKS, request, timeout_s=CHECK_S)
+        except WormError:
+            silent.add(disk)
+            return
+        self._answers[stripe.stripe_id][index, disk] = not reply.message.damaged
+        if len(self._chunks(stripe, is_sound=True)) >= min(stripe.k + 1, len(stripe.disks)):
+            self._wanted.note(stripe.stripe_id, Finding.DURABLE)
+
+    async def _rewrite(self, each: FileStripe, sound: set[int]) -> None:
+        """Repair would wait for its turn, and for a server that is away."""
+        try:
+            await self._repair.mover.rewrite(each, damaged=set(range(len(each.stripe.disks))) - sound)
+        except NotMasterError:
+            raise
+        except WormError as error:
+            log.info("stripe %d has no spare chunk yet: %s", each.stripe.stripe_id, error.message)

@@ -3,6 +3,7 @@
 import os
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
+from random import Random
 
 import pytest
 import trio
@@ -21,8 +22,11 @@ from wormfs.core.features import Feature
 from wormfs.core.limits import DELEGATED_STRIPES_MAX, ROOT_INODE
 from wormfs.core.model.patches import is_pack
 from wormfs.core.placement.policies import decide_set_policy
-from wormfs.core.types import Policy
-from wormfs.master import delegated_queue, unflushed_stripes
+from wormfs.core.types import ChunkKey, Policy
+from wormfs.master import delegated_queue
+from wormfs.master.service import MasterService
+from wormfs.rpc.methods import METADATA_SYNC
+from wormfs.rpc.v1 import metadata_pb2
 from wormfs.workers.stripe_checks import StripeChecks
 
 pytestmark = pytest.mark.timeout(120)
@@ -67,10 +71,10 @@ def flushes(monkeypatch):
 
 
 @asynccontextmanager
-async def mounted(tmp_path, *, servers=(1, 1, 1), encrypted=False, options=PATIENT, **settings):
-    """The writer is a mount that holds `world.folder`, and is in a burst. The policy is 2+1."""
+async def mounted(tmp_path, *, servers=(1, 1, 1), m=1, encrypted=False, options=PATIENT, **settings):
+    """The writer is a mount that holds `world.folder`, and is in a burst. The policy is 2+m."""
     async with space_world(tmp_path, servers) as world:
-        policy = Policy(2, 1, STRIPE // 2)
+        policy = Policy(2, m, STRIPE // 2)
         world.node.machine.change(lambda state: decide_set_policy(state, world.row(ROOT_INODE), policy))
         world.folder = await world.directory(b"photos", **settings)
         if encrypted:
@@ -287,7 +291,7 @@ async def test_the_master_flushes_and_checks_the_files_of_a_mount_that_is_gone(t
     async with mounted(tmp_path) as world:
         node, session, repair = world.node, world.one.session, world.node.repair()
         queues = node.master.delegated_queues
-        checks = StripeChecks(node.machine, node.links, repair, queues.unflushed)
+        checks = checks_of(world, repair)
         inode = await photo(world)
         await until(lambda: waiting(world) == 2, "the master has the commands")
         lose_chunks(world, flushes, *lost)
@@ -300,9 +304,10 @@ async def test_the_master_flushes_and_checks_the_files_of_a_mount_that_is_gone(t
             await until(lambda: not waiting(world), "the master commits")
             (stripe,) = own_stripes(world, inode)
             await checks.look()
-            assert repair.damaged.get(stripe.stripe_id, set()) == {stripe.disks.index(each) for each in lost}
-            assert not queues.unflushed.to_check
-        if lost:  # fewer than k+1 chunks are durable
+            assert chunk_count(world, inode) == (1 if len(lost) == 2 else 3)
+            assert (stripe in own_stripes(world, inode)) == (len(lost) != 1)
+            assert len(queues.unflushed.places()) == (len(lost) == 2)
+        if lost:  # fewer than k+1 chunks were durable
             with pytest.raises(DataLossError):
                 await world.one.sync()
         await world.one.sync()
@@ -341,7 +346,7 @@ async def test_the_next_process_of_a_mount_flushes_and_reads_the_stripes(
         async with memory.process(world) as (world.one, _):
             with pytest.raises(DataLossError) if lost else nullcontext():
                 await world.one.sync()
-            assert len(world.node.master.delegated_queues.unflushed.to_check) == len(lost)
+            assert len(world.node.master.delegated_queues.unflushed.places()) == len(lost)
             assert await world.read(inode) == world.files[inode]
 
 
@@ -397,11 +402,11 @@ async def test_stripes_do_not_count_as_memory_of_the_master(tmp_path, flushes, m
 
 async def test_fsync_hears_of_a_stripe_that_a_full_queue_did_not_wait_for(tmp_path, flushes, monkeypatch):
     monkeypatch.setattr(delegated_queue, "QUEUE_MAX", 0)
-    monkeypatch.setattr(unflushed_stripes, "FLUSH_S", 0)
     async with mounted(tmp_path) as world:
         handle = await written(world, STRIPE)
         await world.one.flush(handle)
         lose_chunks(world, flushes, 1, 2)
+        world.node.nursery.start_soon(checks_of(world).run)
         await world.one.write(handle, STRIPE, b"more")
         with pytest.raises(DataLossError):
             await world.one.fsync(handle)
@@ -410,29 +415,110 @@ async def test_fsync_hears_of_a_stripe_that_a_full_queue_did_not_wait_for(tmp_pa
             await world.one.sync()
 
 
-@pytest.mark.parametrize("more", [b"", b"more"])
-async def test_the_fsync_of_another_mount_waits_for_the_flush_by_the_master(tmp_path, monkeypatch, more):
-    monkeypatch.setattr(unflushed_stripes, "FLUSH_S", 3600)
+async def left_by_a_dead_mount(world):
+    """A file that the master has committed without a flush, as after a kill of the mount on slow disks."""
+    inode = await photo(world, STRIPE)
+    await until(lambda: waiting(world) == 1, "the master has the command")
+    world.node.master.delegated_queues.finish(world.one.session.session_id)
+    await world.one.sync()
+    return inode
+
+
+def checks_of(world, repair=None, master=None):
+    node, repair = world.node, repair or world.node.repair()
+    repair.mover.begin()
+    return StripeChecks(node.machine, node.links, repair, (master or node.master).delegated_queues.unflushed)
+
+
+def chunk_count(world, inode):
+    (stripe,) = own_stripes(world, inode)
+    keys = [ChunkKey(stripe.file or inode, stripe.stripe_id, index) for index in range(len(stripe.disks))]
+    return sum(map(os.path.exists, map(world.node.store.chunk_path, stripe.disks, keys)))
+
+
+def lose_chunk(world, inode, index):
+    world.chunk_path(inode, index).unlink()
+    world.node.store.forget_all()
+
+
+@pytest.mark.parametrize("how", ["fsync", "write and fsync", "O_SYNC", "O_APPEND", "copy", "old mount"])
+async def test_the_fsync_of_another_mount_waits_until_a_spare_chunk_is_durable(tmp_path, how):
     async with mounted(tmp_path) as world:
-        node, synced = world.node, []
-        queues = node.master.delegated_queues
-        inode = await photo(world, STRIPE)
-        await until(lambda: waiting(world) == 1, "the master has the command")
-        queues.finish(world.one.session.session_id)  # as if the mount had died, and the disks were slow
-        await world.other.sync()  # it does not use the file yet
-        handle = await world.other.open(inode, os.O_RDWR)
-        await world.other.write(handle, STRIPE, more)
+        inode, other = await left_by_a_dead_mount(world), world.other
+        content, flags = world.files[inode], os.O_RDWR | os.O_SYNC * how.startswith("O_")
+        lose_chunk(world, inode, 0)
+        handle = await other.open(inode, flags | os.O_APPEND * (how == "O_APPEND"))
+        if how == "copy":
+            source, (_, handle) = handle, await other.create(ROOT_INODE, b"copy", 0o644, 0, 0, os.O_RDWR)
+            assert await other.copy_range(source, 0, handle, 0, STRIPE) == STRIPE
+            await other.release(source)
+        waiters = world.node.master.delegated_queues.unflushed.changed.statistics
 
-        async def fsync():
-            await world.other.fsync(handle)
-            synced.append(True)
+        async def check_when_awaited():
+            await until(lambda: waiters().tasks_waiting, "the master holds the reply back")
+            await checks_of(world).look()
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(fsync)
-            await until(lambda: synced or queues.unflushed.to_flush.tried.statistics().tasks_waiting, "fsync")
-            assert not synced
-            await StripeChecks(node.machine, node.links, node.repair(), queues.unflushed).look()
+        world.node.nursery.start_soon(check_when_awaited)
+        if how in ("write and fsync", "O_SYNC", "O_APPEND"):
+            await other.write(handle, STRIPE, b"more")
+            content += b"more"
+        if how == "old mount":
+            await other.session.query(METADATA_SYNC, metadata_pb2.SyncRequest())
+        elif not how.startswith("O_"):
+            await other.fsync(handle)
+        assert chunk_count(world, handle.inode) == 3
+        await other.release(handle)
+        assert await world.read(handle.inode) == content
+
+
+async def test_fsync_does_not_wait_for_the_server_that_died_with_the_mount(tmp_path):
+    async with mounted(tmp_path, servers=(1, 1, 1, 1)) as world:
+        inode = await left_by_a_dead_mount(world)
+        dead = world.stripe(inode).disks[0]
+        world.node.disks[dead - 1].fail("its server has lost its power")
+        world.node.nursery.start_soon(checks_of(world).run)
+        handle = await world.other.open(inode, os.O_RDONLY)
+        await world.other.fsync(handle)
         await world.other.release(handle)
+        assert (chunk_count(world, inode), dead in world.stripe(inode).disks) == (3, False)
+
+
+async def test_only_the_fsync_of_a_file_that_has_lost_too_many_chunks_fails(tmp_path):
+    async with mounted(tmp_path) as world:
+        inode, other = await left_by_a_dead_mount(world), world.other
+        lose_chunk(world, inode, 0)
+        lose_chunk(world, inode, 1)
+        checks = checks_of(world)
+        await checks.look()
+        lost, sound = [await other.open(each, os.O_RDONLY) for each in (inode, min(world.files))]
+        with pytest.raises(DataLossError, match="is lost"):
+            await other.fsync(lost)
+        await other.fsync(sound)
+        await other.sync()
+        await other.release(lost)
+        await other.release(sound)
+        await world.remove(inode)
+        await checks.look()
+        assert not world.node.master.delegated_queues.unflushed.places()
+
+
+async def test_each_next_master_knows_the_stripes_until_they_are_whole(tmp_path):
+    async with mounted(tmp_path, servers=(1, 1, 1, 1), m=2) as world:
+        node, inode = world.node, await left_by_a_dead_mount(world)
+        lose_chunk(world, inode, 1)
+        for _ in range(2):
+            node.machine.keeper.rebuild_state("another node takes over")
+            master, repair = (
+                MasterService(node.machine, node.nodes, lease_s=6, random=Random(1)),
+                node.repair(),
+            )
+            checks = checks_of(world, repair, master)
+            await checks.look()
+            assert repair.damaged == {world.stripe(inode).stripe_id: {1}}
+        node.nursery.start_soon(repair.run)
+        await until(lambda: repair.progress.rebuilt, "the stripe is repaired")
+        await checks.look()
+        assert (chunk_count(world, inode), master.delegated_queues.unflushed.places()) == (4, [])
 
 
 async def test_the_tail_of_a_file_that_got_its_size_first_stays_out_of_the_metadata(tmp_path):

@@ -269,12 +269,12 @@ class Session:
         for ended in list(self._making):
             await ended.wait()
 
-    async def sync(self) -> None:
-        """Wait until everything that the master answered is durable."""
+    async def sync(self, inode: int = 0) -> None:
+        """Wait until everything that the master answered is durable, and all stripes of this file."""
         self.own.burst.end()
         if self.own.has_files:  # else the master would have to ask for their packs
             await self.confirm_own()
-        await self.query(METADATA_SYNC, metadata_pb2.SyncRequest())
+        await self.query(METADATA_SYNC, metadata_pb2.SyncRequest(inode=inode))
 
     async def confirm_own(self) -> None:
         """Wait until the master has confirmed all delegated commands so far, or until they are lost."""

@@ -111,7 +111,7 @@ class FlushRequests:
         is_synced = await self._commit_dirty(handle.state, sync=True)
         # A master whose queue is full commits stripes before the mount knows whether they are durable.
         if not is_synced or self._session.own.waits_for_flush(handle.inode):
-            await self._session.sync()
+            await self._session.sync(handle.inode)
         if not self._is_heard():
             return
         if handle.inode in self._locks.damaged.writers:

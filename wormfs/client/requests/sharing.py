@@ -69,7 +69,7 @@ class StripeSharer:
             except NotSupportedError:
                 return 0
         if target.flags & (os.O_SYNC | os.O_DSYNC):
-            await self._session.sync()
+            await self._session.sync(target.inode)
         return reply.length_bytes
 
     async def share_slices(

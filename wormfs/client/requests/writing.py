@@ -117,7 +117,7 @@ class WriteRequests:
             flags = handle.flags
         synced = bool(flags & (os.O_SYNC | os.O_DSYNC))
         if flags & os.O_APPEND:
-            await self._append(handle, offset_bytes, data, synced)
+            needs_sync = await self._append(handle, offset_bytes, data, synced)
         else:
             async with locked_for_writing(handle.state):
                 await self.ready_to_take(handle.state, offset_bytes, data)
@@ -126,7 +126,9 @@ class WriteRequests:
                 if flags:  # 0 for pages that the kernel writes back: they were allowed before
                     _check_writable(handle, offset_bytes)
                 _note_pages(handle.state, offset_bytes, len(data), written_back=not flags)
-                await self._take(handle.state, offset_bytes, data, synced)
+                needs_sync = await self._take(handle.state, offset_bytes, data, synced)
+        if needs_sync:  # without the lock: the master may have to recall the lease, and replace a stripe
+            await self._session.sync(handle.inode)
         return len(data)
 
     def known_write(self, handle: Handle, offset_bytes: int, data: Buffer, flags: int) -> bool:
@@ -157,8 +159,8 @@ class WriteRequests:
         self._unchecked_bytes = unchecked_bytes
         return True
 
-    async def _append(self, handle: Handle, kernel_offset_bytes: int, data: Buffer, synced: bool) -> None:
-        """Append bytes at the file's end. The kernel may expect the end at another offset."""
+    async def _append(self, handle: Handle, kernel_offset_bytes: int, data: Buffer, synced: bool) -> bool:
+        """Append bytes at the file's end, which the kernel may expect elsewhere. Returns as `_take`."""
         state = handle.state
         due_bytes = state.gate.append_rest.unleased_offset_bytes
         has_rest = rest_may_follow(kernel_offset_bytes, len(data))
@@ -173,7 +175,7 @@ class WriteRequests:
                     self._refuse_rest(state)
                 if has_rest:
                     state.keep_rest(end_bytes + len(data))
-                await self._take(state, end_bytes, data, synced, appends=True)
+                needs_sync = await self._take(state, end_bytes, data, synced, appends=True)
                 if not has_rest:
                     state.keep_rest(0)
                 if end_bytes != kernel_offset_bytes:
@@ -186,6 +188,7 @@ class WriteRequests:
                 raise
             is_writing = self._kernel.watch_writer() if has_rest else bool
             state.gate.append_rest.taken(handle, kernel_offset_bytes, len(data), is_writing)
+        return needs_sync
 
     def _refuse_rest(self, state: InodeState) -> NoReturn:
         """Fail the rest of an append. write(2) only returns a short count, so close reports it, too."""
@@ -222,12 +225,14 @@ class WriteRequests:
 
     async def _take(
         self, state: InodeState, offset_bytes: int, data: Buffer, synced: bool, *, appends: bool = False
-    ) -> None:
-        """Take bytes, and make them durable if `synced`; the lock and the write lease are held."""
+    ) -> bool:
+        """Take bytes, and commit them if `synced`; the lock and the write lease are held.
+
+        Returns True if the commit is not durable yet.
+        """
         state.taking_bytes = offset_bytes + len(data)
         try:
             await self._writer.write(state, offset_bytes, data, appends=appends)
         finally:
             state.taking_bytes = 0
-        if synced and not await self._leases.flush_durably(state):
-            await self._session.sync()
+        return synced and not await self._leases.flush_durably(state)

@@ -171,6 +171,14 @@ class Allocation(NamedTuple):
     policy: int = 0  # as in Stripe
 
 
+class StripePlace(NamedTuple):
+    """Where a stripe was committed."""
+
+    inode: int
+    stripe_index: int
+    stripe_id: int
+
+
 class GarbageChunk(NamedTuple):
     """A chunk on a disk that no file needs any more."""
 

@@ -22,7 +22,7 @@ TELL_DIRTY = Operation(
     m.METADATA_TELL_UNSAVED, Permission.READ, inodes=(), reported=("unsaved.files.inode",), speculative=True
 )
 TAKE_CREDIT = Operation(m.METADATA_TAKE_CREDIT, Permission.WRITE, inodes=("inode",), speculative=True)
-SYNC = Operation(m.METADATA_SYNC, Permission.READ, inodes=())
+SYNC = Operation(m.METADATA_SYNC, Permission.READ, inodes=(), reported=("inode",))
 
 ACQUIRE_LOCK = Operation(m.METADATA_ACQUIRE_LOCK, Permission.READ, inodes=("inode",))
 FIND_LOCK = Operation(m.METADATA_FIND_LOCK, Permission.READ, inodes=("inode",))

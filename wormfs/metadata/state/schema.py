@@ -523,6 +523,15 @@ CREATE TABLE IF NOT EXISTS key_limits (
 ) WITHOUT ROWID;
 """
 
+SCHEMA_UNCHECKED = """
+-- This runs at each start, and is empty without the feature long-delegated. See master/unflushed_stripes.py.
+CREATE TABLE IF NOT EXISTS unchecked_stripes (
+    inode        INTEGER NOT NULL,         -- that it was written for
+    stripe_index INTEGER NOT NULL,
+    stripe_id    INTEGER PRIMARY KEY       -- it may be still allocated, or gone already
+);
+"""
+
 SCHEMA_RETENTION = """
 -- core/model/retention.py explains the columns of rules and locks.
 CREATE TABLE IF NOT EXISTS retention_rules (
@@ -682,6 +691,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM patches ORDER BY inode, stripe_index"),
     ("", "SELECT * FROM space_settings ORDER BY inode"),
     ("", "SELECT * FROM compressed_stripes ORDER BY stripe_id"),
+    ("", "SELECT * FROM unchecked_stripes ORDER BY stripe_id"),
 )
 """The queries for the digest, with names: all tables but head.
 
@@ -708,6 +718,5 @@ def migrate(connection: sqlite3.Connection) -> None:
         connection.executescript(
             f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
         )
-    connection.executescript(
-        f"BEGIN; {''.join(NEW_FORMAT + DERIVED)} {SCHEMA_RETENTION} {SCHEMA_S3_RIGHTS} COMMIT;"
-    )
+    scripts = (*NEW_FORMAT, *DERIVED, SCHEMA_RETENTION, SCHEMA_S3_RIGHTS, SCHEMA_UNCHECKED)
+    connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

@@ -43,6 +43,7 @@ from wormfs.metadata.state.space_settings import SpaceSettingRows
 from wormfs.metadata.state.stripe_index import StripeIndex
 from wormfs.metadata.state.stripe_notes import StripeNoteRows
 from wormfs.metadata.state.totals import TotalsTables
+from wormfs.metadata.state.unchecked import UncheckedRows
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
 from wormfs.metadata.state.webhooks import WebhookPositions
 
@@ -143,6 +144,7 @@ class SqliteState:
         self.old_inline = OldInlineRows(connection, self.head)
         self.allocations = SqliteAllocations(connection, self.head)
         self.garbage = SqliteGarbage(connection, self.head)
+        self.unchecked = UncheckedRows(connection)
         self.stripe_notes = StripeNoteRows(connection, self.head)
         self.sessions = SqliteSessions(connection, self.head)
         self.jobs = JobRows(connection)

@@ -794,10 +794,12 @@ class TellReadsRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inodes: _Optional[_Iterable[int]] = ..., atimes_ns: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SyncRequest(_message.Message):
-    __slots__ = ("session_id",)
+    __slots__ = ("session_id", "inode")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    INODE_FIELD_NUMBER: _ClassVar[int]
     session_id: int
-    def __init__(self, session_id: _Optional[int] = ...) -> None: ...
+    inode: int
+    def __init__(self, session_id: _Optional[int] = ..., inode: _Optional[int] = ...) -> None: ...
 
 class TakeExclusiveRequest(_message.Message):
     __slots__ = ("session_id", "inode", "names_max", "number_count", "released", "takes_over", "insists", "tree", "tree_names_max", "next_operation", "page")
