@@ -271,6 +271,7 @@ class MasterRole:
             copies=copies,
             is_held=comparison.holds,
             retention=cluster.retention,
+            catalog=cluster.catalog,
         )
         nursery.start_soon(collector.run)
         nursery.start_soon(self._watch_disks)
@@ -292,14 +293,13 @@ class MasterRole:
 
     def _start_saving(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         """Start packing and dedup, and let them do their jobs."""
-        assert cluster.catalog is not None
         master, links, jobs = cluster.master, cluster.links, cluster.jobs
         machine, config, connect = self._machine, self._parts.config, space_work.connector(self._parts.seeds)
         packing = Packer(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
         nursery.start_soon(packing.run, config.pack_after_s)
-        repacker = Repacker(machine, self.nodes, master, connect, cluster.catalog.catch_up)
+        repacker = Repacker(machine, self.nodes, master, connect)
         nursery.start_soon(repacker.run, config.pack_after_s)
         drain_after_s = min(config.pack_inline_after_s, config.pack_after_s)
         master.inline.bound_bytes = config.inline_buffer_bytes if drain_after_s else 0

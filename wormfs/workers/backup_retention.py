@@ -30,12 +30,25 @@ log = logging.getLogger(__name__)
 
 FREE_MIN_BYTES = 1 << 30
 FREE_MIN_PART = 1 / 8
-"""A disk with less free space than either of these keeps nothing for a backup."""
+"""A disk with less free space than either of these keeps nothing for a backup or a failing catalog."""
 WRITING_MAX_S = 3600.0
 """While a backup is being written all new garbage is kept, but at most so long: it may never be finished."""
 STEP_S = 2.0
 """One call of `begin` takes about so long at most."""
 _PAGE = 500
+
+
+def why_no_space(machine: Machine, nodes: Nodes, disk: int) -> str:
+    """Why a disk cannot keep garbage; empty if it can."""
+    if disk in nodes.drained:
+        return f"disk {disk} was drained"
+    keeper = machine.keeper
+    if keeper.space.shortage or keeper.replicas_full():  # deleting chunks frees nothing in etcd
+        return "the metadata ran short of space"
+    for info in nodes.map_with_figures().disks:
+        if info.number == disk and info.free_bytes < max(FREE_MIN_BYTES, FREE_MIN_PART * info.total_bytes):
+            return f"disk {disk} ran short of space"
+    return ""
 
 
 class BackupRecords(Protocol):
@@ -155,22 +168,9 @@ class BackupRetention:
     def _kept_through(self, disk: int) -> int:
         """The highest stripe id whose garbage stays on this disk."""
         is_writing = self._keep_ns and trio.current_time() < self._writing_until_s
-        if not (is_writing or self.kept_until_ns) or self._why_no_space(disk):
+        if not (is_writing or self.kept_until_ns) or why_no_space(self._machine, self._nodes, disk):
             return 0
         return NUMBER_MAX if is_writing else self._records.backup.next_stripe_id - 1
-
-    def _why_no_space(self, disk: int) -> str:
-        if disk in self._nodes.drained:
-            return f"disk {disk} was drained"
-        keeper = self._machine.keeper
-        if keeper.space.shortage or keeper.replicas_full():  # deleting chunks frees nothing in etcd
-            return "the metadata ran short of space"
-        for info in self._nodes.map_with_figures().disks:
-            if info.number == disk and info.free_bytes < max(
-                FREE_MIN_BYTES, FREE_MIN_PART * info.total_bytes
-            ):
-                return f"disk {disk} ran short of space"
-        return ""
 
     async def before_deleting(self, disk: int, page: Sequence[GarbageChunk]) -> None:
         """Mark the backup as stale if it may need one of these chunks."""
@@ -179,7 +179,7 @@ class BackupRetention:
             if not self._is_tracked(record):
                 why = "it is from before an upgrade or a restore, or an older program made it"
             elif self.kept_until_ns:
-                why = self._why_no_space(disk) or f"disk {disk} ran short of space"
+                why = why_no_space(self._machine, self._nodes, disk) or f"disk {disk} ran short of space"
             else:
                 why = "they are kept only for the time in `backup_keep`"
             self._set_stale(f"chunks that it may need were deleted: {why}")

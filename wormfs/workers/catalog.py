@@ -1,7 +1,7 @@
 """The catalog: a coded copy of the metadata on the data disks, for `wormfs rescue` (docs/operate/rescue.md).
 
 It consists of a copy of the state, and the records of the log since. No request waits for it, and it logs no
-event. Old stripes are deleted only when a newer copy of the state is complete.
+event. Old stripes are deleted only when a newer copy of the state is complete. The collector waits for it.
 """
 
 import logging
@@ -66,6 +66,7 @@ class Catalog:
         self._copy_now = trio.Event()
         self._records_after = 0  # no record behind this entry was dropped
         self._records_through = 0  # the records up to this entry are stored
+        self._records_begun = 0  # those up to this one are stored, or under way
         self._records_bytes = 0  # stored since the last copy began
         self._copy_sequence = 0  # 0: this series has no complete copy of the state
         self._copy_bytes = 0
@@ -124,17 +125,30 @@ class Catalog:
         """A rescue gets the entries up to this one."""
         return max(self._copy_sequence, self._records_through if self._is_whole else 0)
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether the catalog cannot get the newest changes now."""
+        return _RECORDS in self._problems or self._is_paused
+
+    def lacks(self, sequence: int) -> bool:
+        """Whether a rescue would get metadata from before this entry. False if the catalog is turned off."""
+        return bool(self.every_s) and self._sequence < sequence
+
+    def hurry(self, sequence: int) -> None:
+        """Store this entry without waiting for `every_s`. Copies of the state keep their pauses."""
+        if self._records_begun < sequence or _RECORDS in self._problems:
+            self._store_now.set()
+        if (not self._is_whole or self._is_paused) and trio.current_time() >= self._next_copy_s:
+            self._copy_now.set()
+
     async def catch_up(self, patience_s: float = CATCH_UP_S) -> None:
         """Store all changes so far at once, as before a node stops. Gives up if the catalog has a problem."""
         wanted = self._machine.log.last_sequence
         with trio.move_on_after(patience_s):
-            while self._log.tap == self._take and self._sequence < wanted:
-                if _RECORDS in self._problems or self._is_paused:
-                    return
-                self._store_now.set()
+            while self._log.tap == self._take and self.lacks(wanted) and not self.is_failing:
                 if not self._is_whole:
                     self._next_copy_s = 0.0
-                    self._copy_now.set()
+                self.hurry(wanted)
                 await trio.sleep(_POLL_S)
 
     def status(self) -> CatalogStatus:
@@ -172,11 +186,13 @@ class Catalog:
         self._store_now = trio.Event()
         waiting, left_bytes = self._waiting, self._waiting_bytes
         began_s, through = trio.current_time(), self._log.last_sequence
+        self._records_begun = through
         head = CatalogHead(CatalogKind.LOG, 0, 0, 0, self._machine.now_ns())
         while left_bytes:
             count, content = _first_records(waiting, min(left_bytes, STRIPE_BYTES))
             await self._stripes.write(head, content)
             if waiting is not self._waiting:  # dropped meanwhile
+                self._records_begun = 0
                 return
             for _ in range(count):
                 waiting.popleft()

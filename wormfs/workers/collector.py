@@ -3,6 +3,9 @@
 A chunk is deleted only when the event that made it garbage is durable: else a crash could bring back a file
 that needs the chunk. It is deleted a little later still, so that running reads with the old file map can end.
 Then the deletion is logged; after a crash in between, the chunk is deleted again, which is harmless.
+
+The catalog must have that event, too: else a rescue would look for the chunk, also for a file that nobody has
+changed. Only a disk that is short of space gives up waiting for the catalog.
 """
 
 import logging
@@ -13,6 +16,7 @@ import trio
 
 from wormfs.core.errors import WormError
 from wormfs.core.leases.table import LeaseTable
+from wormfs.core.model.records import GarbageChunk
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
 from wormfs.master.links import NodeLinks
@@ -23,13 +27,18 @@ from wormfs.rpc.chunk_ids import id_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.system.worker import Worker, is_due, item
-from wormfs.workers.backup_retention import BackupRetention
+from wormfs.workers.backup_retention import BackupRetention, why_no_space
+from wormfs.workers.catalog import Catalog
 
 log = logging.getLogger(__name__)
 
 INTERVAL_S = 1.0
 DELAY_S = 1.0
 BATCH = 256
+BATCHES_TOGETHER = 16
+"""So many batches of a disk share one wait for the catalog, and so one write of it."""
+CATALOG_WAIT_S = 60.0
+"""A disk that is short of space waits so long for a catalog that reports no failure."""
 ORPHANS = 4096
 """How many inodes one question to the sessions may name."""
 FREED_TOGETHER = 64
@@ -105,6 +114,7 @@ class Collector:
         copies: Collection[tuple[int, int]],
         is_held: Callable[[int], bool] = lambda _: False,
         retention: BackupRetention | None = None,
+        catalog: Catalog | None = None,
     ) -> None:
         """`copies`: disk and stripe id of garbage that the mover is making, and may still use.
 
@@ -112,6 +122,7 @@ class Collector:
         `retention`: keeps what the newest backup needs.
         """
         self._retention = retention
+        self._catalog = catalog
         self._is_held = is_held
         self._copies = copies
         self._machine = machine
@@ -119,6 +130,7 @@ class Collector:
         self._links = links
         self._master = master
         self._busy: set[int] = set()  # disks
+        self._waiting: set[int] = set()  # those of them that wait for the catalog
 
     async def run(self) -> None:
         """Collect until cancelled."""
@@ -135,6 +147,8 @@ class Collector:
             await worker.run(partial(self._round, nursery), INTERVAL_S)
 
     def _progress(self) -> str:
+        if self._waiting:
+            return f"waiting for the catalog on {counted(len(self._waiting), 'disk')}"
         return f"deleting on {counted(len(self._busy), 'disk')}" if self._busy else ""
 
     async def _round(self, nursery: trio.Nursery) -> None:
@@ -157,31 +171,65 @@ class Collector:
 
     async def _collect(self, disk: int) -> None:
         try:
-            after, retention = 0, self._retention
-            deletable = retention.deletable if retention else self._machine.garbage.page
-            while found := deletable(disk, after, BATCH):
-                after = found[-1].stripe_id
-                page = [each for each in found if (disk, each.stripe_id) not in self._copies]
-                if not page:
-                    continue
-                await self._machine.log.wait_durable(self._machine.sequence)
-                await trio.sleep(DELAY_S if len(page) < BATCH else DELAY_S / 4)
-                if retention:
-                    await retention.before_deleting(disk, page)
-                # Another master may have moved a chunk back to this disk while this process was suspended.
-                await self._machine.log.confirm()
-                request = chunk_pb2.DeleteChunksRequest(
-                    disk=disk,
-                    chunks=[id_from(ChunkKey(each.file, each.stripe_id, each.index)) for each in page],
-                )
-                reply = await self._links.of_disk(disk).call(
-                    CHUNKS_DELETE_CHUNKS, request, timeout_s=DELETE_TIMEOUT_S
-                )
-                failed = {chunk.stripe_id for chunk in reply.message.failed}
-                done = [each.stripe_id for each in page if each.stripe_id not in failed]
-                if retention:
-                    retention.deleted(disk, done)
-                if done:
-                    self._machine.garbage.collected(disk, done)
+            after = 0
+            while due := await self._next_ids(disk, after):
+                await self._machine.log.wait_durable(sequence := self._machine.sequence)
+                await self._wait_for_catalog(disk, sequence)
+                # The rows are read again: meanwhile the mover may have taken some, or a backup may need them.
+                last = max(due)
+                while after < last and (found := self._deletable(disk, after)):
+                    after = found[-1].stripe_id
+                    await self._delete(disk, [each for each in found if each.stripe_id in due])
+                after = last
         except WormError as error:
             log.info("garbage on disk %d stays for now: %s", disk, error.message)
+
+    def _deletable(self, disk: int, after: int) -> list[GarbageChunk]:
+        source = self._retention.deletable if self._retention else self._machine.garbage.page
+        return source(disk, after, BATCH)
+
+    async def _next_ids(self, disk: int, after: int) -> set[int]:
+        """The stripe ids of the next batches of garbage."""
+        due: set[int] = set()
+        while len(due) < BATCHES_TOGETHER * BATCH and (found := self._deletable(disk, after)):
+            after = found[-1].stripe_id
+            due.update(each.stripe_id for each in found if (disk, each.stripe_id) not in self._copies)
+            await trio.lowlevel.checkpoint()
+        return due
+
+    async def _wait_for_catalog(self, disk: int, sequence: int) -> None:
+        catalog, until_s = self._catalog, trio.current_time() + CATALOG_WAIT_S
+        try:
+            while catalog is not None and catalog.lacks(sequence):
+                catalog.hurry(sequence)
+                is_stuck = catalog.is_failing or trio.current_time() >= until_s
+                if is_stuck and why_no_space(self._machine, self._nodes, disk):
+                    return
+                self._waiting.add(disk)
+                await trio.sleep(INTERVAL_S if is_stuck else INTERVAL_S / 10)
+        finally:
+            self._waiting.discard(disk)
+
+    async def _delete(self, disk: int, found: list[GarbageChunk]) -> None:
+        retention = self._retention
+        page = [each for each in found if (disk, each.stripe_id) not in self._copies]
+        if not page:
+            return
+        await self._machine.log.wait_durable(self._machine.sequence)
+        await trio.sleep(DELAY_S if len(page) < BATCH else DELAY_S / 4)
+        if retention:
+            await retention.before_deleting(disk, page)
+        # Another master may have moved a chunk back to this disk while this process was suspended.
+        await self._machine.log.confirm()
+        request = chunk_pb2.DeleteChunksRequest(
+            disk=disk, chunks=[id_from(ChunkKey(each.file, each.stripe_id, each.index)) for each in page]
+        )
+        reply = await self._links.of_disk(disk).call(
+            CHUNKS_DELETE_CHUNKS, request, timeout_s=DELETE_TIMEOUT_S
+        )
+        failed = {chunk.stripe_id for chunk in reply.message.failed}
+        done = [each.stripe_id for each in page if each.stripe_id not in failed]
+        if retention:
+            retention.deleted(disk, done)
+        if done:
+            self._machine.garbage.collected(disk, done)

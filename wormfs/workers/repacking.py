@@ -4,7 +4,6 @@ The state reports each pack that loses an owner, so a round costs what was delet
 """
 
 import logging
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
@@ -94,16 +93,7 @@ def _has_space(batch: list[_Worn], worn: _Worn) -> bool:
 class Repacker:
     """The worker that gives back the space of removed and overwritten files in packs."""
 
-    def __init__(
-        self,
-        machine: Machine,
-        nodes: Nodes,
-        master: MasterService,
-        connect: Connect,
-        update_catalog: Callable[[], Awaitable[None]],
-    ) -> None:
-        """`update_catalog`: returns when the catalog has all changes, or cannot get them now."""
-        self._update_catalog = update_catalog
+    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
         self._machine = machine
         self._nodes = nodes
         self._master = master
@@ -217,5 +207,3 @@ class Repacker:
                 await self._master.perform(MERGE_PACKS, request)
         finally:
             fs.pack_builder.give_up(stripe)  # nothing, if files use it
-        # The old packs are deleted within seconds. A rescue from an older catalog would lose their files.
-        await self._update_catalog()

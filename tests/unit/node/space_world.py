@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
-from unittest.mock import AsyncMock
 
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.unit.node.serving import POLICY
@@ -200,7 +199,7 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
         packing = Packer(node.machine, node.nodes, node.master, connector(addresses))
         dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
         drain = InlineDrain(node.machine, node.nodes, node.master, connector(addresses))
-        repacker = Repacker(node.machine, node.nodes, node.master, connector(addresses), AsyncMock())
+        repacker = Repacker(node.machine, node.nodes, node.master, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,
             open_filesystem(addresses, label="other", options=OPTIONS) as other,

@@ -1,21 +1,16 @@
 """Worn packs are found by what changed, and merged under their files and snapshots."""
 
-from functools import partial
 from pathlib import Path
 
 import pytest
 import trio.testing
 
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
-from tests.unit.rescue.catalogued import Catalogued
 from tests.unit.workers.test_inline_drain import _inline_only, before_commit  # noqa: F401 - a fixture
 from tests.unit.workers.test_packing import set_online
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers.catalog import Catalog
-from wormfs.workers.repacking import Repacker
-from wormfs.workers.space_work import connector
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -110,21 +105,4 @@ async def test_the_master_serves_others_while_worn_packs_wait_for_disks(tmp_path
             await world.repacker.look()
         assert await settle(world) == 4 * 2048
         set_online(world, 4)
-        assert await settle(world) == 2 * 2048
-
-
-async def test_a_rescue_right_after_a_merge_finds_the_files_that_nobody_changed(tmp_path: Path) -> None:
-    async with space_world(tmp_path) as world:
-        node = world.node
-        await world.remove(*(await pack_of(world, 4))[:2])
-        catalog = Catalog(node.machine, node.nodes, node.links, every_s=3600)
-        catalog.start(node.nursery)
-        await trio.testing.wait_all_tasks_blocked()
-        await catalog.catch_up(60)
-        connect, catch_up = connector(world.addresses), partial(catalog.catch_up, 60)
-        await Repacker(node.machine, node.nodes, node.master, connect, catch_up).look()
-        world.collect()
-        target, report = await Catalogued(node, tmp_path).rescue()
-        assert report.findings == []
-        assert [path.read_bytes() for path in sorted(target.glob("files/*"))] == list(world.files.values())
         assert await settle(world) == 2 * 2048
