@@ -6,6 +6,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 _SECTOR_BYTES = 512
+_ONLY_CHECKED = ("CRYPT-INTEGRITY-", "CRYPT-VERITY-", "CRYPT-SUBDEV-")
+"""cryptsetup begins the UUIDs of all its devices with CRYPT-. These do not encrypt."""
 
 
 class Completed(NamedTuple):
@@ -55,6 +57,30 @@ def drive_of(folder: Path, blocks: Path = Path("/sys/dev/block")) -> Drive:
         device, kind = "" if below else f"/dev/{node.name}", "hdd" if rotates else "ssd"
         return Drive(device, kind, _label(node / "device/model"), serial)
     return Drive()
+
+
+def encryption_of(folder: Path, source: str, system: Path = Path("/sys")) -> frozenset[bool]:
+    """For each drive under a folder, whether dm-crypt lies between them; empty if no drive is known. Blocks.
+
+    `source`: of the folder's mount. Raises OSError.
+    """
+    number = folder.stat().st_dev
+    node = system / f"dev/block/{os.major(number)}:{os.minor(number)}"
+    if node.exists():
+        return _encryption_below(node)
+    name = Path(os.path.realpath(source)).name  # btrfs has a device number of its own, and several devices
+    pools = [each for each in system.glob("fs/btrfs/*/devices") if name and (each / name).exists()]
+    return frozenset().union(*(_encryption_below(each) for pool in pools for each in pool.iterdir()))
+
+
+def _encryption_below(node: Path) -> frozenset[bool]:
+    node = node.resolve(strict=True)
+    if (node / "partition").exists():
+        node = node.parent
+    uuid = _label(node / "dm/uuid")
+    if uuid.startswith("CRYPT-") and not uuid.startswith(_ONLY_CHECKED):
+        return frozenset({True})
+    return frozenset().union(*map(_encryption_below, node.glob("slaves/*"))) or frozenset({False})
 
 
 def _label(file: Path, header_bytes: int = 0) -> str:

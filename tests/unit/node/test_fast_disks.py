@@ -5,6 +5,7 @@ import shutil
 import sqlite3
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -83,6 +84,58 @@ def test_memory_overlays_and_cards_are_unsuitable(
     monkeypatch.setattr(speed, "file_system_of", lambda folder: file_system_of(folder, table))
     monkeypatch.setattr(speed, "drive_of", lambda *_: Drive(device and f"/dev/{device}", "hdd"))
     assert speed.describe(tmp_path / "block", tmp_path)[1:3] == (kind, is_suitable)
+
+
+def block_device(system, name, *below, uuid=""):
+    """An entry of a made-up sysfs. `sda/sda1` is a partition."""
+    node = system / "block" / name
+    (node / "slaves").mkdir(parents=True, exist_ok=True)
+    if "/" in name:
+        (node / "partition").touch()
+    if uuid:
+        (node / "dm").mkdir()
+        (node / "dm/uuid").write_text(f"{uuid}\n")
+    for each in below:
+        (node / "slaves" / each.name).symlink_to(each)
+    return node
+
+
+@pytest.mark.parametrize(
+    ("top", "expected"),
+    [
+        ("sda/sda1", {False}),
+        ("luks", {True}),
+        ("lvm-on-luks", {True}),
+        ("luks-on-raid", {True}),
+        ("raid-on-luks/part", {True}),
+        ("lvm-on-both", {True, False}),
+        ("lvm", {False}),
+        ("integrity", {False}),
+    ],
+)
+@pytest.mark.parametrize("file_system", ["xfs", "btrfs"])
+def test_encryption_is_found_through_stacks_of_devices(tmp_path, monkeypatch, file_system, top, expected):
+    add = partial(block_device, tmp_path)
+    part, sdb = add("sda/sda1"), add("sdb")
+    luks, plain = add("luks", part, uuid="CRYPT-LUKS2-01-luks"), add("plain", sdb, uuid="CRYPT-PLAIN-plain")
+    add("lvm-on-luks", luks, uuid="LVM-1")
+    add("lvm-on-both", luks, sdb, uuid="LVM-2")
+    add("lvm", part, uuid="LVM-3")
+    add("luks-on-raid", add("md0", part, sdb), uuid="CRYPT-LUKS1-02-raid")
+    add("raid-on-luks", luks, plain)
+    add("raid-on-luks/part")
+    add("integrity", sdb, uuid="CRYPT-INTEGRITY-integrity")
+    number, node = tmp_path.stat().st_dev, tmp_path / "block" / top
+    if file_system == "btrfs":  # its st_dev is no block device
+        entry = tmp_path / "fs/btrfs/1234/devices" / node.name
+        (tmp_path / "fs/btrfs/other/devices").mkdir(parents=True)
+        (tmp_path / "fs/btrfs/other/devices/sdb").symlink_to(sdb)
+    else:
+        entry = tmp_path / f"dev/block/{os.major(number)}:{os.minor(number)}"
+    entry.parent.mkdir(parents=True)
+    entry.symlink_to(node)
+    monkeypatch.setattr(speed, "file_system_of", lambda _: (file_system, f"/dev/{node.name}"))
+    assert speed.describe(tmp_path, tmp_path).encrypted == expected
 
 
 @pytest.mark.parametrize("value", ["ssd", "[auto, /a]", "[/a, /a]", "[/disk/in]"])
@@ -169,6 +222,33 @@ async def test_the_state_and_one_copy_move_to_the_fast_disk_and_back(moved):
     assert moved.holding("log") == moved.disks[:3]
     assert not moved.fast.exists()
     assert not moved.holding(pointers.NAME)
+
+
+def encrypt(server, home):
+    server.speeds = dict.fromkeys(server.disks, HDD._replace(encrypted=frozenset({True})))
+    server.speeds[server.home] = SSD._replace(encrypted=frozenset(home))
+
+
+@pytest.mark.parametrize("home", [{False}, {True, False}, set(), {True}], ids=str)
+async def test_auto_keeps_the_metadata_of_encrypted_disks_off_a_plain_one(server, home):
+    encrypt(server, home)
+    async with server.running(create=True):
+        await server.settle()
+        problem = server.planner.place(server.keeper).problem
+    assert os.listdir(server.home) == ([server.fast.name] if home == {True} else [])
+    assert ("is not encrypted" in problem) == (home != {True})
+
+
+async def test_a_plain_disk_has_the_metadata_only_while_the_setting_names_it(server):
+    encrypt(server, {False})
+    server.set(server.home)
+    async with server.running(create=True):
+        await server.settle()
+    assert server.holding("state") == [server.fast]
+    server.set("auto")
+    async with server.running():
+        await server.settle()
+    assert (server.holding("log"), os.listdir(server.home)) == (server.disks[:3], [])
 
 
 async def test_a_later_measurement_moves_nothing(moved):

@@ -25,6 +25,7 @@ class Speed(NamedTuple):
     is_suitable: bool = True  # False: memory, the overlay of a container, a network, an SD card
     best_s: float = inf
     sync_count: int = 0
+    encrypted: frozenset[bool] = frozenset()  # of each drive of a volume; empty: not known
 
     @property
     def is_known(self) -> bool:
@@ -40,6 +41,11 @@ def is_faster(one: Speed, other: Speed) -> bool:
         return True
     # A controller's cache hides the platters from syncs, but not from reads. And some SSDs flush slowly.
     return (one.kind, other.kind) == ("ssd", "hdd") and one.best_s < other.best_s + SPINNING_S
+
+
+def would_expose(one: Speed, other: Speed) -> bool:
+    """Whether metadata that moves from the other disk to the first could lose its encryption."""
+    return True in other.encrypted and one.encrypted != {True}
 
 
 def system_reserve_bytes(total_bytes: int) -> int:

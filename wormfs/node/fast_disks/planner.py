@@ -39,6 +39,9 @@ POINTER_S = 30.0
 """Data disks without a copy learn so often how far the log is."""
 STOP_S = 2.0
 INODES_NEEDED = 256
+_NOT_ENCRYPTED = MetadataPlace(
+    problem="is not encrypted, unlike a data disk", remedy="encrypt it, or name it in `metadata.fast_disks`"
+)
 log = logging.getLogger(__name__)
 Replicas = Callable[[], Awaitable[int]]
 """Counts the replicas that are online; 0 while this node does not belong to a master."""
@@ -149,10 +152,11 @@ class FastDisks:
             return
         candidates = self._candidates(keeper)
         if refusal := self._refusal(keeper):
-            self._notes = dict.fromkeys(candidates[:1], refusal)
-            candidates = []
-        elif not candidates:
-            self._notes = {}
+            self._notes, candidates = dict.fromkeys(candidates[:1], refusal), []
+        elif not (safe := [each for each in candidates if not self._would_expose(each)]):
+            self._notes, candidates = dict.fromkeys(candidates, _NOT_ENCRYPTED), []
+        else:
+            candidates = safe
         if not candidates and not self._outside and not self._fast:
             return
         policy_m = keeper.state.policies.root.m
@@ -177,6 +181,10 @@ class FastDisks:
             places = {root: folders.folder_on(root, config) for root in roots}
             found = [place for root, place in places.items() if place in kept or self._survey.is_fast(root)]
         return sorted(found, key=lambda each: (each != keeper.disk, each not in keeper.log.used_disks()))
+
+    def _would_expose(self, folder: Path) -> bool:
+        """Only `auto` has a survey: a folder that the setting names may be plain."""
+        return folder not in self._data_paths and self._survey.would_expose(folder.parent)
 
     def _refusal(self, keeper: StateKeeper) -> MetadataPlace | None:
         """Why no fast disk may be used."""

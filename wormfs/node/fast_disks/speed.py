@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from wormfs.core.placement.fast_disks import Speed
-from wormfs.system.block_devices import drive_of
+from wormfs.system.block_devices import drive_of, encryption_of
 from wormfs.system.mounts import file_system_of
 
 SYNCS_AT_ONCE = 12
@@ -29,7 +29,8 @@ def describe(folder: Path, system: Path = Path("/sys")) -> Speed:
     )
     is_local = file_system in _LOCAL_FILE_SYSTEMS
     is_suitable = is_local and not is_removable and not name.startswith(_UNSUITABLE_DEVICES)
-    return Speed(_drive_number(folder, system), "" if is_virtual else drive.kind, is_suitable)
+    kind, encrypted = "" if is_virtual else drive.kind, encryption_of(folder, source, system)
+    return Speed(_drive_number(folder, system), kind, is_suitable, encrypted=encrypted)
 
 
 def _drive_number(path: Path, system: Path) -> int:

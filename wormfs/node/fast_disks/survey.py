@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import trio
 
-from wormfs.core.placement.fast_disks import Speed, is_faster
+from wormfs.core.placement.fast_disks import Speed, is_faster, would_expose
 from wormfs.node.fast_disks import speed
 from wormfs.system.threads import in_own_thread
 
@@ -58,6 +58,12 @@ class Survey:
         if own is None or (folder not in self._disks and any(own.drive == each.drive for each in others)):
             return False
         return any(is_faster(own, other) for other in others)
+
+    def would_expose(self, folder: Path) -> bool:
+        """Whether it lacks the encryption that a data disk has."""
+        own = self._speeds.get(folder)
+        others = [self._speeds[disk] for disk in self._disks if disk in self._speeds]
+        return own is not None and any(would_expose(own, other) for other in others)
 
     async def look(self, disks: Sequence[Path]) -> None:
         """Measure some more, if that is due. Folders on one drive are never measured."""
