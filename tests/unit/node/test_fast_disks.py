@@ -369,6 +369,62 @@ async def test_fast_disks_that_all_come_from_an_old_image_are_refused(tmp_path, 
         await server.running().__aenter__()
 
 
+def take_away(*folders):
+    for folder in folders:
+        folder.rename(folder.with_suffix(".away"))
+
+
+def bring_back(*folders):
+    for folder in folders:
+        folder.with_suffix(".away").rename(folder)
+
+
+@pytest.mark.parametrize("how", ["crash", "settled", "fails while running"])
+async def test_a_fast_disk_that_has_missed_changes_is_not_served_without_the_newer_copies(moved, how):
+    if how != "fails while running":
+        take_away(moved.home)
+    async with moved.running() as machine:
+        if how == "fails while running":
+            take_away(moved.home)
+            moved.keeper.log.copies.check()
+        make(machine, b"b")
+        await machine.log.wait_durable(machine.sequence)
+        if how == "settled":  # the node forgets the fast disk
+            moved.speeds = {}
+            await moved.settle()
+        newer = moved.keeper.copy_disks()
+    bring_back(moved.home)
+    take_away(*newer)
+    with pytest.raises(DiskError, match="is out of date"):
+        async with moved.running() as machine:
+            assert names(machine) == [b"a", b"b"]
+    bring_back(newer[0])
+    async with moved.running() as machine:
+        assert names(machine) == [b"a", b"b"]
+
+
+async def test_the_admin_can_accept_the_older_metadata_of_a_fast_disk(moved):
+    take_away(moved.home)
+    async with moved.running() as machine:
+        make(machine, b"b")
+        newer = moved.keeper.copy_disks()
+    bring_back(moved.home)
+    take_away(*newer)
+    pointers.forget_sequences(moved.disks)
+    for _ in range(2):
+        async with moved.running() as machine:
+            assert names(machine) == [b"a"]
+
+
+async def test_a_fast_disk_that_is_current_is_served_without_the_other_copies(moved):
+    for disk in moved.disks[:2]:
+        take_away(disk)
+        async with moved.running() as machine:
+            make(machine, disk.name.encode())
+    async with moved.running() as machine:
+        assert names(machine) == [b"a", b"disk-0", b"disk-1"]
+
+
 async def test_hung_data_disks_do_not_silence_the_fast_one(tmp_path):
     threads = trio.to_thread.current_default_thread_limiter()
     threads.total_tokens = 1

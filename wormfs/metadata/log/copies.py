@@ -19,6 +19,7 @@ import trio
 
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError
 from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.log.recovery import RecoveredLog
@@ -43,6 +44,8 @@ class LogCopies:
         self.guard = DiskGuard()
         self._threads = SyncThreads()
         self._generation = 0
+        self._witnesses: Sequence[Path] = ()
+        self._listed: set[str] = set()  # ids of the copies in the last list that was written
         self._doomed: list[SegmentFile] = []  # of dropped copies, closed when no sync uses them
         self._last_copies: dict[Path, str] = {}  # disks and ids of the last copies, while no copy is left
         self.failures: dict[
@@ -116,6 +119,18 @@ class LogCopies:
                 self.standby = {disk: disk.stat().st_dev for disk in disks}
                 self._tell_guard()
 
+    def set_witnesses(self, disks: Sequence[Path]) -> None:
+        """Have these data disks record each drop of a copy, also one at this start (pointers.py)."""
+        self._witnesses, self._listed = disks, {copy.id for copy in self.all if copy.joined}
+        self._tell_witnesses()
+
+    def _tell_witnesses(self) -> None:
+        current = [copy.disk for copy in self.all if copy.joined]
+        disks = [disk for disk in self._witnesses if disk not in current]
+        calls = [partial(pointers.note_generation, disk, self.log_id, self._generation) for disk in disks]
+        for disk, error in self.guard.each(disks, calls).items():
+            logger.info("%s does not record which metadata copies are current: %s", disk, error)
+
     def _on_each(self, copies: Sequence[LogCopy], call: Callable[..., object], *arguments: object) -> _Failed:
         """Call `call(copy, *arguments)` for each of these copies."""
         disks = [copy.disk for copy in copies]
@@ -150,8 +165,12 @@ class LogCopies:
             self._tell_guard()
             failed = self._on_each(joined, LogCopy.write_copy_list, self._generation, listed)
             if not failed:
-                return
+                break
             self._forget([copy for copy in joined if copy.disk in failed], str(_first(failed)))
+        if listed:  # else the last copies are still the newest
+            if not self._listed <= listed.keys():
+                self._tell_witnesses()
+            self._listed = set(listed)
 
     def _forget(self, dropped: Sequence[LogCopy], reason: str) -> None:
         joined = [copy for copy in self.all if copy.joined]

@@ -2,6 +2,10 @@
 
 With it the node finds its metadata after its name or settings have changed, and notices that a fast disk was
 emptied, or put back to an earlier time.
+
+The pointer lags, and goes when the fast disk is no longer used. So `metadata/generation.json` beside it has
+the generation of members.json that last dropped a copy. It is written before another entry becomes durable,
+and it stays: the dropped copy may come back while all current ones are away.
 """
 
 import json
@@ -10,13 +14,16 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+from typing import Any, NoReturn
 
 from wormfs.core.errors import DataLossError, DiskError, NewerProgramError, WrongClusterError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.recovery import recover
+from wormfs.system import spares
 from wormfs.system.durable import fsync_folder, write_file
 
 NAME = "fast-disks.json"
+GENERATION_NAME = "generation.json"
 logger = logging.getLogger(__name__)
 
 
@@ -30,14 +37,26 @@ class Pointer:
     folders: tuple[str, ...]  # fast ones that may hold a copy
 
 
+def _load(path: Path) -> dict[str, Any]:
+    """Empty if the file is missing or damaged."""
+    try:
+        found: dict[str, Any] = json.loads(path.read_bytes())
+        if found.pop("checksum") == files.json_checksum(found):
+            return found
+    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+        logger.debug("%s is not used: %s", path, error)
+    return {}
+
+
+def _store(path: Path, content: dict[str, Any]) -> None:
+    write_file(path, json.dumps({**content, "checksum": files.json_checksum(content)}, indent=1).encode())
+
+
 def read(disk: Path) -> Pointer | None:
     """None if the disk has none that can be read. A running node writes it anew."""
-    try:
-        found = json.loads((disk / "metadata" / NAME).read_bytes())
-        if found.pop("checksum") == files.json_checksum(found):
-            return Pointer(found["log_id"], found["sequence"], found["copies"], tuple(found["folders"]))
-    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-        logger.debug("%s names no fast disks: %s", disk, error)
+    found = _load(disk / "metadata" / NAME)
+    with suppress(KeyError, TypeError):
+        return Pointer(found["log_id"], found["sequence"], found["copies"], tuple(found["folders"]))
     return None
 
 
@@ -55,8 +74,14 @@ def write(disk: Path, pointer: Pointer | None) -> None:
         if not path.parent.exists():
             path.parent.mkdir(mode=0o700, exist_ok=True)
             fsync_folder(disk)
-        content = asdict(pointer)
-        write_file(path, json.dumps({**content, "checksum": files.json_checksum(content)}, indent=1).encode())
+        _store(path, asdict(pointer))
+
+
+def note_generation(disk: Path, log_id: str, generation: int) -> None:
+    """Record that older lists of copies are out of date, if the disk has a pointer. Raises OSError."""
+    path, content = disk / "metadata" / GENERATION_NAME, {"log_id": log_id, "generation": generation}
+    if (disk / "metadata" / NAME).exists() and _load(path) != content:
+        _store(path, content)
 
 
 def promised(disks: Iterable[Path], log_id: str) -> int:
@@ -67,28 +92,40 @@ def promised(disks: Iterable[Path], log_id: str) -> int:
 def forget_sequences(disks: Iterable[Path]) -> None:
     """Let the node go on with the newest metadata that it has now."""
     for disk in disks:
+        with suppress(OSError):
+            spares.remove(disk / "metadata" / GENERATION_NAME)
         if (pointer := read(disk)) is not None:
             with suppress(OSError):
                 write(disk, replace(pointer, sequence=0))
 
 
 def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str) -> None:
-    """Raise DiskError if the copies that are here end before a durable entry.
+    """Raise DiskError if the copies that are here were dropped, or end before a durable entry.
 
     Call it before the log is opened: that would give the old copies a newer generation. Raises as `recover`.
     """
     folders = [*fast, *disks]
-    here, copy_list = files.current_copies(folders) if read_all(disks) else ({}, None)
-    if copy_list is None or (len(here) == len(copy_list.copies) and {*here.values()} & {*disks}):
+    noted = [found for disk in disks if (found := _load(disk / "metadata" / GENERATION_NAME))]
+    here, copy_list = files.current_copies(folders) if noted or read_all(disks) else ({}, None)
+    if copy_list is None:
+        return
+
+    def refuse(why: str) -> NoReturn:
+        raise DiskError(
+            f"the metadata in {', '.join(map(str, here.values()))} is out of date: {why}; "
+            f"bring the other metadata disks back, or, if they are lost for good, {remedy}"
+        )
+
+    if any(
+        each["log_id"] == copy_list.log_id and each["generation"] > copy_list.generation for each in noted
+    ):
+        refuse("the node has gone on without it")
+    if len(here) == len(copy_list.copies) and {*here.values()} & {*disks}:
         return  # spares most starts a second reading of the log
     durable = promised(disks, copy_list.log_id)
     recovered = recover(folders) if durable else None
     if recovered is not None and recovered.last_sequence < durable:
-        raise DiskError(
-            f"the metadata in {', '.join(map(str, here.values()))} is out of date: it ends at entry "
-            f"{recovered.last_sequence}, and there were {durable}; bring the other metadata disks back, or, "
-            f"if they are lost for good, {remedy}"
-        )
+        refuse(f"it ends at entry {recovered.last_sequence}, and there were {durable}")
 
 
 def replica_folders(fast: Sequence[Path], disks: Sequence[Path]) -> list[Path]:

@@ -127,6 +127,7 @@ class Machine:
         folders = [*places.fast, *directories]
         log = EmbeddedLog.open(folders, copies=copies, create=create, segment_bytes=segment_bytes)
         try:
+            log.copies.set_witnesses(directories)
             keeper = StateKeeper(log, directories, places)
         except BaseException:
             log.close()
