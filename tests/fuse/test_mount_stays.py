@@ -8,6 +8,7 @@ import os
 import shutil
 import signal
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -238,6 +239,29 @@ def test_busy_programs_see_no_error(mount, other, rounds):
 @pytest.mark.parametrize("replace", [upgrade, kill])
 def test_appends_of_two_mounts_stay_whole(served, mount, other, replace, rounds):
     check_appends(served, (mount(), other), replace, rounds(1, 30))
+
+
+@pytest.mark.timeout(600)
+def test_a_log_that_is_opened_for_each_line_loses_none(mount, other, rounds):
+    point, written, ended = mount(), [], threading.Event()
+
+    def append():
+        while not ended.is_set():
+            with (point / "log").open("ab", buffering=0) as file:
+                file.write(line := b"%d\n" % len(written))
+            written.append(line)
+
+    with ThreadPoolExecutor(1) as pool:
+        appending = pool.submit(append)
+        try:
+            for replace in (kill, upgrade) * rounds(1, 20):
+                wanted = len(written) + 20
+                wait_until(lambda wanted=wanted: appending.done() or len(written) > wanted, "lines are added")
+                replace(point)
+        finally:
+            ended.set()
+        appending.result()
+    assert (other / "log").read_bytes() == b"".join(written)
 
 
 def test_a_late_takeover_writes_mapped_stores_or_reports_their_loss(mount, other):
