@@ -140,7 +140,7 @@ class _PutQueue:
     def _take(self, taken: list[_QueuedPut], ranks: Sequence[Rank], limit_bytes: int) -> Iterator[Put]:
         size_bytes, small_part = 0, 0.0
         while len(taken) < _BATCH_CHUNKS_MAX and size_bytes < limit_bytes:
-            order = ranks if small_part < 0.5 else reversed(ranks)  # else small puts could fill every batch
+            order = ranks if small_part < 0.5 else (*ranks[1:], ranks[0])  # else small puts fill every batch
             with self._lock:
                 waiting = next((self.waiting[rank] for rank in order if self.waiting[rank]), None)
                 if waiting is None or not self._disk.online or taken is not self._batch:
