@@ -6,7 +6,7 @@ import os
 import resource
 import shutil
 import socket
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
 
 import pytest
@@ -62,6 +62,15 @@ def fill(cluster, folder, size_bytes):
             was_warned = "SpaceLow" in alerts(cluster)
 
 
+def chunk_bytes(cluster):
+    total_bytes = 0
+    for folder, _, names in os.walk(cluster.folder):  # it skips folders that vanish
+        for name in names if "/wormfs/chunks/" in folder else ():
+            with suppress(FileNotFoundError):
+                total_bytes += os.stat(f"{folder}/{name}").st_size
+    return total_bytes
+
+
 def restart(cluster, mount, nodes):
     cluster.unmount(mount)
     for node in range(1, nodes + 1):
@@ -104,6 +113,34 @@ def test_a_full_cluster_comes_back(short_folder, request, name):
         dropped = [line for line in cluster.log_tails(10_000) if "copy on" in line]
         # A copy of the log moves to the third disk, if that one is emptied first. No copy may fail.
         assert [line for line in dropped if "has taken its place" not in line] == []
+
+
+@pytest.mark.parametrize("name", ["packs", "three-nodes"])
+def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, name):
+    size_bytes, site = 100_000, SITES[name][1]
+    with cluster_on_small_disks(short_folder(), **site) as cluster:
+        for node in DevFolder(cluster.folder).nodes():
+            node.config.write_text(node.config.read_text() + "pack_after: 2s\n")  # shortens the rounds
+        mount = cluster.up().mount()
+        first, _ = fill(cluster, mount / "first", size_bytes)
+        before_bytes = chunk_bytes(cluster)
+        for number in range(1, first, 2):
+            (mount / "first" / str(number)).unlink()
+        wait_until(lambda: chunk_bytes(cluster) < 0.65 * before_bytes, "the packs are merged", PATIENCE_S)
+        refilled = []
+
+        def is_full_again():  # less than half: placements made ahead took 16 MiB more of each disk at first
+            if "CannotWrite" not in alerts(cluster):
+                refilled.append(fill(cluster, mount / f"again-{len(refilled)}", size_bytes)[0])
+            return sum(refilled) > 0.2 * first
+
+        wait_until(is_full_again, "the freed space is used again", PATIENCE_S)
+        print(f"{first} files, then {refilled}")
+        mount = cluster.remount(mount)
+        for number in range(0, first, 2):
+            assert (mount / "first" / str(number)).read_bytes() == content(number, size_bytes)
+        cluster.fsck()
+        assert "Traceback" not in str(cluster.log_tails(10_000))
 
 
 def wait_for_log(log, after_bytes, texts):

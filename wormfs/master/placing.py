@@ -7,12 +7,14 @@ from random import Random
 import trio
 
 from wormfs.codec.erasure import codec_for
-from wormfs.core.errors import NotFoundError, TooFewDisksError
+from wormfs.core.errors import NoSpaceError, NotFoundError, TooFewDisksError
 from wormfs.core.lru import LruDict
+from wormfs.core.model.records import Stripe
 from wormfs.core.placement.new_stripes import Placement, place_stripes
 from wormfs.core.placement.runs import Run, in_runs
 from wormfs.core.types import Policy
 from wormfs.master.nodes import Nodes
+from wormfs.metadata.state.convert import stripe_message
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.system.retry import retry
 
@@ -55,6 +57,26 @@ def is_outdated(nodes: Nodes, stripe: types_pb2.Stripe) -> bool:
     except NotFoundError:
         return True
     return len(absent & nodes.offline(GONE_S).keys()) > stripe.m
+
+
+def may_stay(nodes: Nodes, stripe: Stripe, suspects: Iterable[int] = ()) -> bool:
+    """Whether all disks of a stripe would take new chunks, if they had space."""
+    views = nodes.views(hosted=True)
+    sound = {disk.number for disk in views if disk.online and not disk.suspect and disk.weight}
+    return sound.difference(suspects).issuperset(stripe.disks)
+
+
+def place_over(
+    nodes: Nodes, worn: Stripe | None, request: metadata_pb2.AllocateStripesRequest
+) -> list[types_pb2.Stripe]:
+    """As `place`, for a pack that replaces a worn one. Only the nodes know whether their reserves take it.
+
+    Raises NoSpaceError.
+    """
+    if worn is None or not may_stay(nodes, worn, request.suspect_disks):
+        raise NoSpaceError(f"the disks of pack {request.pack.replaces} cannot take a shorter pack now")
+    codec = stripe_message(worn).codec
+    return [types_pb2.Stripe(codec=codec, k=worn.k, m=worn.m, disks=worn.disks) for _ in range(request.count)]
 
 
 async def place(

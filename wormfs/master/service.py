@@ -17,12 +17,13 @@ from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
+    NotPermittedError,
     StaleError,
     WormError,
 )
 from wormfs.core.features import Feature
 from wormfs.core.leases.table import LeaseTable, first_recall_of
-from wormfs.core.limits import ALLOCATE_MAX, RECALL_LIMIT_S, ROOT_INODE
+from wormfs.core.limits import ALLOCATE_MAX, NUMBER_MAX, RECALL_LIMIT_S, ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.placement.policies import policy_for
 from wormfs.core.placement.runs import Run
@@ -47,7 +48,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.number_grants import NumberGrants
 from wormfs.master.object_gate import serving_objects
 from wormfs.master.pack_writers import PackWriters
-from wormfs.master.placing import RUNS_MAX, disks_expected_s, is_outdated, lacks_disks, place
+from wormfs.master.placing import RUNS_MAX, disks_expected_s, is_outdated, lacks_disks, place, place_over
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.removed_inodes import RemovedInodes
@@ -384,6 +385,8 @@ class MasterService:
             self.formats.require(Feature.PACKS)
         if Permission.SERVE not in context.principal.permissions:  # maintenance goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
+            if request.pack.replaces:
+                raise NotPermittedError("only the master replaces worn packs")
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
@@ -391,9 +394,13 @@ class MasterService:
                 request.abandoned.extend(notes.left_stripes)
                 notes.left_stripes = []
             number, policy, inode = self._placed_as(request)
-            placed = await place(
-                self._nodes, policy, request, self._random, runs=self._runs, hosted=self._is_hosted(inode)
-            )
+            if worn_id := min(request.pack.replaces, NUMBER_MAX):
+                owners = self._machine.read(lambda state: state.content.owners(worn_id, 1))
+                placed = place_over(self._nodes, owners[0].stripe if owners else None, request)
+            else:
+                placed = await place(
+                    self._nodes, policy, request, self._random, runs=self._runs, hosted=self._is_hosted(inode)
+                )
             for stripe in placed:
                 stripe.policy = number
             # A retry may have been served while this request waited for disks.

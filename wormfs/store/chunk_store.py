@@ -168,12 +168,14 @@ class ChunkStore:
         defer: bool = False,
         upkeep: bool = False,
         catalog: bool = False,
+        frees_space: bool = False,
     ) -> int:
         """Store a chunk; it is durable on return. A repeated put of the same chunk is harmless.
 
         `replace=False`: raises ExistsError if the disk has this chunk already, with other bytes.
         `defer`: return once the file system has it, with a ticket for flush(); else the ticket is 0.
         `upkeep`: users' puts go first. `catalog`: the same, and the chunk is one of the catalog.
+        `frees_space`: see Disk.take_space.
 
         The buffer still belongs to the caller, who must not change it meanwhile. After a cancellation the
         chunk may be stored, or not.
@@ -191,7 +193,7 @@ class ChunkStore:
         if self._nursery is None:
             raise UnavailableError("the chunk store is not running")
         try:
-            return await lane.writes.put(Put(header, buffer, replace, defer, upkeep, catalog))
+            return await lane.writes.put(Put(header, buffer, replace, defer, upkeep, catalog, frees_space))
         finally:
             self.forget(disk, header.key)
 

@@ -67,6 +67,7 @@ class Put:
     is_deferred: bool = False
     is_upkeep: bool = False
     is_catalog: bool = False
+    frees_space: bool = False
     error: WormError | None = None
     descriptor: int = -1
     temporary: str = ""
@@ -206,7 +207,7 @@ class ChunkWriter:
             raise ChunkCorruptError(f"chunk arrived damaged: {error.message}") from None
         length = len(packed) + buffer.length_bytes
         padded = round_up(length)
-        self.disk.take_space(padded)
+        self.disk.take_space(padded, frees_space=put.frees_space)
         region = buffer.region(len(packed), padded - len(packed))
         region[: len(packed)] = packed
         reserved = self._reserved(put)  # it is gone if the disk was offline meanwhile

@@ -37,6 +37,9 @@ _RESERVE_INODES: Final = 32
 _CHUNK_INODES: Final = 3  # the chunk, and at most two folders
 _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 """So much of the metadata's need is covered by the space that placement keeps free on every disk."""
+_LENT_BYTES: Final = 16 << 20
+_LENT_INODES: Final = 12
+"""So much of what is kept for the metadata may hold chunks for the seconds until longer ones are deleted."""
 _PROBE_NAME: Final = "probe"
 _HELD_NAMES: Final = (layout.IDENTITY_NAME, layout.CHUNKS_NAME, layout.TEMPORARY_NAME, "metadata")
 """The node looks at these every few seconds. While they are open, the kernel keeps their inodes cached."""
@@ -250,20 +253,27 @@ class Disk:
         """Where a chunk lies, or else would be written."""
         return next(filter(os.path.lexists, self.paths_of(key)), None) or next(self.paths_of(key))
 
-    def take_space(self, length_bytes: int) -> None:
-        """Count a chunk of `length_bytes` as stored. Raises NoSpaceError when a reserve would be touched."""
-        if self._lacks(length_bytes):
+    def take_space(self, length_bytes: int, *, frees_space: bool = False) -> None:
+        """Count a chunk of `length_bytes` as stored. Raises NoSpaceError when a reserve would be touched.
+
+        `frees_space`: the chunk replaces longer ones, so it may use the disk's reserve and some of the
+        metadata's. Other chunks cannot use that space up, however early they were placed.
+        """
+        if self._lacks(length_bytes, frees_space):
             self._measure_space()  # the count is a guess between health checks; ask before refusing
-            if lack := self._lacks(length_bytes):
+            if lack := self._lacks(length_bytes, frees_space):
                 raise NoSpaceError(f"{self.path}: {lack}")
         self.free_bytes -= length_bytes
         self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
 
-    def _lacks(self, length_bytes: int) -> str:
-        spare_bytes = max(0, self.free_bytes - max(self.reserve_bytes, self.metadata_bytes))
+    def _lacks(self, length_bytes: int, frees_space: bool) -> str:
+        kept_bytes, kept_inodes = max(self.reserve_bytes, self.metadata_bytes), _RESERVE_INODES
+        if frees_space:
+            kept_bytes, kept_inodes = max(0, self.metadata_bytes - _LENT_BYTES), kept_inodes - _LENT_INODES
+        spare_bytes = max(0, self.free_bytes - kept_bytes)
         if spare_bytes < length_bytes:
             return f"{spare_bytes} bytes free, {length_bytes} needed"
-        if self.total_inodes and self.free_inodes < _RESERVE_INODES + _CHUNK_INODES:
+        if self.total_inodes and self.free_inodes < kept_inodes + _CHUNK_INODES:
             return f"only {self.free_inodes} inodes are free"
         return ""
 

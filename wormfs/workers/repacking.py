@@ -1,6 +1,10 @@
 """Merges what files and snapshots still need of worn packs into new packs (docs/use/dedup.md).
 
 The state reports each pack that loses an owner, so a round costs what was deleted or overwritten.
+
+While full or offline disks leave no place for a new pack of full strength, only packs on the same disks are
+merged, and the new pack goes onto these. It is as safe as they were, and each of the disks gains space, so
+the nodes let it use their reserves.
 """
 
 import logging
@@ -17,13 +21,14 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
 from wormfs.core.content.relocation import is_worn, needed_runs
-from wormfs.core.errors import DataLossError, NoKeyError
+from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError
 from wormfs.core.features import Feature
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Span, Stripe
+from wormfs.core.placement.survival import new_stripes
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.master.nodes import Nodes
-from wormfs.master.placing import is_outdated
+from wormfs.master.placing import is_outdated, may_stay
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.saving_space import MERGE_PACKS
@@ -68,6 +73,13 @@ class _Noted:
     is_changing: bool = True
 
 
+class _Target(NamedTuple):
+    """What the packs of one merge have in common."""
+
+    kind: PackKind
+    disks: frozenset[int]  # of each of them, and of the new pack; none: it is placed as any stripe is
+
+
 def _if_worn(state: SqliteState, stripe_id: int) -> _Worn | None:
     note, owners = state.stripe_notes.pack(stripe_id), state.content.owners(stripe_id, 1)
     if note is None or not owners:
@@ -100,6 +112,7 @@ class Repacker:
         self._connect = connect
         self._watched: SqliteState | None = None
         self._noted: dict[int, _Noted] = {}  # by stripe id
+        self._refused: dict[_Target, NoSpaceError] = {}  # in this round
         self._scan_after: int | None = None  # a stripe id; None: no scan is under way
         self._scan_s = -inf
 
@@ -121,28 +134,38 @@ class Repacker:
             self._scan_s = -inf
 
     async def look(self) -> None:
-        """One round. Does nothing until the feature `relocation` is enabled."""
+        """One round. Does nothing until the feature `relocation` is enabled. Raises NoSpaceError."""
         machine = self._machine
         if not machine.cluster.has(Feature.RELOCATION) or not may_pack(machine, self._master):
             return
         if self._watched is not machine.keeper.state:
             self._watched, self._scan_s = machine.keeper.state, -inf
             self._watched.stripe_notes.on_released = self._note
-        batches: dict[PackKind, list[_Worn]] = {}
+        batches: dict[_Target, list[_Worn]] = {}
+        self._refused.clear()
         async with shift(machine, self._connect) as work:
             for stripe_id in self._due():
+                await work.rest()  # thousands of worn packs may be waiting
                 if machine.keeper.identity.snapshots.deleted:  # see `pack_uses`
                     break
                 worn = machine.read(partial(_if_worn, stripe_id=stripe_id))
                 if worn is None:
                     self._noted.pop(stripe_id, None)
-                    await work.rest()
                     continue
-                if worn.kind in batches and not _has_space(batches[worn.kind], worn):
-                    await self._merge(batches.pop(worn.kind), work)
-                batches.setdefault(worn.kind, []).append(worn)
-            for batch in batches.values():
-                await self._merge(batch, work)
+                disks = () if self._has_disks(worn.kind) else worn.stripe.disks
+                target = _Target(worn.kind, frozenset(disks))
+                if target in batches and not _has_space(batches[target], worn):
+                    await self._merge(target, batches.pop(target), work)
+                batches.setdefault(target, []).append(worn)
+            for target, batch in batches.items():
+                await self._merge(target, batch, work)
+        if self._refused:
+            raise next(iter(self._refused.values()))
+
+    def _has_disks(self, kind: PackKind) -> bool:
+        """Whether a new pack gets disks with space, and is as strong as on a healthy cluster."""
+        views, policy = self._nodes.views(), self._machine.cluster.policies[kind.policy]
+        return bool(new_stripes(views, policy)) and not packs.is_weakened(views, policy)
 
     def _due(self) -> list[int]:
         """The packs to look at. They stay noted until that is done."""
@@ -158,10 +181,10 @@ class Repacker:
             each.rounds, each.is_changing = each.rounds + 1, False
         return sorted(due)  # packs that were written together have files that are read together
 
-    async def _merge(self, batch: list[_Worn], work: Shift) -> None:
-        kind = batch[0].kind
-        if packs.is_weakened(self._nodes.views(), self._machine.cluster.policies[kind.policy]):
-            await work.rest()  # thousands of worn packs may be waiting
+    async def _merge(self, target: _Target, batch: list[_Worn], work: Shift) -> None:
+        kind = target.kind
+        has_place = may_stay(self._nodes, batch[0].stripe) if target.disks else self._has_disks(kind)
+        if not has_place or target in self._refused:
             return
         fs = await work.client()
         with item(f"pack {batch[0].stripe.stripe_id}"):
@@ -172,7 +195,11 @@ class Repacker:
                 else:
                     del self._noted[worn.stripe.stripe_id]
             if read:
-                await self._store(fs, kind, read)  # the next round finds which of the packs are gone
+                replaces = read[0][0].stripe.stripe_id if target.disks else 0
+                try:  # the next round finds which of the packs are gone
+                    await self._store(fs, kind._replace(replaces=replaces), read)
+                except NoSpaceError as error:  # other disks may have space
+                    self._refused[target] = error
         await work.rest()
 
     async def _read(self, fs: FileSystem, worn: _Worn, work: Shift) -> list[memoryview]:

@@ -8,9 +8,12 @@ import trio.testing
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_inline_drain import _inline_only, before_commit  # noqa: F401 - a fixture
 from tests.unit.workers.test_packing import set_online
+from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.rpc.v1 import cluster_pb2
+from wormfs.store.disk import Disk
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -106,3 +109,53 @@ async def test_the_master_serves_others_while_worn_packs_wait_for_disks(tmp_path
         assert await settle(world) == 4 * 2048
         set_online(world, 4)
         assert await settle(world) == 2 * 2048
+
+
+def fill_disks(world: World, monkeypatch: pytest.MonkeyPatch, short_bytes: dict[int, int]) -> None:
+    """Each of these disks lacks so much of what the metadata needs. The others have space."""
+    beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
+    monkeypatch.setattr(Disk, "_measure_space", lambda _: None)
+    for number in range(1, 5):
+        disk = world.node.disks[number - 1]
+        disk.free_bytes = 1 << 30
+        disk.metadata_bytes = disk.free_bytes + short_bytes[number] if number in short_bytes else 0
+        state = cluster_pb2.DISK_STATE_ONLINE
+        beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=disk.usable_bytes)
+    world.node.nodes.heartbeat(beat)
+
+
+@pytest.mark.parametrize("full", [(1, 2), (1, 2, 3, 4)])
+async def test_full_disks_take_a_pack_only_in_the_place_of_longer_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, full: tuple[int, ...]
+) -> None:
+    async with space_world(tmp_path) as world:
+        groups = [await pack_of(world, 4) for _ in range(6)]
+        disks = {each[0]: set(world.stripe(each[0]).disks) for each in groups}
+        await world.remove(*[inode for each in groups for inode in each[2:]])
+        fill_disks(world, monkeypatch, dict.fromkeys(full, 0))
+        with pytest.raises(NoSpaceError):
+            world.node.disks[0].take_space(4096)
+
+        assert await settle(world) == 6 * 2 * 2048
+
+        assert {inode: set(world.stripe(inode).disks) for inode in disks} == disks
+        assert world.packs[0] == len(set(map(frozenset, disks.values())))
+        await world.check()
+
+
+async def test_a_disk_without_its_reserve_holds_up_only_its_own_packs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        groups = []
+        for absent in (4, 1):
+            fill_disks(world, monkeypatch, {absent: 0})
+            groups.append(await pack_of(world, 4))
+        await world.remove(*groups[0][2:], *groups[1][2:])
+        fill_disks(world, monkeypatch, {1: 16 << 20, 2: 0, 3: 0, 4: 0})
+        with pytest.raises(NoSpaceError):
+            await world.repacker.look()
+        assert [world.stripe(each[0]).length_bytes for each in groups] == [4 * 2048, 2 * 2048]
+        fill_disks(world, monkeypatch, dict.fromkeys(range(1, 5), 0))
+        assert await settle(world) == 4 * 2048
+        await world.check()

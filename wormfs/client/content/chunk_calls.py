@@ -93,6 +93,7 @@ async def put_chunk(
     longest_s: float = 0.0,
     upkeep: bool = False,
     defers_flush: bool = False,
+    frees_space: bool = False,
 ) -> chunk_pb2.PutChunkReply:
     """Write a chunk on its disk. It is durable on return, unless the reply has a ticket.
 
@@ -102,7 +103,7 @@ async def put_chunk(
     if peer.owner and not stripe.seal:
         raise RefusedError(f"stripe {stripe.stripe_id} is not encrypted, so no hosted node may have it")
     request = put_request(inode, stripe, index, cluster_id, stripe_size_bytes)
-    request.checksums, request.upkeep = checksums, upkeep
+    request.checksums, request.upkeep, request.frees_space = checksums, upkeep, frees_space
     request.defer_flush = defers_flush and not peer.owner
     reply = await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, data=[chunk])
     return reply.message

@@ -100,6 +100,7 @@ class StripeWriter:
         self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
         self._retried: set[int] = set()  # stripes under way whose bytes have failed on other disks
         self._deferred: set[int] = set()  # stripes under way whose flush may come later
+        self._freeing: set[int] = set()  # stripes under way that replace worn packs on their disks
         self._abandoned: list[int] = []
         self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
 
@@ -189,6 +190,8 @@ class StripeWriter:
             put = self._put_compressed if ahead and ahead.compress and may_compress else self._put_payload
             if pause_s and suspects.isdisjoint(stripe.disks):
                 self._retried.add(stripe.stripe_id)
+            if isinstance(purpose, PackKind) and purpose.replaces:
+                self._freeing.add(stripe.stripe_id)
             try:
                 attempt = partial(put, inode, stripe, stripe_size_bytes, buffer, key)
                 failures = await (self._put_deferred(attempt, stripe, deferral) if deferral else attempt())
@@ -197,6 +200,7 @@ class StripeWriter:
                 raise
             finally:
                 self._retried.discard(stripe.stripe_id)
+                self._freeing.discard(stripe.stripe_id)
             if not failures.disks:
                 return stripe
             self._abandon(stripe, deferral)
@@ -357,7 +361,7 @@ class StripeWriter:
         kind = purpose if isinstance(purpose, PackKind) else kind
         if kind is not None:
             request.pack.CopyFrom(metadata_pb2.PackKind(policy=kind.policy, share=kind.share))
-            request.pack.for_objects = kind.for_objects
+            request.pack.for_objects, request.pack.replaces = kind.for_objects, kind.replaces
         try:
             reply = await self._session.command(METADATA_ALLOCATE_STRIPES, request)
         except SessionExpiredError:
@@ -414,6 +418,7 @@ class StripeWriter:
                 timeout_s=self._options.chunk_write_s,
                 longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
                 defers_flush=stripe.stripe_id in self._deferred,
+                frees_space=stripe.stripe_id in self._freeing,
             )
             if reply.ticket:
                 failures.tickets[disk] = reply.ticket

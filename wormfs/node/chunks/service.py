@@ -111,7 +111,7 @@ class ChunkService:
         self._found_damaged = found_damaged  # called with chunks that should be there and cannot be read
         self._keys = keys  # of capabilities, as this node knows them now
         self._users = Meter()
-        self._defers = True
+        self._is_trusted = True
         self.counts = ChunkCounts()
         self._deleted = LruDict[tuple[int, ChunkKey], None](_REMEMBERED_DELETES)
 
@@ -120,7 +120,7 @@ class ChunkService:
 
         Such a node also flushes each put: nobody sends FlushChunks to it (rpc/hosted_rules.py).
         """
-        self._defers = rebuilds
+        self._is_trusted = rebuilds
         registry.add(
             m.CHUNKS_PUT_CHUNK,
             self._put,
@@ -175,9 +175,15 @@ class ChunkService:
                 with self._drain.work():
                     # A client that could replace chunks could change sealed files and snapshots.
                     replace = Permission.SERVE in context.principal.permissions
-                    defer = request.defer_flush and self._defers
+                    defer = request.defer_flush and self._is_trusted
                     ticket = await store.put(
-                        request.disk, header, buffer, replace=replace, defer=defer, upkeep=request.upkeep
+                        request.disk,
+                        header,
+                        buffer,
+                        replace=replace,
+                        defer=defer,
+                        upkeep=request.upkeep,
+                        frees_space=request.frees_space and replace and self._is_trusted,
                     )
             if name in self._deleted:  # before, or while it was written
                 await store.delete(request.disk, [header.key])

@@ -24,7 +24,7 @@ class ChunkId(_message.Message):
     def __init__(self, file: _Optional[int] = ..., stripe_id: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class PutChunkRequest(_message.Message):
-    __slots__ = ("cluster_id", "disk", "chunk", "k", "m", "codec", "stripe_index", "stripe_size_bytes", "stripe_length_bytes", "checksums", "data", "upkeep", "capability", "defer_flush", "compressed")
+    __slots__ = ("cluster_id", "disk", "chunk", "k", "m", "codec", "stripe_index", "stripe_size_bytes", "stripe_length_bytes", "checksums", "data", "upkeep", "capability", "defer_flush", "frees_space", "compressed")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     DISK_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class PutChunkRequest(_message.Message):
     UPKEEP_FIELD_NUMBER: _ClassVar[int]
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
     DEFER_FLUSH_FIELD_NUMBER: _ClassVar[int]
+    FREES_SPACE_FIELD_NUMBER: _ClassVar[int]
     COMPRESSED_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     disk: int
@@ -54,8 +55,9 @@ class PutChunkRequest(_message.Message):
     upkeep: bool
     capability: bytes
     defer_flush: bool
+    frees_space: bool
     compressed: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., disk: _Optional[int] = ..., chunk: _Optional[_Union[ChunkId, _Mapping]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., codec: _Optional[_Union[_types_pb2.Codec, str]] = ..., stripe_index: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., stripe_length_bytes: _Optional[int] = ..., checksums: _Optional[bytes] = ..., data: _Optional[bytes] = ..., upkeep: _Optional[bool] = ..., capability: _Optional[bytes] = ..., defer_flush: _Optional[bool] = ..., compressed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., disk: _Optional[int] = ..., chunk: _Optional[_Union[ChunkId, _Mapping]] = ..., k: _Optional[int] = ..., m: _Optional[int] = ..., codec: _Optional[_Union[_types_pb2.Codec, str]] = ..., stripe_index: _Optional[int] = ..., stripe_size_bytes: _Optional[int] = ..., stripe_length_bytes: _Optional[int] = ..., checksums: _Optional[bytes] = ..., data: _Optional[bytes] = ..., upkeep: _Optional[bool] = ..., capability: _Optional[bytes] = ..., defer_flush: _Optional[bool] = ..., frees_space: _Optional[bool] = ..., compressed: _Optional[bool] = ...) -> None: ...
 
 class PutChunkReply(_message.Message):
     __slots__ = ("users_bytes_s", "ticket")
