@@ -16,7 +16,7 @@ import trio
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import MovedPage, decide_move_inline
+from wormfs.core.content.relocation import MOVED_PIECES_MAX, MovedPage, decide_move_inline
 from wormfs.core.errors import DataLossError
 from wormfs.core.features import Feature
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
@@ -57,8 +57,11 @@ class _Batch:
     way: Way
     parts: list[Part] = field(default_factory=list)
     length_bytes: int = 0
+    extent_count: int = 0
 
     def has_space(self, part: Part) -> bool:
+        if self.extent_count + len(part.spans) > MOVED_PIECES_MAX:
+            return False
         return len(self.parts) < packs.FILES_MAX and packs.has_space(
             self.length_bytes, part.length_bytes, self.kind.stripe_size_bytes, self.kind.k
         )
@@ -144,6 +147,7 @@ class InlineDrain:
                 batch = batches.setdefault(key, _Batch(kind, part.way))
                 batch.parts.append(part)
                 batch.length_bytes += part.length_bytes
+                batch.extent_count += len(part.spans)
             await self._rest(work)
         for batch in batches.values():
             is_worth = batch.length_bytes >= PACK_MIN_BYTES or len(batch.parts) == packs.FILES_MAX

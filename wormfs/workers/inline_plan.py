@@ -6,7 +6,7 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import takes_overlay, takes_patches
+from wormfs.core.content.relocation import MOVED_PIECES_MAX, takes_overlay, takes_patches
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import Inode, Span
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -86,6 +86,7 @@ def _plan_page(
     is_short = total_bytes <= packs.file_max_bytes(size) and (
         len(ranges) == 1 or total_bytes <= packs.FILE_MAX_BYTES
     )
+    is_short &= len(spans) <= MOVED_PIECES_MAX
     if is_short and state.content.stripe(row.inode, overlay_index(page)) is None:
         yield Part(row, Way.PACK, spans)
     elif is_written and total_bytes < WRITTEN_OVERLAY_MIN_BYTES:
@@ -93,7 +94,8 @@ def _plan_page(
     elif total_bytes >= OVERLAY_MIN_BYTES:
         taken: list[Span] = []
         for each in ranges:
-            if _total_bytes(taken) + _total_bytes(each) > size:
+            is_many = bool(taken) and len(taken) + len(each) > MOVED_PIECES_MAX
+            if is_many or _total_bytes(taken) + _total_bytes(each) > size:
                 yield Part(row, Way.OVERLAY, taken)
                 taken = []
             taken += each

@@ -20,7 +20,7 @@ from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import is_worn, needed_runs
+from wormfs.core.content.relocation import MOVED_PIECES_MAX, is_worn, needed_runs
 from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError
 from wormfs.core.features import Feature
 from wormfs.core.model.patches import PACK_NUMBER, pack
@@ -96,6 +96,8 @@ def _if_worn(state: SqliteState, stripe_id: int) -> _Worn | None:
 
 
 def _has_space(batch: list[_Worn], worn: _Worn) -> bool:
+    if sum([len(each.runs) for each in batch]) + len(worn.runs) > MOVED_PIECES_MAX:
+        return False
     held_bytes, kind = sum([each.needed_bytes for each in batch]), worn.kind
     return sum([each.row_count for each in batch]) + worn.row_count <= packs.FILES_MAX and packs.has_space(
         held_bytes, worn.needed_bytes, kind.stripe_size_bytes, kind.k

@@ -9,6 +9,7 @@ with such a map may store the moved bytes once more, which replaces or hides the
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 from typing import NamedTuple
 
 from wormfs.core.content.packs import PACK_INDEX, pieces_in_pack
@@ -37,6 +38,8 @@ from wormfs.core.state import Decision, State, StateView, Touch
 
 WORN_SHARE = 5
 """A pack is worn when more than its length divided by this is not needed. Padding alone is always less."""
+MOVED_PIECES_MAX = 8192
+"""One event moves so many extents or runs. It must fit into a log entry, and all requests wait for it."""
 
 
 class MovedPage(NamedTuple):
@@ -123,6 +126,8 @@ def decide_move_inline(
         is_free = view.content.stripe(row.inode, overlay_index(page, number)) is None
         if is_free and takes_overlay(view, row.inode, page):
             taken += [(row, each) for each in _patches_for(view, row, moved, number)]
+    counts = accumulate([len(each.packed) // PATCH_BYTES for _, each in taken])
+    taken = [each for each, count in zip(taken, counts, strict=True) if count <= MOVED_PIECES_MAX]
     if not taken:
         return Decision(())
     rows, patches = zip(*taken, strict=True)
