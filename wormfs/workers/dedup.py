@@ -2,10 +2,14 @@
 
 The master reads each stripe once, and notes a hash of it in the metadata. No client supplies a hash, and a
 hash decides nothing: before a merge the master compares all bytes, and checks every chunk that stays.
+
+A file's tail in a pack has no fingerprint in the metadata. A job hashes it as if it were a stripe.
+If an equal stripe or tail is known, the tail gets a stripe of its own, which is then merged as any other.
 """
 
 import hashlib
 import logging
+import os
 from collections.abc import AsyncIterable, Awaitable, Callable
 from functools import partial
 from typing import Self
@@ -14,14 +18,25 @@ import xxhash
 
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
-from wormfs.core.content.dedup import decide_note_hash, find_stripe, is_as_safe, is_candidate, twins_of
-from wormfs.core.errors import DataLossError, NoKeyError, WormError
+from wormfs.core.content.dedup import (
+    PackedTail,
+    decide_note_hash,
+    find_stripe,
+    has_twin,
+    is_as_safe,
+    is_candidate,
+    packed_tail,
+    twins_of,
+)
+from wormfs.core.errors import DataLossError, NoKeyError, NotFoundError, StaleError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
+from wormfs.core.lru import LruDict
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.records import FileStripe
+from wormfs.core.model.records import FileStripe, Inode
 from wormfs.core.model.sealing import Seal
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
@@ -29,6 +44,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Worker, item
+from wormfs.workers.compaction import compact_stripes, would_decrypt
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
@@ -36,6 +52,8 @@ from wormfs.workers.tally import JobTally
 log = logging.getLogger(__name__)
 
 STRIPES_AT_ONCE = 200
+TAILS_MAX = 250_000
+"""The master remembers the hashes of so many tails in packs."""
 
 
 class _FilesWithDedup:
@@ -80,6 +98,17 @@ async def _content(fs: FileSystem, each: FileStripe) -> bytearray:
     return data[: message.length_bytes] if len(data) > message.length_bytes else data
 
 
+async def _tail_content(fs: FileSystem, tail: PackedTail) -> bytearray:
+    """Raises NotFoundError, DataLossError, NoKeyError."""
+    data, handle = bytearray(tail.length_bytes), await fs.open(tail.inode, os.O_RDONLY)
+    try:
+        await fs.maps.ensure(handle.state, tail.range_index)
+        await fs.reader.fill_base(handle.state, tail.range_index, data)
+    finally:
+        await fs.release(handle)
+    return data
+
+
 async def _digest(fs: FileSystem, each: FileStripe, data: bytearray) -> bytes:
     """The hash of a stripe. If it is encrypted, the hash needs the key: else it would confirm guesses."""
     digest = xxhash.xxh3_128_digest(data)
@@ -100,6 +129,7 @@ class Dedup:
         self._master = master
         self._copier = copier
         self._connect = connect
+        self._tails = LruDict[tuple[bytes, int, int], PackedTail](TAILS_MAX)  # by digest, share and policy
 
     async def work(self, job: Job, tally: JobTally, goes_on: Callable[[], bool]) -> None:
         """Do a job: look at all stripes below its path."""
@@ -111,10 +141,13 @@ class Dedup:
                 tally.left_bytes += each.stripe.length_bytes
                 counted.update([each.stripe.stripe_id] if each.stripe.file else [])
 
+        async def count_tail(tail: PackedTail, _: Shift) -> None:
+            tally.left_bytes += tail.length_bytes
+
         async with shift(self._machine, self._connect, tally, goes_on) as work:
             tally.left_bytes = 0
-            await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, count)
-            await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, self._dedup)
+            for do in ((count, count_tail), (self._dedup, self._dedup_tail)):
+                await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, *do)
 
     async def run(self, after_s: float) -> None:
         """Look at files with `dedup: on` that have not changed for `after_s`, until no longer master."""
@@ -133,6 +166,7 @@ class Dedup:
         cold_ns: int,
         work: Shift,
         do: Callable[[FileStripe, Shift], Awaitable[None]],
+        do_tail: Callable[[PackedTail, Shift], Awaitable[None]] | None = None,
     ) -> None:
         async for inodes in files:
             for inode in inodes:
@@ -145,6 +179,8 @@ class Dedup:
                         for each in found:
                             await do(each, work)
                         if not first:
+                            if do_tail and (tail := self._machine.read(partial(packed_tail, inode=inode))):
+                                await do_tail(tail, work)
                             break
                         await work.rest()
             await work.rest()
@@ -154,6 +190,45 @@ class Dedup:
         return self._machine.read(lambda state: find_stripe(state, inode, stripe.index, stripe.stripe_id))
 
     async def _dedup(self, seen: FileStripe, work: Shift) -> None:
+        await self._share(seen, work)
+        work.advance(seen.stripe.length_bytes)
+        await work.rest()
+
+    async def _dedup_tail(self, tail: PackedTail, work: Shift) -> None:
+        """If bytes in a pack seem to have a twin, give both a stripe, and merge these."""
+        self._master.formats.require(Feature.SPACE_SAVING)
+        fs = await work.client()
+        try:
+            row = self._machine.read(lambda state: existing_inode(state, tail.inode))
+            if not self._machine.read(lambda state: would_decrypt(state, row)):
+                digest = await _digest(fs, FileStripe(tail.inode, tail.pack), await _tail_content(fs, tail))
+                for each in self._with_twin(tail, row, digest):
+                    await self._unpack(each, work)
+        except (NotFoundError, StaleError):
+            pass  # a program removed or changed the file
+        except (DataLossError, NoKeyError) as error:
+            work.skip(tail.inode, error.message)
+        work.advance(tail.length_bytes)
+        await work.rest()
+
+    def _with_twin(self, tail: PackedTail, row: Inode, digest: bytes) -> list[PackedTail]:
+        """The tails that should get stripes now."""
+        key = digest, row.share, row.policy
+        if self._machine.read(lambda state: has_twin(state, row, digest)):
+            return [tail]
+        seen = self._tails.get(key)
+        now = seen and self._machine.read(partial(packed_tail, inode=seen.inode))
+        if seen and now and now.change == seen.change and now.place != tail.place:  # copies share their place
+            return [now, tail]
+        self._tails.put(key, tail)
+        return []
+
+    async def _unpack(self, tail: PackedTail, work: Shift) -> None:
+        await compact_stripes(await work.client(), self._master, tail.inode, tail.change, [tail.range_index])
+        if stripe := self._machine.read(lambda state: state.content.stripe(tail.inode, tail.range_index)):
+            await self._share(FileStripe(tail.inode, stripe), work)
+
+    async def _share(self, seen: FileStripe, work: Shift) -> None:
         """Take a stripe's fingerprint, and merge the stripe with an equal one if there is one."""
         each = self._now(seen)
         if each is None:
@@ -178,8 +253,6 @@ class Dedup:
             ):
                 await self._merge(pairs)
                 break
-        work.advance(each.stripe.length_bytes)
-        await work.rest()
 
     async def _read(self, each: FileStripe, work: Shift) -> bytearray | None:
         try:

@@ -73,10 +73,12 @@ class World:
             pass
         return directory
 
-    async def make(self, data: bytes, directory: int = ROOT_INODE) -> int:
+    async def make(self, data: bytes, directory: int = ROOT_INODE, *, flushes: bool = False) -> int:
         name = b"%05d" % len(self.names)
         _, handle = await self.one.create(directory, name, 0o644, 0, 0, os.O_WRONLY)
         await self.one.write(handle, 0, data)
+        if flushes:
+            await self.one.flush(handle)
         await self.one.release(handle)
         self.files[handle.inode], self.names[handle.inode] = data, (directory, name)
         return handle.inode

@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.client.test_deferred_flushes import STRIPE, mounted
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.core.content import dedup
+from wormfs.core.model.patches import is_pack
 from wormfs.core.model.records import FileStripe
 from wormfs.core.namespace.snapshots import decide_take
 from wormfs.core.placement.policies import decide_set_policy
@@ -47,6 +49,31 @@ async def test_equal_stripes_are_stored_once_and_files_stay_apart(tmp_path: Path
         await world.remove(*world.files)
         await world.check()
         assert not world.node.machine.read(lambda state: state.head.numbers["fingerprints"])
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_equal_files_whose_tails_are_in_packs_are_stored_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encrypted: bool
+) -> None:
+    monkeypatch.setattr("wormfs.client.master.pack_files.BURST_BYTES", 0)
+    async with mounted(tmp_path, encrypted=encrypted) as world:
+        data, other = (world.random.randbytes(STRIPE + 100_000) for _ in range(2))
+        *equal, lone = [
+            await world.make(each, world.folder, flushes=True) for each in (data, data, data, other)
+        ]
+        await world.closed()
+        assert all(is_pack(world.node.stripes(inode)[-1].index) for inode in (*equal, lone))
+        rows, alone = list(map(world.row, equal)), world.stripe_ids(lone)
+
+        tallies = [await world.merge(inode) for inode in (lone, *equal)]
+
+        assert [[each.index for each in world.node.stripes(inode)] for inode in equal] == [[0, 1]] * 3
+        assert (len(world.stripe_ids(*equal)), world.stripe_ids(lone)) == (2, alone)
+        assert [(each.done_bytes, each.left_bytes) for each in tallies] == [(len(data), 0)] * 4
+        assert list(map(world.row, equal)) == rows
+        await world.merge()
+        assert world.stripe_ids(lone) == alone
+        await world.check()
 
 
 async def test_never_across_shares_or_policies(tmp_path: Path) -> None:

@@ -5,11 +5,20 @@ The rules cannot see the bytes. The master compares them before it asks for a me
 
 from collections import Counter
 from collections.abc import Callable, Collection
+from typing import NamedTuple
 
 from wormfs.core.events import NewFormatUsed, StripeHashed, StripesMerged
 from wormfs.core.layout.owners import is_in_snapshot, owners_of, tell_owners
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
-from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.limits import INLINE_MAX_BYTES
+from wormfs.core.model.patches import (
+    OVERLAY_FIRST_INDEX,
+    PACK_NUMBER,
+    is_pack,
+    overlay_index,
+    page_of,
+    unpack,
+)
+from wormfs.core.model.records import FileStripe, Inode, Stripe
 from wormfs.core.model.sealing import Seal
 from wormfs.core.placement.survival import servers_outlived
 from wormfs.core.state import Decision, StateView
@@ -18,6 +27,50 @@ OWNERS_MAX = 1024
 """Dedup gives a stripe no more owners: the mover switches all of them in one event."""
 CANDIDATES_MAX = 32
 """Of stripes with one digest, only the newest are tried."""
+
+
+class PackedTail(NamedTuple):
+    """All bytes of a file's last range, which lie in a pack. It may be the whole file."""
+
+    inode: int
+    change: int  # of the file
+    range_index: int
+    length_bytes: int
+    pack: Stripe
+    offset_bytes: int  # in the pack
+
+    @property
+    def place(self) -> tuple[int, int]:
+        """Tails with the same place share their bytes already."""
+        return self.pack.stripe_id, self.offset_bytes
+
+
+def packed_tail(view: StateView, inode: int) -> PackedTail | None:
+    """A file's tail, if it is in a pack, unchanged, and long enough for a stripe of its own."""
+    row = view.inodes.get(inode)
+    if row is None or not row.nlink or is_in_snapshot(inode):
+        return None
+    index, length_bytes = divmod(row.size_bytes, row.stripe_size_bytes)
+    pack = view.content.stripe(inode, overlay_index(page_of(index)))
+    if pack is None or length_bytes <= INLINE_MAX_BYTES or view.content.stripe(inode, index) is not None:
+        return None
+    patches = list(unpack(view.content.patches(inode, index, index + 1).get(index, b"")))
+    if [each[:3] for each in patches] != [(0, length_bytes, PACK_NUMBER)]:
+        return None
+    if view.content.extent_bytes(inode, row.size_bytes - length_bytes, row.size_bytes):
+        return None
+    return PackedTail(inode, row.change, index, length_bytes, pack, patches[0][3])
+
+
+def has_twin(view: StateView, row: Inode, digest: bytes) -> bool:
+    """Whether a stripe with this digest has the share and the policy of a file, and takes more owners."""
+    for noted in view.stripe_notes.with_digest(digest, CANDIDATES_MAX):
+        twin = find_stripe(view, noted.inode, noted.stripe_index, noted.stripe_id)
+        owner = twin and view.inodes.get(twin.inode)
+        is_alike = twin and owner and (owner.share, twin.stripe.policy) == (row.share, row.policy)
+        if is_alike and view.content.owner_count(noted.stripe_id, OWNERS_MAX) < OWNERS_MAX:
+            return True
+    return False
 
 
 def find_stripe(view: StateView, inode: int, index: int, stripe_id: int) -> FileStripe | None:
