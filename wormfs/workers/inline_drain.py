@@ -2,6 +2,8 @@
 
 The state reports each change of inline data to master/inline_buffer.py, so a round costs what was written. A
 crash leaves at most a stripe that is allocated to the session of this work, and becomes garbage with it.
+
+What only snapshots keep of a file is listed apart from the file, under its number plus MADE_UP.
 """
 
 import logging
@@ -19,8 +21,9 @@ from wormfs.core.content import packs
 from wormfs.core.content.relocation import MOVED_PIECES_MAX, MovedPage, decide_move_inline
 from wormfs.core.errors import DataLossError
 from wormfs.core.features import Feature
-from wormfs.core.limits import FILE_SIZE_MAX_BYTES
+from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.model.records import Extent
+from wormfs.core.model.snapshot_inodes import MADE_UP, real_inode
 from wormfs.core.placement.survival import new_stripes
 from wormfs.master.inline_buffer import FILES_MAX
 from wormfs.master.nodes import Nodes
@@ -31,7 +34,7 @@ from wormfs.metadata.operations.content import written_stripe
 from wormfs.metadata.state.convert import extent_messages
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Worker, item
-from wormfs.workers.inline_plan import Part, Way, plan_file
+from wormfs.workers.inline_plan import Part, Way, plan_file, plan_kept
 from wormfs.workers.packing import may_pack, pack_kind, pack_whole_files
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, Shift, shift
 
@@ -192,7 +195,7 @@ class InlineDrain:
             if not self._found or buffer.waiting_bytes >= end_bytes:
                 return
             row = state.inodes.get(self._found.pop())
-            if row and (held_bytes := state.content.extent_bytes(row.inode, 0, FILE_SIZE_MAX_BYTES)):
+            if row and (held_bytes := state.content.listed_bytes(row.inode)):
                 since_s = -inf if row.ctime_ns <= cold_ns else trio.current_time()
                 buffer.add(row.inode, min(held_bytes, buffer.start_bytes // 2), since_s)
 
@@ -206,7 +209,12 @@ class InlineDrain:
         found = []
         for inode in inodes:
             row = state.inodes.get(inode)
-            parts = plan_file(state, row, is_written=inode in writers, relocates=relocates) if row else []
+            if row is None:
+                parts = []
+            elif is_in_snapshot(inode):
+                parts = plan_kept(state, row) if relocates else []
+            else:
+                parts = plan_file(state, row, is_written=inode in writers, relocates=relocates)
             leaving = [part for part in parts if part.way is not Way.LATER and has_disks[part.row.policy]]
             if len(leaving) < len(parts):
                 self._postpone(inode)
@@ -233,7 +241,7 @@ class InlineDrain:
         policy = machine.cluster.policies[batch.kind.policy]
         if not buffer.is_pressed and packs.is_weakened(self._nodes.views(), policy):
             return
-        rows = {part.row.inode: part.row for part in batch.parts}
+        rows = {_listed_as(part.row.inode): part.row for part in batch.parts}
         try:
             await self._master.admit()
             fs = await work.client()
@@ -272,7 +280,8 @@ class InlineDrain:
                 )
         if not read:
             return
-        stripe, offsets = await fs.pack_builder.write(batch.kind, read[0][0], [data for *_, data in read])
+        contents = [data for *_, data in read]
+        stripe, offsets = await fs.pack_builder.write(batch.kind, real_inode(read[0][0]), contents)
         decide = partial(
             decide_move_inline,
             holder=fs.session.session_id,
@@ -290,8 +299,12 @@ class InlineDrain:
         await self._machine.log.confirm()
 
 
+def _listed_as(inode: int) -> int:
+    return real_inode(inode) + MADE_UP if is_in_snapshot(inode) else inode
+
+
 def _has_extents(state: SqliteState, inode: int) -> bool:
-    return next(state.content.extent_spans_from(inode, 0), None) is not None
+    return state.content.listed_bytes(inode) > 0
 
 
 def _planned_extents(state: SqliteState, part: Part) -> list[Extent]:

@@ -6,9 +6,10 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import MOVED_PIECES_MAX, takes_overlay, takes_patches
+from wormfs.core.content.relocation import MOVED_PIECES_MAX, is_free, takes_overlay, takes_patches
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import Inode, Span
+from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.workers.compaction import would_decrypt
 
@@ -46,13 +47,32 @@ def _total_bytes(spans: Sequence[Span]) -> int:
     return sum([span.length_bytes for span in spans])
 
 
+def _may_leave(state: SqliteState, row: Inode) -> bool:
+    """A stripe without parity is less safe than the metadata, so only `wormfs pack` makes one."""
+    policy = state.policies.all.get(row.policy)
+    return policy is not None and policy.m > 0 and not would_decrypt(state, row)
+
+
+def plan_kept(state: SqliteState, row: Inode) -> list[Part]:
+    """As `plan_file` with `relocates`, for what only snapshots keep of a file."""
+    if state.snapshots.deleted:  # its rows are being handed to older snapshots
+        return [Part(row, Way.LATER, ())]
+    return [
+        part
+        for inode, spans in state.relocation.kept_extents(real_inode(row.inode))
+        if _total_bytes(spans) >= packs.FILE_MIN_BYTES
+        and (shown := state.inodes.get(inode))
+        and _may_leave(state, shown)
+        for part in _plan_pages(state, shown, spans, is_written=False)
+    ]
+
+
 def plan_file(state: SqliteState, row: Inode, *, is_written: bool, relocates: bool) -> list[Part]:
     """No parts: the inline data stays. `relocates`: the cluster has the feature `relocation`."""
-    # A stripe without parity is less safe than the metadata, so only `wormfs pack` makes one.
-    if not state.policies.all[row.policy].m or would_decrypt(state, row):
+    if not _may_leave(state, row):
         return []
     spans = list(state.content.extent_spans_from(row.inode, 0))
-    inline_bytes, size = _total_bytes(spans), row.stripe_size_bytes
+    inline_bytes = _total_bytes(spans)
     if inline_bytes < packs.FILE_MIN_BYTES:
         return []
     has_pack = state.content.stripe(row.inode, packs.PACK_INDEX) is not None
@@ -61,22 +81,27 @@ def plan_file(state: SqliteState, row: Inode, *, is_written: bool, relocates: bo
         return [Part(row, Way.WHOLE_FILE, spans)]
     if not relocates:
         return [Part(row, Way.LATER, spans)] if is_written else []
+    return _plan_pages(state, row, spans, is_written)
+
+
+def _plan_pages(state: SqliteState, row: Inode, spans: list[Span], is_written: bool) -> list[Part]:
+    maps = state.relocation.showing(row.inode, [spans[0].offset_bytes])
     return [
         part
-        for page, of_page in groupby(spans, lambda span: page_of(span.offset_bytes // size))
-        if takes_overlay(state, row.inode, page)
-        for part in _plan_page(state, row, page, list(of_page), is_written)
+        for page, of_page in groupby(spans, lambda span: page_of(span.offset_bytes // row.stripe_size_bytes))
+        if takes_overlay(state, maps, page)
+        for part in _plan_page(state, row, maps, page, list(of_page), is_written)
     ]
 
 
 def _plan_page(
-    state: SqliteState, row: Inode, page: int, spans: list[Span], is_written: bool
+    state: SqliteState, row: Inode, maps: list[int], page: int, spans: list[Span], is_written: bool
 ) -> Iterator[Part]:
     size, ranges = row.stripe_size_bytes, []
     for index, found in groupby(spans, lambda span: span.offset_bytes // size):
         of_range = list(found)
         gaps = sum([one.end_bytes < other.offset_bytes for one, other in pairwise(of_range)])
-        if takes_patches(state, row.inode, index, gaps + 1):  # else the file's writer will compact the range
+        if takes_patches(state, maps, index, gaps + 1):  # else the file's writer will compact the range
             ranges.append(of_range)
     spans = [span for each in ranges for span in each]
     total_bytes = _total_bytes(spans)
@@ -87,7 +112,7 @@ def _plan_page(
         len(ranges) == 1 or total_bytes <= packs.FILE_MAX_BYTES
     )
     is_short &= len(spans) <= MOVED_PIECES_MAX
-    if is_short and state.content.stripe(row.inode, overlay_index(page)) is None:
+    if is_short and is_free(state, maps, overlay_index(page)):
         yield Part(row, Way.PACK, spans)
     elif is_written and total_bytes < WRITTEN_OVERLAY_MIN_BYTES:
         yield Part(row, Way.LATER, spans)

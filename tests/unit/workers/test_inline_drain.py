@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Awaitable, Callable
+from itertools import product
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -9,21 +10,28 @@ from typing import Any
 import pytest
 import trio
 
+from tests.sampling import rounds
 from tests.unit.client.test_mount_packs import mounted, photos
-from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
+from tests.unit.node.space_world import OPTIONS, STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_packing import set_online
 from tests.waiting import until
 from wormfs.client.content.pack_builder import PackBuilder
+from wormfs.client.filesystem import open_filesystem
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NoSpaceError
-from wormfs.core.events import NewFormatUsed
+from wormfs.core.events import FileWritten, NewFormatUsed
 from wormfs.core.model.patches import overlay_index
+from wormfs.core.model.records import Extent
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.core.placement.policies import decide_set_policy
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.master import inline_buffer
 from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES
+from wormfs.metadata.state.convert import fill_event
+from wormfs.rpc.v1 import event_pb2
 from wormfs.workers import inline_drain, space_work
 
 pytestmark = pytest.mark.timeout(120)
@@ -157,6 +165,130 @@ async def test_a_snapshot_follows_the_drain_and_keeps_no_inline_data(tmp_path: P
         assert kept.fetchall() == [(changed,)]
         await world.check()
         assert {number: await world.read(number) for number in shown} == shown
+
+
+def kept_bytes(world: World) -> int:
+    query = "SELECT total(length_bytes) FROM kept_extents"
+    return int(world.node.machine.keeper.state.connection.execute(query).fetchone()[0])
+
+
+class Snapshots:
+    """Takes snapshots, and knows what they must show."""
+
+    def __init__(self, world: World) -> None:
+        self.world, self.keeper = world, SnapshotKeeper(world.node.machine, world.node.master)
+        self.shown: dict[str, dict[int, bytes]] = {}
+
+    async def take(self, name: str) -> None:
+        await self.world.closed()
+        slot = slot_of((await self.keeper.take(name)).number)
+        self.shown[name] = {Shown(inode, slot).number: data for inode, data in self.world.files.items()}
+
+    async def delete(self, name: str) -> None:
+        del self.shown[name]
+        await self.keeper.delete(name)
+        while self.world.node.machine.change(lambda state: decide_purge(state, 100)).events:
+            pass
+
+    async def check(self) -> None:
+        await self.world.check()
+        async with open_filesystem(self.world.addresses, label="check", options=OPTIONS) as fs:
+            for files in self.shown.values():
+                assert {number: await self.world.read(number, fs) for number in files} == files
+
+
+@pytest.mark.parametrize(("encrypted", "is_watched"), [(False, True), (True, True), (False, False)])
+async def test_what_only_snapshots_keep_counts_and_is_drained(
+    tmp_path: Path, encrypted: bool, is_watched: bool
+) -> None:
+    async with space_world(tmp_path) as world:
+        folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
+        snapshots, buffer = Snapshots(world), world.node.master.inline
+        if is_watched:  # else a scan must find it, as that of a new master
+            await world.drain.look(0)
+        for name in "abc":
+            inodes = [await world.make(world.random.randbytes(4096), folder) for _ in range(4)]
+            await snapshots.take(name)
+            await world.remove(*inodes)
+        assert (inline_bytes(world), kept_bytes(world)) == (0, 12 * 4096)
+        assert buffer.waiting_bytes == is_watched * 12 * (4096 + inline_buffer.FILE_WEIGHT_BYTES)
+
+        await world.drain.look(0)
+
+        assert (kept_bytes(world), buffer.waiting_bytes, world.packs[0]) == (0, 0, 1)
+        await snapshots.check()
+        await snapshots.delete("b")
+        await world.repacker.look()
+        (merged,) = world.node.machine.read(lambda state: state.content.shared_after(0, 100))
+        assert (merged.stripe.length_bytes, bool(merged.stripe.seal)) == (8 * 4096, encrypted)
+        await snapshots.check()
+        for name in "ac":
+            await snapshots.delete(name)
+        await world.check()
+        assert world.node.machine.counts().stripes == 0
+
+
+@pytest.mark.parametrize("seed", range(rounds(3, 40)))
+async def test_snapshots_that_share_some_inline_data_keep_their_bytes(tmp_path: Path, seed: int) -> None:
+    async with space_world(tmp_path) as world:
+        random, snapshots = world.random, Snapshots(world)
+        random.seed(seed)
+        inodes = [await world.make(random.randbytes(size)) for size in (20_000, 2 * STRIPE_BYTES)]
+        for step in range(40):
+            inode, choice = random.choice(inodes), random.randrange(12)
+            if choice < 6:
+                await world.write(inode, 8192 * random.randrange(20), random.randbytes(8192))
+            elif choice < 9:
+                await snapshots.take(f"s{step}")
+            elif choice == 9:
+                await world.truncate(inode, 8192 * random.randrange(20))
+            elif choice == 10 and snapshots.shown:
+                await snapshots.delete(random.choice(list(snapshots.shown)))
+            else:
+                await world.closed()
+                await world.drain.look(0)
+                await world.repacker.look()
+        await world.remove(*inodes)
+        await snapshots.check()
+        for _ in range(2):  # a snapshot's second part may have lost the place of the pack to its first
+            world.drain._later_s = -inf
+            await world.drain.look(0)
+        assert kept_bytes(world) < 4096
+        while snapshots.shown:
+            await snapshots.check()
+            await snapshots.delete(random.choice(list(snapshots.shown)))
+            await world.repacker.look()
+        await world.check()
+        assert world.node.machine.counts().stripes == 0
+
+
+@pytest.mark.parametrize(("file_count", "range_count"), [(1, 18), (9, 2)])
+async def test_very_many_extents_move_in_entries_that_etcd_takes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_count: int, range_count: int
+) -> None:
+    async with space_world(tmp_path) as world:
+        machine, lengths_bytes = world.node.machine, []
+        inodes = [await world.make(b"x") for _ in range(file_count)]
+        await world.closed()
+        for inode, index in product(inodes, range(range_count)):
+            extents = tuple([Extent(index * STRIPE_BYTES + 2 * at, b"x") for at in range(1000)])
+            event = FileWritten(inode, (), extents, index * STRIPE_BYTES + 2000, 1)
+            machine.change(lambda _, event=event: Decision((event,)))
+        world.files |= dict.fromkeys(inodes, ((b"x\0" * 1000).ljust(STRIPE_BYTES, b"\0") * range_count))
+        world.files = {inode: data[: 2000 - STRIPE_BYTES] for inode, data in world.files.items()}
+        decide = inline_drain.decide_move_inline
+
+        def measured(*args: Any, **options: Any) -> Decision:
+            decision, message = decide(*args, **options), event_pb2.Event()
+            fill_event(message, decision.events[-1])
+            lengths_bytes.append(message.ByteSize())
+            return decision
+
+        monkeypatch.setattr(inline_drain, "decide_move_inline", measured)
+        await world.drain.look(0)
+        assert inline_bytes(world) == 0
+        assert max(lengths_bytes) < ENTRY_MAX_BYTES // 4
+        assert await world.read(inodes[-1]) == world.files[inodes[-1]]
 
 
 @pytest.mark.usefixtures("formed_by_older_release")

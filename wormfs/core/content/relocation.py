@@ -5,9 +5,13 @@ to the file. No row of an inode changes: a patch counts in `allocated_bytes` as 
 
 Moving extents needs no recall. It frees no stripe, so a map from before still gives the right bytes. A writer
 with such a map may store the moved bytes once more, which replaces or hides the new patches.
+
+Extents that only snapshots keep move in the same way, under the file's number in the newest snapshot that
+shows them (KeptExtents). The maps of all snapshots that show them change, and no other.
 """
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from typing import NamedTuple
@@ -32,6 +36,7 @@ from wormfs.core.model.patches import (
 )
 from wormfs.core.model.records import Extent, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.relocation import PatchRow
+from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.model.stripe_notes import Pack
 from wormfs.core.shares.share_keys import check_sealed
 from wormfs.core.state import Decision, State, StateView, Touch
@@ -63,16 +68,24 @@ def _new_stripe(view: StateView, row: Inode, holder: int, stripe: WrittenStripe)
 # --- inline data ----------------------------------------------------------------------------------
 
 
-def takes_overlay(view: StateView, inode: int, page: int) -> bool:
-    """Whether the master may add an overlay to a page. It leaves half of the limit to the file's writer."""
-    held = view.content.stripe_count(inode, overlay_index(page), overlay_index(page + 1))
-    return page < OVERLAY_PAGES and held < PAGE_OVERLAYS_MAX // 2
+def takes_overlay(view: StateView, maps: Sequence[int], page: int) -> bool:
+    """Whether the master may add an overlay to a page. It leaves half of the limit to the file's writer.
+
+    `maps`: from RelocationView.showing.
+    """
+    held = [view.content.stripe_count(each, overlay_index(page), overlay_index(page + 1)) for each in maps]
+    return bool(held) and page < OVERLAY_PAGES and max(held) < PAGE_OVERLAYS_MAX // 2
 
 
-def takes_patches(view: StateView, inode: int, index: int, count: int) -> bool:
+def takes_patches(view: StateView, maps: Sequence[int], index: int, count: int) -> bool:
     """The same for more patches over a stripe's range."""
-    held = len(view.content.patches(inode, index, index + 1).get(index, b"")) // PATCH_BYTES
-    return held + count <= RANGE_PATCHES_MAX // 2
+    held = max([len(view.content.patches(each, index, index + 1).get(index, b"")) for each in maps])
+    return held // PATCH_BYTES + count <= RANGE_PATCHES_MAX // 2
+
+
+def is_free(view: StateView, maps: Sequence[int], index: int) -> bool:
+    """Whether none of these maps has an overlay at an index."""
+    return all(view.content.stripe(each, index) is None for each in maps)
 
 
 def _patches_for(view: StateView, row: Inode, moved: MovedPage, number: int) -> list[RangePatches]:
@@ -92,11 +105,7 @@ def _patches_for(view: StateView, row: Inode, moved: MovedPage, number: int) -> 
         at += len(data)
     if at - moved.offset_bytes > row.stripe_size_bytes:
         raise InvalidError(f"inode {row.inode}: the moved extents do not fit into a stripe")
-    return [
-        RangePatches(index, pack(found))
-        for index, found in ranges.items()
-        if takes_patches(view, row.inode, index, len(found))
-    ]
+    return [RangePatches(index, pack(found)) for index, found in ranges.items()]
 
 
 def decide_move_inline(
@@ -116,6 +125,7 @@ def decide_move_inline(
     allocation = view.allocations.get(stripe.stripe_id)
     number = PACK_NUMBER if is_pack else overlay_number(stripe.stripe_id)
     taken: list[tuple[Inode, RangePatches]] = []
+    added = Counter[tuple[int, int]]()  # patches by file and range: one snapshot may show several of `pages`
     for moved in pages:
         row = view.inodes.get(moved.inode)
         if row is None or allocation is None or (row.share, row.policy) != (share, allocation.policy):
@@ -123,9 +133,13 @@ def decide_move_inline(
         if moved.offset_bytes + sum([len(each.data) for each in moved.extents]) > stripe.valid_bytes:
             raise InvalidError(f"inode {row.inode} reaches past the end of the stripe {stripe.stripe_id}")
         page = page_of(moved.extents[0].offset_bytes // row.stripe_size_bytes)
-        is_free = view.content.stripe(row.inode, overlay_index(page, number)) is None
-        if is_free and takes_overlay(view, row.inode, page):
-            taken += [(row, each) for each in _patches_for(view, row, moved, number)]
+        maps = view.relocation.showing(row.inode, [each.offset_bytes for each in moved.extents])
+        if takes_overlay(view, maps, page) and is_free(view, maps, overlay_index(page, number)):
+            for each in _patches_for(view, row, moved, number):
+                place = real_inode(row.inode), each.index
+                added[place] += len(each.packed) // PATCH_BYTES
+                if takes_patches(view, maps, each.index, added[place]):
+                    taken.append((row, each))
     counts = accumulate([len(each.packed) // PATCH_BYTES for _, each in taken])
     taken = [each for each, count in zip(taken, counts, strict=True) if count <= MOVED_PIECES_MAX]
     if not taken:
@@ -136,24 +150,33 @@ def decide_move_inline(
     return Decision((NewFormatUsed(), event))
 
 
+def _spans_under(view: StateView, inode: int, ranges: Sequence[RangePatches]) -> list[Span]:
+    row = view.inodes.get(inode)
+    size = row.stripe_size_bytes if row is not None else 0
+    spans = [
+        span
+        for index, packed in ranges
+        for start, length, _, _ in unpack(packed)
+        for span in view.content.extent_spans(inode, index * size + start, index * size + start + length)
+    ]
+    if sum([span.length_bytes for span in spans]) != sum([patched_bytes(each.packed) for each in ranges]):
+        raise DataLossError(f"the log moves inline data of inode {inode}, which the state does not have")
+    return spans
+
+
 def apply_inline_moved(state: State, event: InlineMoved) -> None:
     """Raises DataLossError if the files lack the extents."""
     (stripe,) = event.stripes
     number = next(unpack(event.patches[0].packed))[2]
     files: dict[int, list[RangePatches]] = {}
     for inode, patches in zip(event.inodes, event.patches, strict=True):
-        files.setdefault(inode, []).append(patches)
+        if owners.is_in_snapshot(inode):
+            overlay = stripe._replace(index=overlay_index(page_of(patches.index), number))
+            state.relocation.replace_kept(inode, _spans_under(state, inode, [patches]), overlay, patches)
+        else:
+            files.setdefault(inode, []).append(patches)
     for inode, ranges in files.items():
-        row, content = state.inodes.get(inode), state.content
-        size = row.stripe_size_bytes if row is not None else 0
-        spans = [
-            span
-            for index, packed in ranges
-            for start, length, _, _ in unpack(packed)
-            for span in content.extent_spans(inode, index * size + start, index * size + start + length)
-        ]
-        if sum([span.length_bytes for span in spans]) != sum([patched_bytes(each.packed) for each in ranges]):
-            raise DataLossError(f"the log moves inline data of inode {inode}, which the state does not have")
+        spans, content = _spans_under(state, inode, ranges), state.content
         pages = dict.fromkeys([page_of(each.index) for each in ranges])
         laid = [
             RangePatches(index, content.patches(inode, index, index + 1).get(index, b"") + packed)

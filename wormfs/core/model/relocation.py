@@ -15,6 +15,13 @@ class PatchRow(NamedTuple):
     packed: bytes
 
 
+class KeptExtents(NamedTuple):
+    """Extents that a file has lost, and that the same snapshots show."""
+
+    inode: int  # the file's number in the newest of these snapshots
+    spans: list[Span]  # in order
+
+
 class RelocationView(Protocol):
     """The questions of `decide`."""
 
@@ -23,6 +30,16 @@ class RelocationView(Protocol):
 
     def pack_uses(self, stripe_id: int) -> list[PatchRow] | None:
         """All rows whose patches name a pack. None: they cannot be told from those of other packs now."""
+
+    def kept_extents(self, inode: int) -> list[KeptExtents]:
+        """All extents of a real inode that only snapshots show. Not while a deleted snapshot is purged."""
+
+    def showing(self, inode: int, offsets_bytes: Sequence[int]) -> list[int]:
+        """The numbers of a file for each of its maps that change when the extents at these offsets move.
+
+        For a real inode that is its own. For one of KeptExtents, the snapshots with different maps that show
+        the extents; none if they cannot move together now.
+        """
 
 
 class Relocation(RelocationView, Protocol):
@@ -38,3 +55,6 @@ class Relocation(RelocationView, Protocol):
 
         Snapshots that show the file's present content get the change, too, and so keep no extents.
         """
+
+    def replace_kept(self, inode: int, spans: Sequence[Span], overlay: Stripe, patches: RangePatches) -> None:
+        """The same for one range of a KeptExtents, in all its snapshots. `patches`: only the new ones."""

@@ -9,6 +9,7 @@ from typing import Any
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import Extent, FileStripe, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.sealing import ExtentBytes, SealedBytes
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.model.stripes import with_parity_bytes
 from wormfs.metadata.inline_checks import ROW, InlineDamageError, row_checksum
 from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
@@ -35,6 +36,11 @@ def _stripe(row: Sequence[Any]) -> Stripe:
     return Stripe._make((*row[:8], unpack_disks(row[8]), unpack_holes(row[9]) if row[9] else (), *row[10:]))
 
 
+def _extents_of(inode: int) -> tuple[str, int]:
+    """The table for an inode of `inline_files`, and what is added to the numbers in it."""
+    return ("extents", 0) if inode < MADE_UP else ("kept_extents", MADE_UP)
+
+
 class SqliteContent:
     """Implements wormfs.core.state.ContentTable."""
 
@@ -56,7 +62,10 @@ class SqliteContent:
         self._head = head
         self._count = head.count
         self.on_inline: Callable[[int, int], None] | None = None
-        """Gets an inode, and by how many bytes its extents have grown or shrunk."""
+        """Gets an inode, and by how many bytes its extents have grown or shrunk.
+
+        Here and in `inline_files`, the inode plus MADE_UP stands for the extents that only snapshots keep.
+        """
 
     def stripe(self, inode: int, index: int) -> Stripe | None:
         """The stripe at an index."""
@@ -293,27 +302,34 @@ class SqliteContent:
         return found
 
     def has_sealed(self, inode: int) -> bool:
-        """Whether any bytes of a real file are encrypted."""
-        query = (
-            "SELECT EXISTS (SELECT 1 FROM stripes WHERE inode = ?1 AND seal != x'') "
-            "OR EXISTS (SELECT 1 FROM extents WHERE inode = ?1 AND sealed_start IS NOT NULL)"
+        """Whether any bytes of a file are encrypted."""
+        return any(
+            self._select(f"SELECT 1 FROM {sealed} AND inode = ? LIMIT 1", (inode,)).fetchone()
+            for sealed in ("stripes WHERE seal != x''", "extents WHERE sealed_start IS NOT NULL")
         )
-        return bool(self._execute(query, (inode,)).fetchone()[0])
+
+    def listed_bytes(self, inode: int) -> int:
+        """The bytes in all extents of an inode of `inline_files`."""
+        table, base = _extents_of(inode)
+        query = f"SELECT coalesce(sum(length_bytes), 0) FROM {table} WHERE inode = ?"
+        return int(self._execute(query, (inode - base,)).fetchone()[0])
 
     def inline_files(self, after: int, least_bytes: int, limit: int) -> tuple[list[int], int | None]:
         """Files behind the inode `after` with at least so many bytes in extents, and the next call's `after`.
 
         Reads `limit` entries of the extents' index. A file that this cuts off is named whatever it holds.
         """
-        query = "SELECT inode, length_bytes FROM extents WHERE inode > ? ORDER BY inode LIMIT ?"
-        rows = self._execute(query, (after, limit)).fetchall()
+        table, base = _extents_of(after)
+        query = (
+            f"SELECT inode + ?, coalesce(length_bytes, 0) FROM {table} WHERE inode > ? ORDER BY inode LIMIT ?"
+        )
+        rows = self._execute(query, (base, after - base, limit)).fetchall()
         last = rows[-1][0] if len(rows) == limit else None
         held = Counter[int]()
         for inode, length_bytes in rows:
             held[inode] += length_bytes
-        return [
-            inode for inode, held_bytes in held.items() if held_bytes >= least_bytes or inode == last
-        ], last
+        found = [inode for inode, held_bytes in held.items() if held_bytes >= least_bytes or inode == last]
+        return found, last or (None if base else MADE_UP)
 
     def extent_data(self, inode: int, offset_bytes: int) -> ExtentBytes:
         """The bytes of the extent that begins there. Raises InlineDamageError."""
@@ -341,13 +357,15 @@ class SqliteContent:
         gone = list(spans)
         rows = [(inode, span.offset_bytes) for span in gone]
         table = CHECKED_EXTENTS if self._features.has_inline_checksums else EXTENTS
-        self._keep(table, inode, [offset_bytes for _, offset_bytes in rows])
+        kept = set(self._keep(table, inode, [offset_bytes for _, offset_bytes in rows]))
         self._executemany("DELETE FROM extents WHERE inode = ? AND offset_bytes = ?", rows)
         self._count("extents", -len(rows))
         gone_bytes = sum(span.length_bytes for span in gone)
         self._count("inline_bytes", -gone_bytes)
         if self.on_inline is not None:
             self.on_inline(inode, -gone_bytes)
+            if kept:
+                self.on_inline(inode + MADE_UP, sum([length for offset, length in gone if offset in kept]))
 
     def next_held_stripe(self, row: Inode, index: int) -> int | None:
         """The first stripe index at or after `index` where the file has data."""

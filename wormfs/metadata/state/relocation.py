@@ -6,11 +6,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from typing import TypeVar
 
+from wormfs.core.errors import DataLossError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.model.patches import PACK_NUMBER, is_pack, overlay_index, overlays_in, page_of
 from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
-from wormfs.core.model.relocation import PatchRow
-from wormfs.core.model.snapshot_inodes import MADE_UP, real_inode
+from wormfs.core.model.relocation import KeptExtents, PatchRow
+from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
 from wormfs.metadata.state.content import SqliteContent
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
 
@@ -35,6 +36,22 @@ _KEPT_PACKS = (
     f"ON s.inode = k.inode + {MADE_UP} AND s.stripe_index = k.kept_index "
     "WHERE k.inode = ? AND k.stripe_index = ?"
 )
+_BEFORE = (
+    "(SELECT coalesce(max(b.snapshot), 0) FROM kept_extents b "
+    "WHERE b.inode = k.inode AND b.offset_bytes = k.offset_bytes AND b.snapshot < k.snapshot)"
+)
+"""The newest snapshot that is older than the extent `k`; 0: none."""
+_OF_FILE = "FROM kept_extents k WHERE length_bytes IS NOT NULL AND inode = ?"
+_KEPT_EXTENTS = f"SELECT {_BEFORE}, snapshot, offset_bytes, length_bytes {_OF_FILE} ORDER BY offset_bytes"
+_LIFETIME = f"SELECT {_BEFORE} {_OF_FILE} AND offset_bytes = ? AND snapshot = ?"
+_MAPS = "SELECT ?3" + "".join(
+    f" UNION SELECT snapshot FROM kept_{table} WHERE inode = ?1 AND snapshot > ?2 AND snapshot < ?3"
+    for table in ("patches", "stripes")
+)
+
+
+def _number_in(snapshot: int, inode: int) -> int:
+    return Shown(inode, slot_of(snapshot)).number
 
 
 def _shown(versions: Mapping[int, T], snapshot: int) -> int:
@@ -72,6 +89,73 @@ class SqliteRelocation:
                 return None
             uses += [row for row in found if PACK_NUMBER in overlays_in(row.packed)]
         return uses
+
+    def kept_extents(self, inode: int) -> list[KeptExtents]:
+        """All extents of a real inode that only snapshots show. Not while a deleted snapshot is purged."""
+        groups = defaultdict[tuple[int, int], list[Span]](list)
+        for before, number, offset_bytes, length_bytes in self._execute(_KEPT_EXTENTS, (inode,)):
+            groups[number, before].append(Span(offset_bytes, length_bytes))
+        return [
+            KeptExtents(_number_in(number, inode), spans) for (number, _), spans in sorted(groups.items())
+        ]
+
+    def _lifetime(self, inode: int, offsets_bytes: Sequence[int]) -> tuple[int, int] | None:
+        """The snapshots (first, last] that show each of these extents. None: they differ in that."""
+        snapshot = self._kept.snapshots.by_slot.get(parts_of(inode).slot)
+        if snapshot is None or self._kept.snapshots.deleted:
+            return None
+        real, last = real_inode(inode), snapshot.number
+        found, *others = {self._execute(_LIFETIME, (real, each, last)).fetchone() for each in offsets_bytes}
+        return None if found is None or others else (found[0], last)
+
+    def showing(self, inode: int, offsets_bytes: Sequence[int]) -> list[int]:
+        """See the protocol."""
+        if inode < MADE_UP:
+            return [inode]
+        if (lifetime := self._lifetime(inode, offsets_bytes)) is None:
+            return []
+        real = real_inode(inode)
+        return [_number_in(number, real) for (number,) in self._execute(_MAPS, (real, *lifetime))]
+
+    def replace_kept(self, inode: int, spans: Sequence[Span], overlay: Stripe, patches: RangePatches) -> None:
+        """See the protocol. Raises DataLossError if the extents are not kept so."""
+        if (lifetime := self._lifetime(inode, [span.offset_bytes for span in spans])) is None:
+            raise DataLossError(f"the log moves inline data of inode {inode}, which is not kept so")
+        real = real_inode(inode)
+        self._add_kept_patches(real, *lifetime, patches)
+        self._add_kept_overlay(real, *lifetime, overlay)
+        for span in spans:  # a row without values still hides those of later snapshots
+            query = "INSERT OR REPLACE INTO kept_extents (inode, offset_bytes, snapshot) VALUES (?, ?, ?)"
+            self._execute(query, (real, span.offset_bytes, lifetime[1]))
+
+    def _add_kept_patches(self, inode: int, first: int, last: int, patches: RangePatches) -> None:
+        """Lay patches over those of the snapshots (first, last]. A row for `first` shields older ones."""
+        index = patches.index
+        rows = self._execute(_KEPT_PATCHES, (inode, index, index + 1))
+        versions = {number: packed or b"" for _, number, packed in rows}
+        versions[_NOW] = self._content.patches(inode, index, index + 1).get(index, b"")
+        for number in sorted({first, last, *[each for each in versions if first < each < last]} - {0}):
+            packed = versions[_shown(versions, number)] + (b"" if number == first else patches.packed)
+            row = inode, index, number, packed or None
+            self._execute("INSERT OR REPLACE INTO kept_patches VALUES (?, ?, ?, ?)", row)
+
+    def _add_kept_overlay(self, inode: int, first: int, last: int, overlay: Stripe) -> None:
+        """The same for an overlay. Each of these snapshots has none at its index, or has it already."""
+        query = "SELECT snapshot, kept_index FROM kept_stripes WHERE inode = ? AND stripe_index = ?"
+        versions = dict(self._execute(query, (inode, overlay.index)).fetchall())
+        rows: dict[int, Stripe | None] = {}
+        if first and first not in versions:
+            rows[first] = self._content.stripe(_number_in(first, inode), overlay.index)
+        for number in sorted({last, *[each for each in versions if first < each < last]}):
+            if versions.get(number) is None:
+                rows[number] = overlay
+        for number, stripe in rows.items():
+            kept_index = None
+            if stripe is not None:
+                kept_index = self._kept.next_kept_index(inode)
+                self._content.move_stripe(inode + MADE_UP, stripe._replace(index=kept_index))
+            row = inode, overlay.index, number, kept_index
+            self._execute("INSERT OR REPLACE INTO kept_stripes VALUES (?, ?, ?, ?)", row)
 
     def _has_kept(self, inode: int) -> bool:
         return bool(self._execute(_HAS_KEPT, (inode,)).fetchone()[0])

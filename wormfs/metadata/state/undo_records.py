@@ -121,14 +121,19 @@ class SqliteUndoRecords:
             self._execute(_KEEP_INODE, (newest.number, inode, *(row[1:] if row else _NO_ROW)))
             self._kept_inodes.add(inode)
 
-    def keep(self, table: UndoTable, inode: int, keys: Iterable[int | bytes]) -> None:
-        """Call before an inode's rows with these keys are made, changed or removed."""
+    def keep(self, table: UndoTable, inode: int, keys: Iterable[int | bytes]) -> list[int | bytes]:
+        """Call before an inode's rows with these keys are made, changed or removed.
+
+        Returns the keys that have got an undo record, except for stripes.
+        """
+        kept = []
         if self.snapshots.by_name and self._keeps and (number := self._needed_by(inode)):
             for key in keys:
                 if table is STRIPES:
                     self._keep_stripe(number, inode, key)
-                else:
-                    self._execute(_KEEP[table], (number, inode, key))
+                elif self._execute(_KEEP[table], (number, inode, key)).rowcount:
+                    kept.append(key)
+        return kept
 
     @contextmanager
     def keeping_nothing(self) -> Iterator[None]:
@@ -139,11 +144,15 @@ class SqliteUndoRecords:
         finally:
             self._keeps = True
 
+    def next_kept_index(self, inode: int) -> int:
+        """A free index among the kept stripes of a real inode."""
+        query = "SELECT coalesce(max(stripe_index) + 1, 0) FROM stripes WHERE inode = ?"
+        return int(self._execute(query, (inode + MADE_UP,)).fetchone()[0])
+
     def _keep_stripe(self, number: int, inode: int, index: int | bytes) -> None:
         if self._execute(STRIPES.is_kept, (number, inode, index)).fetchone():
             return
-        query = "SELECT coalesce(max(stripe_index) + 1, 0) FROM stripes WHERE inode = ?"
-        (kept_index,) = self._execute(query, (inode + MADE_UP,)).fetchone()
+        kept_index = self.next_kept_index(inode)
         self._index.note(inode, int(index), is_copied=True)
         copied = self._execute(undo_tables.COPY_STRIPE, (inode, index, kept_index)).rowcount
         self._head.count("stripes", copied)
