@@ -1,5 +1,6 @@
 """Worn packs are found by what changed, and merged under their files and snapshots."""
 
+from math import inf
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_inline_drain import _inline_only, before_commit  # noqa: F401 - a fixture
 from tests.unit.workers.test_packing import set_online
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.model.records import FileStripe
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
@@ -158,4 +160,25 @@ async def test_a_disk_without_its_reserve_holds_up_only_its_own_packs(
         assert [world.stripe(each[0]).length_bytes for each in groups] == [4 * 2048, 2 * 2048]
         fill_disks(world, monkeypatch, dict.fromkeys(range(1, 5), 0))
         assert await settle(world) == 4 * 2048
+        await world.check()
+
+
+async def test_the_drain_and_the_mover_leave_the_reserve_to_merges(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        packed, mover = await pack_of(world, 2), world.node.repair().mover
+        each = FileStripe(packed[0], world.stripe(packed[0]))
+        mover.begin()
+        fill_disks(world, monkeypatch, dict.fromkeys(range(1, 5), 0))
+        await pack_of(world, 2)
+        with pytest.raises(NoSpaceError):
+            await mover.rewrite(each)
+        assert (world.stripe_ids(), world.node.master.inline.waiting_bytes) == ({each.stripe.stripe_id}, 0)
+
+        fill_disks(world, monkeypatch, {})
+        monkeypatch.setattr(world.drain, "_later_s", -inf)
+        await world.drain.look(0)
+        await mover.rewrite(each)
+        assert (world.packs, each.stripe.stripe_id in world.stripe_ids()) == ((2, 4), False)
         await world.check()
