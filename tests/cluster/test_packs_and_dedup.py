@@ -108,3 +108,27 @@ def test_the_master_works_by_itself_and_a_backup_has_the_result(
     one.start(1)
     one.mount()
     check(one, files)
+
+
+@pytest.mark.usefixtures("without_packs")
+def test_inline_data_of_snapshots_is_drained_and_can_be_restored(cluster: ClusterFactory) -> None:
+    one, random = cluster(nodes=1, disks=3, policy="2+1"), Random(1)
+    one.stop(1)
+    config = one.folder / "node-1" / "node.yaml"
+    config.write_text(config.read_text("utf-8") + "pack_inline_after: 1h\ninline_buffer: 4MiB\n", "utf-8")
+    one.start(1)
+    folder = one.mount() / "d"
+    folder.mkdir()
+    shown = {}
+    for name in "abcd":  # each stays below the quarter of the bound at which the drain begins
+        files = {folder / f"{name}{number}": random.randbytes(50_000) for number in range(10)}
+        for path, data in files.items():
+            path.write_bytes(data)
+        one.wormfs("snapshot create", name)
+        for path, data in files.items():
+            shown[folder / ".snapshots" / name / path.name] = data
+            path.unlink()
+    wait_until(lambda: any(one.folder.glob("node-1/disk-*/chunks/*/*/*")), "the drain writes a pack")
+    one.wormfs("snapshot restore", "a", "/d")
+    check(one, shown | {folder / path.name: data for path, data in shown.items() if path.parent.name == "a"})
+    one.wormfs("metadata verify")
