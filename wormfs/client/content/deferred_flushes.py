@@ -189,14 +189,14 @@ class DeferredFlushes:
         batch = self._batch
         if batch is None:
             return
+        hurried = [each for each in batch.members if each.is_hurried]
+        unwritten = [each for each in self._open if not each.written.is_set()]
         # Who waits for a stripe mostly waits for its whole file, so an earlier flush would only add one.
-        # But the next content of a closed file may wait for the master, and the master for this flush.
-        unwritten = {each.inode for each in self._open if not each.written.is_set()}
-        is_wanted = any(
-            each.is_hurried and (each.is_closed or each.inode not in unwritten) for each in batch.members
-        )
-        if self._is_full(len(batch.members), batch.size_bytes) or (
-            is_wanted and all(each.written.is_set() for each in self._open if each.is_hurried)
+        is_wanted = bool({each.inode for each in hurried} - {each.inode for each in unwritten})
+        if (
+            self._is_full(len(batch.members), batch.size_bytes)
+            or (is_wanted and not any(each.is_hurried for each in unwritten))
+            or any(each.is_closed for each in hurried)  # later stripes may wait for the command of its close
         ):
             self._close(batch)
             batch.due.cancel()
