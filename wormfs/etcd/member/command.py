@@ -17,8 +17,9 @@ from wormfs.settings.node import MetadataConfig, peer_address
 
 _QUOTA_BYTES = 4 << 30
 _REQUEST_BYTES = 8 << 20
-# etcd keeps this many entries, and 5,000 more, in memory: ours may be hundreds of KiB each.
-_SNAPSHOT_ENTRIES = 5_000
+# etcd keeps up to the sum of these entries in memory: ours may be hundreds of KiB each. A member that is
+# further behind gets the database, which is small.
+_SNAPSHOT_ENTRIES, _CATCH_UP_ENTRIES = 1_000, 2_000
 _VERSION_S = 10.0
 ALONE = "--force-new-cluster"
 """Makes a member with data remove all other members. For one start only."""
@@ -100,6 +101,11 @@ def environment(ours: Mapping[str, str]) -> dict[str, str]:
         for name, value in ours.items()
         if not name.startswith("ETCD_") and not name.lower().endswith("_proxy")
     }
+
+
+def member_environment(ours: Mapping[str, str]) -> dict[str, str]:
+    """As `environment`, with a setting that older versions would refuse as an argument. They keep 5,000."""
+    return environment(ours) | {"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": str(_CATCH_UP_ENTRIES)}
 
 
 def data_argument(data: Path) -> str:

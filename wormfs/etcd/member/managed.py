@@ -308,7 +308,9 @@ class ManagedMember:
             cluster=beginning.cluster,
         ) + ([etcd_command.ALONE] if self._alone and self._has_data() else [])
         try:
-            self._process = etcd_process.start(command, self._log_file, etcd_command.environment(os.environ))
+            self._process = etcd_process.start(
+                command, self._log_file, etcd_command.member_environment(os.environ)
+            )
             etcd_process.record(self._pid_file, self._process)
         except OSError as error:
             raise DiskError(f"{self._binary} cannot be started in {self._folder}: {error.strerror}") from None
