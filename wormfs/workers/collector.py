@@ -39,6 +39,8 @@ BATCHES_TOGETHER = 16
 """So many batches of a disk share one wait for the catalog, and so one write of it."""
 CATALOG_WAIT_S = 60.0
 """A disk that is short of space waits so long for a catalog that reports no failure."""
+SPINNING_PATIENCE_S = 5.0
+"""A spinning disk waits so long for the catalog's regular write: an extra one costs each disk a flush."""
 ORPHANS = 4096
 """How many inodes one question to the sessions may name."""
 FREED_TOGETHER = 64
@@ -198,10 +200,13 @@ class Collector:
         return due
 
     async def _wait_for_catalog(self, disk: int, sequence: int) -> None:
-        catalog, until_s = self._catalog, trio.current_time() + CATALOG_WAIT_S
+        catalog, now_s = self._catalog, trio.current_time()
+        spins = any(each.number == disk and each.spins for each in self._nodes.map().disks)
+        hurry_s, until_s = now_s + spins * SPINNING_PATIENCE_S, now_s + CATALOG_WAIT_S
         try:
             while catalog is not None and catalog.lacks(sequence):
-                catalog.hurry(sequence)
+                if trio.current_time() >= hurry_s:
+                    catalog.hurry(sequence)
                 is_stuck = catalog.is_failing or trio.current_time() >= until_s
                 if is_stuck and why_no_space(self._machine, self._nodes, disk):
                     return

@@ -102,6 +102,23 @@ async def test_the_collector_does_not_wait_for_the_interval_of_the_catalog(tmp_p
         await check_rescue(world, tmp_path)
 
 
+async def test_garbage_on_spinning_disks_waits_for_the_regular_write(tmp_path, writes, monkeypatch):
+    monkeypatch.setattr(collector, "SPINNING_PATIENCE_S", 3600)
+    async with worn(tmp_path) as (world, catalog):
+        await world.repacker.look()
+        node, hurries = world.node, []
+        spinning = node.nodes.map()
+        for disk in spinning.disks:
+            disk.spins = True
+        monkeypatch.setattr(node.nodes, "map", lambda: spinning)
+        monkeypatch.setattr(catalog, "hurry", hurries.append)
+        made = start_collector(node, catalog)
+        await until(lambda: "catalog on 3 disks" in made._progress(), "the collector waits")
+        assert hurries == []
+        Catalog.hurry(catalog, node.machine.sequence)
+        await until(lambda: not node.machine.garbage.disks(), "the old pack is deleted")
+
+
 @pytest.mark.parametrize("trouble", ["failing", "no first copy", "hanging", "off"])
 async def test_full_disks_get_their_space_back_without_a_catalog(tmp_path, writes, monkeypatch, trouble):
     monkeypatch.setattr(collector, "CATALOG_WAIT_S", 0 if trouble == "hanging" else 3600)
