@@ -627,7 +627,7 @@ async def test_our_environment_does_not_change_the_members_settings(
     monkeypatch.setenv("ETCD_HEARTBEAT_INTERVAL", "nonsense")
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")
     async with living(node := Node(settings(tmp_path, free_endpoints(1)))):
-        variables = Path(f"/proc/{node.process.pid}/environ").read_text().split("\0")
+        variables = (await trio.Path(f"/proc/{node.process.pid}/environ").read_text()).split("\0")
     assert [each for each in variables if each.startswith("ETCD_")] == [
         "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=2000"
     ]
