@@ -98,8 +98,8 @@ async def place(
     async def attempt() -> list[Placement]:
         disks = nodes.views(request.suspect_disks, hosted=hosted)
         drawn = place_stripes(disks, policy, request.count, random)
-        if runs is None or request.HasField("pack"):  # packs are read at random, which all disks should share
-            return drawn
+        if runs is None or (request.HasField("pack") and not request.pack.for_file):
+            return drawn  # packs are read at random, which all disks should share
         placements, run = in_runs(drawn, runs.pop(request.inode, None), disks, policy)
         if run is not None:
             runs.put(request.inode, run)

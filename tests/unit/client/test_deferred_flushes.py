@@ -165,6 +165,18 @@ async def test_batches_are_twice_as_long_with_spinning_disks(tmp_path, flushes):
         await world.check()
 
 
+async def test_a_file_of_a_burst_keeps_its_spinning_disks_for_a_run(tmp_path, monkeypatch):
+    async with mounted(tmp_path, servers=(2, 2, 2)) as world:
+        views = world.node.nodes.views
+        monkeypatch.setattr(
+            world.node.nodes, "views", lambda *a, **k: [replace(each, spins=True) for each in views(*a, **k)]
+        )
+        inode = await photo(world, DELEGATED_STRIPES_MAX * STRIPE)
+        assert world.one.session.own.waits_for_flush(inode)
+        await world.one.sync()
+        assert len({tuple(each.disks) for each in own_stripes(world, inode)}) == 1
+
+
 async def test_fsync_waits_for_the_flush(tmp_path, flushes):
     async with mounted(tmp_path) as world:
         handle, synced = await written(world, 2 * STRIPE), []

@@ -362,6 +362,7 @@ class StripeWriter:
         if kind is not None:
             request.pack.CopyFrom(metadata_pb2.PackKind(policy=kind.policy, share=kind.share))
             request.pack.for_objects, request.pack.replaces = kind.for_objects, kind.replaces
+            request.pack.for_file = not isinstance(purpose, PackKind)
         try:
             reply = await self._session.command(METADATA_ALLOCATE_STRIPES, request)
         except SessionExpiredError:

@@ -486,16 +486,18 @@ class AllocateStripesRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., count: _Optional[int] = ..., suspect_disks: _Optional[_Iterable[int]] = ..., abandoned: _Optional[_Iterable[int]] = ..., pack: _Optional[_Union[PackKind, _Mapping]] = ...) -> None: ...
 
 class PackKind(_message.Message):
-    __slots__ = ("policy", "share", "for_objects", "replaces")
+    __slots__ = ("policy", "share", "for_objects", "replaces", "for_file")
     POLICY_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     FOR_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     REPLACES_FIELD_NUMBER: _ClassVar[int]
+    FOR_FILE_FIELD_NUMBER: _ClassVar[int]
     policy: int
     share: int
     for_objects: bool
     replaces: int
-    def __init__(self, policy: _Optional[int] = ..., share: _Optional[int] = ..., for_objects: _Optional[bool] = ..., replaces: _Optional[int] = ...) -> None: ...
+    for_file: bool
+    def __init__(self, policy: _Optional[int] = ..., share: _Optional[int] = ..., for_objects: _Optional[bool] = ..., replaces: _Optional[int] = ..., for_file: _Optional[bool] = ...) -> None: ...
 
 class AllocateStripesReply(_message.Message):
     __slots__ = ("stripes", "compress")
