@@ -44,6 +44,23 @@ async def test_stripes_wait_for_company_but_not_for_a_slow_disk(autojump_clock: 
     assert left_s == pytest.approx([0, 0.03, 0.03, 0.03, 0.04 + WAIT_MAX_S])
 
 
+async def test_the_stripes_of_a_group_leave_in_their_order(autojump_clock: trio.abc.Clock) -> None:
+    window = Window(12, most_bytes=100, slow_s=600)
+    window.size = 12
+    convoy, left = Convoy(window), []
+
+    async def send(index: int) -> None:
+        await trio.sleep_until(index / 1000)
+        async with convoy.joined(1):
+            left.append(index)
+            await trio.sleep(5)
+
+    async with trio.open_nursery() as nursery:
+        for index in range(61):
+            nursery.start_soon(send, index)
+    assert left == list(range(61))
+
+
 def test_odd_lengths_do_not_fill_the_pool_for_ever() -> None:
     pool = BytesPool(1000)
     for length_bytes in range(1, 100):

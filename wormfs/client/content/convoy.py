@@ -23,7 +23,7 @@ class Convoy:
     @asynccontextmanager
     async def joined(self, size_bytes: int) -> AsyncIterator[None]:
         """The block sends one full stripe. The window learns how long that takes."""
-        start = self._start
+        start, place = self._start, self._waiting
         self._members += 1
         self._waiting += 1
         try:
@@ -32,6 +32,8 @@ class Convoy:
                 await start.wait()
             if not start.is_set():
                 self._start_waiting()
+            for _ in range(place):  # trio wakes tasks in any order, and a disk lays chunks out as they arrive
+                await trio.lowlevel.checkpoint()
             began_s = trio.current_time()
             yield
             self._window.note(trio.current_time() - began_s, size_bytes)
