@@ -61,7 +61,8 @@ class Gauge:
     def ended_processes(self) -> list[str]:
         """Those that ran at the start. A successor would hide a crash, and the memory that led to it."""
         pids = {each.pid for each in self._processes().values()}
-        return [name for name, each in self._first_processes.items() if each.pid not in pids]
+        ended = [name for name, each in self._first_processes.items() if each.pid not in pids]
+        return [name for name in ended if "wormfs.metadata.history" not in name]  # it runs for one task
 
     def _processes(self) -> dict[str, _Process]:
         """By machine and program. A program's further processes are numbered by their starts."""
