@@ -47,6 +47,8 @@ SPARE_BYTES = 256 << 20
 """A temporary copy of the state leaves so much of the metadata disk free."""
 CATCH_UP_S = 5.0
 """A master that stops waits at most so long for its catalog."""
+_FORMING_ENTRIES = 100
+"""A cluster with fewer is new. Its catalog follows the disks closely, to be there before the first files."""
 _POLL_S = 0.01
 _RECORDS, _COPY = "the newest changes", "a copy of the state"
 
@@ -76,6 +78,7 @@ class Catalog:
         self._floor = (0, 0)  # series and number of the oldest stripe that is needed
         self._live = Written()
         self._current_s = trio.current_time()  # the catalog has all changes from before
+        self._forming_s = self._current_s + 2 * every_s
         self._workers: dict[str, Worker] = {}
 
     def start(self, nursery: trio.Nursery) -> None:
@@ -206,7 +209,8 @@ class Catalog:
     # Copies of the state
 
     async def _mind_copy(self) -> None:
-        with trio.move_on_after(self.every_s):
+        is_forming = self._log.last_sequence < _FORMING_ENTRIES and trio.current_time() < self._forming_s
+        with trio.move_on_after(self.every_s / 10 if is_forming else self.every_s):
             await self._copy_now.wait()
         self._copy_now = trio.Event()
         if _COPY in self._problems:  # a round without an attempt would pass for the end of the problem
