@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from time import monotonic
 
 import trio
 
@@ -26,7 +25,7 @@ from wormfs.system import damage, spares
 from wormfs.system.worker import NodeWorker
 
 KEEP_S = 5.0
-_SPINNING_KEEP_S = 120.0
+_SPINNING_ROUNDS = 24
 _COPY_LIST = "metadata/members.json"
 _ON_DISKS = (layout.IDENTITY_NAME, layout.HEALTH_NAME, _COPY_LIST)
 _CERTIFICATES = ("identity.pem", "trusted.pem", "authority.pem", "web-authority.pem", "web.pem", "s3.pem")
@@ -62,7 +61,7 @@ class OwnFiles:
         self._member: ManagedMember | None = None
         self._scrubbing = trio.Lock()
         self._keeping: dict[Path | None, threading.Lock] = {}  # by disk
-        self._seen: dict[Path, tuple[int, float]] = {}  # mtime, and the period in which it was read
+        self._round_count = 0
 
     def add_replica(self, keeper: Callable[[], StateKeeper], member: ManagedMember | None = None) -> None:
         """Have scrubs read this node's copy of the metadata, too, and the keys of its etcd member."""
@@ -84,6 +83,7 @@ class OwnFiles:
 
     async def _keep_spares(self) -> None:
         """Each disk has its own thread, and one that hangs is left behind."""
+        self._round_count += 1
         with trio.move_on_after(KEEP_S):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._keep_on, None, _outside_disks(self._config))
@@ -95,17 +95,10 @@ class OwnFiles:
 
     def _due_on(self, disk: Disk) -> Iterator[Path]:
         """Blocks. A read may take a spinning disk from its work, so unchanged files are read rarely."""
+        reads_all = not disk.spins or self._round_count % _SPINNING_ROUNDS == 0
         for path in (disk.path / name for name in _ON_DISKS):
-            if not disk.spins or self._is_due(path):
+            if reads_all or spares.is_outdated(path):
                 yield path
-
-    def _is_due(self, path: Path) -> bool:
-        changed_ns = 0
-        with suppress(FileNotFoundError):
-            changed_ns = path.stat().st_mtime_ns
-        seen = changed_ns, monotonic() // _SPINNING_KEEP_S
-        is_due, self._seen[path] = self._seen.get(path) != seen, seen
-        return is_due
 
     def _fast_folders(self) -> set[Path]:
         copies = self._keeper().copy_disks() if self._keeper is not None else ()

@@ -111,6 +111,8 @@ def following(disk: Disk, header: ChunkHeader, after_id: int, count: int) -> lis
         last_id = found[-1].stripe_id if found else after_id
         if len(found) >= count or last_id % layout.STRIPES_IN_FOLDER < layout.STRIPES_IN_FOLDER * 3 // 4:
             break  # the file hardly goes on in the next folder, and to look there may cost two seeks
+    for key in found:  # their inodes lie apart from the data: read in one go, they interrupt no run
+        os.path.lexists(f"{disk.chunks_path}/{layout.chunk_path(key, layout.Layout.BY_STRIPE)}")
     return found[:count]
 
 

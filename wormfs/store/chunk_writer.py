@@ -23,6 +23,8 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from math import inf
+from time import monotonic
 from typing import Final
 
 from wormfs.codec.checksums import verify_blocks
@@ -50,6 +52,7 @@ from wormfs.system import linux
 from wormfs.system.durable import fsync_folder, sync_file_system
 
 _MKDIR_TRIES: Final = 100
+_PAUSE_S: Final = 1.0
 _FEW_INODES: Final = 100_000
 """On a file system with fewer inodes, empty top folders of layout 1 are removed, too."""
 _RUNS_FREE_BYTES: Final = 2 * FILES_MAX * RUN_MAX_BYTES
@@ -117,6 +120,7 @@ class ChunkWriter:
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
         self._names = itertools.count()
+        self._deferred_s = -inf  # of the last deferred put
         self._heads = LruDict[int, list[str]](FILES_MAX)  # by file: the paths of its first deferred chunks
         self._placing = threading.Lock()  # held to add a name below `chunks`, and for `_parents`
         self._parents: dict[str, None] = {}  # folders with new folders in them that are not durable yet
@@ -217,10 +221,19 @@ class ChunkWriter:
         put.is_direct = self.disk.direct and put.is_long and not (put.is_deferred and self.disk.spins)
         direct_bytes = length - length % PAGE_BYTES if put.is_direct else 0
         put.descriptor = os.open(put.temporary, flags | (os.O_DIRECT if direct_bytes else 0), 0o600)
+        if put.is_deferred and self.disk.spins and self._ends_pause():
+            # The file system may have to read its tables of free space. They lie beside those of the inodes,
+            # where the arm is just now.
+            with contextlib.suppress(OSError):
+                os.posix_fallocate(put.descriptor, 0, length)
         self._write_all(put.descriptor, region[:direct_bytes], 0)
         if 0 < direct_bytes < length:  # to pad and truncate would make the kernel read the last block back
             fcntl.fcntl(put.descriptor, fcntl.F_SETFL, os.O_WRONLY)
         self._write_all(put.descriptor, region[:length], direct_bytes)
+
+    def _ends_pause(self) -> bool:
+        last_s, self._deferred_s = self._deferred_s, monotonic()
+        return self._deferred_s - last_s > _PAUSE_S
 
     def _reserved(self, put: Put) -> str:
         disk = self.disk

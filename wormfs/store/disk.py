@@ -41,7 +41,12 @@ _LENT_BYTES: Final = 16 << 20
 _LENT_INODES: Final = 12
 """So much of what is kept for the metadata may hold chunks for the seconds until longer ones are deleted."""
 _PROBE_NAME: Final = "probe"
-_HELD_NAMES: Final = (layout.IDENTITY_NAME, layout.CHUNKS_NAME, layout.TEMPORARY_NAME, "metadata")
+_HELD_NAMES: Final = (
+    *(each for name in (layout.IDENTITY_NAME, layout.HEALTH_NAME) for each in (name, spare_name(name))),
+    layout.CHUNKS_NAME,
+    layout.TEMPORARY_NAME,
+    "metadata",
+)
 """The node looks at these every few seconds. While they are open, the kernel keeps their inodes cached."""
 _FIRST_PROBES: Final = 3
 """Many virtual and USB disks say that they rotate. One quick sync refutes that."""
@@ -359,9 +364,11 @@ class Disk:
 
     def _hold_open(self) -> None:
         for name in _HELD_NAMES:
-            if name not in self._held and self._lock >= 0:
-                with suppress(OSError):
-                    self._held[name] = os.open(name, os.O_PATH | os.O_CLOEXEC, dir_fd=self._lock)
+            with suppress(OSError):  # anew each time: the file may have been replaced
+                descriptor = os.open(name, os.O_PATH | os.O_CLOEXEC, dir_fd=self._lock)
+                if (old := self._held.pop(name, None)) is not None:
+                    os.close(old)
+                self._held[name] = descriptor
 
     def _check_identity(self) -> None:
         seen = os.stat(self.path / layout.IDENTITY_NAME)

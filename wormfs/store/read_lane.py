@@ -37,6 +37,8 @@ _AHEAD: Final = inf  # the stripe id of readahead: it follows the reads of its f
 _STREAMS_MAX: Final = 256
 _OVERTAKEN_S: Final = 0.1
 """A long read that has waited so long is overtaken no more."""
+_QUIET_S: Final = 0.5
+"""A sequential reader is back at a disk within this time, or else is slow."""
 _PAUSE_S: Final = 0.1
 _PAUSES_S: Final = 2.0
 """Background work pauses so long at most: before one chunk, and in one request, which has a deadline."""
@@ -56,6 +58,7 @@ class Arm:
     def __init__(self, small_max: int) -> None:
         self.idle = threading.Event()
         self.idle.set()
+        self.used_s = -inf  # when the last read ended
         self._limits = {Rank.SMALL: small_max, Rank.STREAM: 1}
         self._waiting: dict[Rank, list[_Waiter]] = {Rank.SMALL: [], Rank.STREAM: []}
         self._turns = Turns()
@@ -76,7 +79,8 @@ class Arm:
         finally:
             if waiter.granted.is_set():
                 self._running -= 1
-                self._turns.ended(rank, trio.current_time())
+                self.used_s = trio.current_time()
+                self._turns.ended(rank, self.used_s)
             else:
                 self._waiting[rank].remove(waiter)
             self._grant()
@@ -168,6 +172,12 @@ class ReadLane:
                 left_s -= perf_counter() - began_s
 
         return pause
+
+    async def let_readers_pass(self) -> None:
+        """Wait until users have stopped reading from a spinning disk, but not for long."""
+        with trio.move_on_after(_PAUSES_S):
+            while not self._arm.idle.is_set() or trio.current_time() < self._arm.used_s + _QUIET_S:  # noqa: ASYNC110
+                await trio.sleep(_PAUSE_S)
 
     async def read(
         self, key: ChunkKey, opened: OpenChunk | None, offset: int, length: int, *, upkeep: bool

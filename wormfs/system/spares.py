@@ -59,6 +59,19 @@ def keep(path: Path) -> None:
             write_file(spare, packed + _CRC.pack(crc32(packed)), mode=0o600)
 
 
+def is_outdated(path: Path) -> bool:
+    """Whether a file has changed since its spare was written. Reads neither. Blocks. Raises OSError."""
+    changed_ns, kept_ns = (_mtime_ns(path.with_name(name)) for name in (path.name, spare_name(path.name)))
+    return changed_ns > kept_ns or (kept_ns > 0 and not changed_ns)
+
+
+def _mtime_ns(path: Path) -> int:
+    try:
+        return path.stat().st_mtime_ns
+    except FileNotFoundError:
+        return 0
+
+
 def remove(path: Path) -> None:
     """Remove a file and its spare, if they exist. Raises OSError."""
     path.unlink(missing_ok=True)

@@ -1,5 +1,6 @@
 """A node goes on with its work while a member is replaced, a disk is frozen, or a probe is late."""
 
+import os
 import threading
 from contextlib import nullcontext
 from unittest.mock import AsyncMock, MagicMock
@@ -58,21 +59,19 @@ async def test_a_frozen_disk_holds_up_neither_the_scrub_nor_other_spares(tmp_pat
 
 
 async def test_a_spinning_disk_has_only_its_changed_files_read_at_once(tmp_path, monkeypatch):
-    read, now_s = [], [0.0]
-    monkeypatch.setattr(spares, "keep", lambda path: read.append(path.name))
-    monkeypatch.setattr(own_files, "monotonic", lambda: now_s[0])
+    read, keep = [], spares.keep
+    monkeypatch.setattr(spares, "keep", lambda path: keep(path) or read.append(path.name))
+    monkeypatch.setattr(own_files, "_SPINNING_ROUNDS", 4)
     monkeypatch.setattr(own_files, "_outside_disks", lambda _: ())
-    files = own_files.OwnFiles(MagicMock(), [MagicMock(path=tmp_path, spins=True)])
-
-    async def round_at(time_s):
-        read.clear()
-        now_s[0] = time_s
+    files, counts = own_files.OwnFiles(MagicMock(), [MagicMock(path=tmp_path, spins=True)]), []
+    for step in range(5):
+        if step == 1:
+            (tmp_path / "wormfs-health.json").write_text("{}")
+        elif step == 4:
+            (tmp_path / "wormfs-health.json").unlink()
         await files._keep_spares()
-        return [*read]
-
-    assert (len(await round_at(0)), await round_at(5)) == (3, [])
-    (tmp_path / "wormfs-health.json").touch()
-    assert (await round_at(10), len(await round_at(120))) == (["wormfs-health.json"], 3)
+        counts.append(len(read))
+    assert (counts, read[0], os.listdir(tmp_path)) == ([0, 1, 1, 4, 5], "wormfs-health.json", [])
 
 
 async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, monkeypatch):

@@ -12,7 +12,7 @@ from tests.unit.store.samples import content_of, get, header_of, put_as
 from tests.waiting import until
 from wormfs.core.errors import ChunkCorruptError
 from wormfs.core.types import ChunkKey
-from wormfs.store import chunk_reader, read_lane, reserved_runs
+from wormfs.store import chunk_reader, chunk_writer, read_lane, reserved_runs
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.read_lane import Arm
 from wormfs.store.turns import Rank
@@ -55,6 +55,15 @@ async def test_a_chunk_that_was_overtaken_keeps_its_place_in_the_first_run(spinn
     assert spinning.chunk_path(1, key_of(3)).stat().st_ino == first
 
 
+async def test_only_the_first_chunk_after_a_pause_takes_its_blocks_at_once(spinning, monkeypatch):
+    lengths = []
+    monkeypatch.setattr(chunk_writer, "_PAUSE_S", 3600)
+    monkeypatch.setattr(os, "posix_fallocate", lambda _file, _at, length: lengths.append(length))
+    for file in (1, 2):
+        await write(spinning, 0, file)
+    assert lengths == [spinning.chunk_path(1, key_of(0)).stat().st_size]
+
+
 async def test_the_checks_of_a_spinning_disk_keep_its_folders_open(spinning, folder):
     def held():
         paths = (os.path.realpath(f"/proc/self/fd/{name}") for name in os.listdir("/proc/self/fd"))
@@ -62,7 +71,7 @@ async def test_the_checks_of_a_spinning_disk_keep_its_folders_open(spinning, fol
 
     for _ in range(2):
         await spinning.check_disks(probe=False)
-    assert held() == ["chunks", "tmp", "wormfs-disk.json"]
+    assert held() == ["chunks", "tmp", "wormfs-disk.json", "wormfs-disk.json.spare"]
     spinning.close()
     assert held() == []
 
@@ -133,6 +142,21 @@ async def test_a_scrub_pauses_while_users_read_but_not_for_ever(spinning, monkey
         damaged = await spinning.check(1, keys, verify=True)
         end.set()
     assert (damaged, len(pauses)) == ([], 1)
+
+
+@pytest.mark.parametrize(("quiet_s", "most_s"), [(0.3, 3600), (3600, 0.3)])
+async def test_records_of_the_catalog_wait_for_a_reader_but_not_for_ever(
+    spinning, monkeypatch, quiet_s, most_s
+):
+    monkeypatch.setattr(read_lane, "_QUIET_S", quiet_s)
+    monkeypatch.setattr(read_lane, "_PAUSES_S", most_s)
+    await write(spinning, 0)
+    await spinning.flush(1)
+    began_s = trio.current_time()
+    await get(spinning, key_of(0))
+    data = content_of(key := key_of(1), 4096)
+    await put_as(spinning, header_of(key, data), data, catalog=True)
+    assert trio.current_time() - began_s >= 0.3
 
 
 async def served(arm: Arm, asked: list[tuple[Rank, int, int]]) -> list[tuple[int, int]]:
