@@ -24,7 +24,7 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
-TURN_COMMANDS = 16
+TURN_COMMANDS = 4
 """A confirmation performs so many commands without a pause. Then other sessions have their turn."""
 TIMES_APART_NS = 120 * 10**9
 """A command whose time is further from the master's gets the master's: audits rely on these times."""
