@@ -173,8 +173,9 @@ class Collector:
 
     async def _collect(self, disk: int) -> None:
         try:
-            after = 0
-            while due := await self._next_ids(disk, after):
+            # A pass must end although new garbage keeps coming: only the next one sees lower stripe ids.
+            after, end = 0, self._machine.content.next_stripe_id
+            while after < end and (due := await self._next_ids(disk, after)):
                 await self._machine.log.wait_durable(sequence := self._machine.sequence)
                 await self._wait_for_catalog(disk, sequence)
                 # The rows are read again: meanwhile the mover may have taken some, or a backup may need them.

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from tests.unit.node.space_world import space_world
+from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from tests.unit.rescue.catalogued import Catalogued
 from tests.unit.workers.test_inline_drain import _inline_only  # noqa: F401 - a fixture
 from tests.unit.workers.test_repacking import pack_of
@@ -135,3 +135,29 @@ async def test_full_disks_get_their_space_back_without_a_catalog(tmp_path, write
             monkeypatch.setattr(backup_retention, "FREE_MIN_BYTES", 1 << 60)
         await until(lambda: not node.machine.garbage.disks(), "the old pack is deleted")
         assert [len((await node.store.list(disk.number)).chunks) for disk in node.disks].count(1) == 3
+
+
+async def test_a_stream_of_new_garbage_does_not_keep_an_older_file_from_being_collected(
+    tmp_path, writes, monkeypatch
+):
+    async with space_world(tmp_path, (3,)) as world:
+        garbage, waits = world.node.machine.garbage, []
+        old = await world.make(world.random.randbytes(STRIPE_BYTES))
+        old_id = world.stripe(old).stripe_id
+
+        async def save():
+            await world.remove(await world.make(world.random.randbytes(STRIPE_BYTES)))
+
+        async def wait_for_catalog(*_):
+            if not waits:
+                await world.remove(old)
+            waits.append(garbage.has(1, old_id))
+            await save()
+
+        await save()
+        monkeypatch.setattr(garbage, "disks", lambda: [1])
+        monkeypatch.setattr(collector.Collector, "_wait_for_catalog", wait_for_catalog)
+        start_collector(world.node, None)
+        await until(lambda: False in waits or len(waits) > 10, "the collector has had its turns")
+        assert not garbage.has(1, old_id)
+        world.node.nursery.cancel_scope.cancel()
