@@ -13,8 +13,9 @@ from tests.waiting import until
 from wormfs.client.content.entries import Handle
 from wormfs.client.leases import open_reports
 from wormfs.client.leases.open_reports import CLOSE_LINGER_S
+from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master import session
-from wormfs.core.errors import NotPermittedError
+from wormfs.core.errors import DataLossError, NoSpaceError, NotPermittedError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inode_flags import IMMUTABLE
 from wormfs.rpc.methods import METADATA_CLOSE_FILES, METADATA_MAKE_NODE, METADATA_OPEN_FILE
@@ -241,3 +242,20 @@ async def test_a_long_file_that_is_read_in_parts_is_opened_without_requests(log)
         assert await content(one, inode) == b"new".ljust(1000, b"\0")
     await one.fs.inodes.reports.wait_closes_told()
     assert (opens(made, one), one.fs.inodes.states) == ({}, {})
+
+
+async def test_the_kernel_keeps_no_pages_of_a_line_that_was_dropped_at_the_close(log, monkeypatch) -> None:
+    async def refuse(*_: object) -> None:
+        raise NoSpaceError("the cluster is full")
+
+    _, one, inode = log
+    handle = await one.fs.open(inode, os.O_WRONLY | os.O_APPEND)
+    await one.fs.write(handle, 1, b"lost")
+    with monkeypatch.context() as patch:
+        patch.setattr(WriteLeases, "flush", refuse)
+        await one.fs.release(handle)
+    handle = await one.fs.open(inode, os.O_RDONLY)
+    assert not handle.keep_cache
+    await one.fs.release(handle)
+    with pytest.raises(DataLossError):
+        await one.fs.sync()

@@ -130,7 +130,9 @@ class OpenInodes:
         """Count the end of one open. The file has no dirty data."""
         state = handle.state
         may_linger = _comes_back(handle) and self._session.owner.has_kernel and state.kernel_pages is None
-        self.reports.closed(state, may_linger=may_linger and state.lost is None and state.failure is None)
+        # An open keeps the kernel's pages if it finds a state. Without a read lease they may be wrong.
+        may_linger = may_linger and self._maps.trusted(state) and state.lost is None and state.failure is None
+        self.reports.closed(state, may_linger=may_linger)
         if not state.leases.open_count:
             state.reserved_bytes = 0
             if state.kept_lease is not None:  # only an open file has one
