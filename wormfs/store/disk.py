@@ -6,6 +6,7 @@ import json
 import logging
 import os
 import tempfile
+import threading
 import uuid as uuids
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
@@ -117,6 +118,7 @@ class Disk:
         self._reserve_bytes = reserve_bytes
         self._lock = lock
         self._held: dict[str, int] = {}  # descriptors, by name
+        self._holding = threading.Lock()  # for `_held`: the thread of a check may outlive `close`
         self._identity_stat = (0, 0)
         self._take_identity(identity)
 
@@ -171,11 +173,11 @@ class Disk:
 
     def close(self) -> None:
         """Release the folder: another process may open it."""
-        while self._held:
-            os.close(self._held.popitem()[1])
-        if self._lock >= 0:
-            os.close(self._lock)
-            self._lock = -1
+        with self._holding:
+            descriptors, self._held, self._lock = [*self._held.values(), self._lock], {}, -1
+        for descriptor in descriptors:
+            if descriptor >= 0:
+                os.close(descriptor)
 
     def check_cluster(self, cluster_id: str) -> None:
         """Raise WrongClusterError when the disk belongs to another cluster than `cluster_id`."""
@@ -366,9 +368,11 @@ class Disk:
         for name in _HELD_NAMES:
             with suppress(OSError):  # anew each time: the file may have been replaced
                 descriptor = os.open(name, os.O_PATH | os.O_CLOEXEC, dir_fd=self._lock)
-                if (old := self._held.pop(name, None)) is not None:
-                    os.close(old)
-                self._held[name] = descriptor
+                with self._holding:
+                    if self._lock >= 0:
+                        descriptor, self._held[name] = self._held.get(name, -1), descriptor
+                if descriptor >= 0:
+                    os.close(descriptor)
 
     def _check_identity(self) -> None:
         seen = os.stat(self.path / layout.IDENTITY_NAME)

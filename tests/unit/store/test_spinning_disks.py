@@ -64,16 +64,30 @@ async def test_only_the_first_chunk_after_a_pause_takes_its_blocks_at_once(spinn
     assert lengths == [spinning.chunk_path(1, key_of(0)).stat().st_size]
 
 
-async def test_the_checks_of_a_spinning_disk_keep_its_folders_open(spinning, folder):
-    def held():
-        paths = (os.path.realpath(f"/proc/self/fd/{name}") for name in os.listdir("/proc/self/fd"))
-        return sorted(os.path.basename(path) for path in paths if os.path.dirname(path) == str(folder))
+def open_in(folder):
+    paths = (os.path.realpath(f"/proc/self/fd/{name}") for name in os.listdir("/proc/self/fd"))
+    return sorted(os.path.basename(path) for path in paths if os.path.dirname(path) == str(folder))
 
+
+async def test_the_checks_of_a_spinning_disk_keep_its_folders_open(spinning, folder):
     for _ in range(2):
         await spinning.check_disks(probe=False)
-    assert held() == ["chunks", "tmp", "wormfs-disk.json", "wormfs-disk.json.spare"]
+    assert open_in(folder) == ["chunks", "tmp", "wormfs-disk.json", "wormfs-disk.json.spare"]
     spinning.close()
-    assert held() == []
+    assert open_in(folder) == []
+
+
+async def test_a_check_that_ends_after_the_close_keeps_nothing_open(spinning, folder, monkeypatch):
+    def open_slowly(*given, real=os.open, **options):
+        descriptor = real(*given, **options)
+        if "dir_fd" in options:
+            spinning.close()  # the node stops, and leaves the thread of the check behind
+        return descriptor
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", open_slowly)
+        await spinning.check_disks(probe=False)
+    assert open_in(folder) == []
 
 
 @pytest.fixture
