@@ -28,7 +28,7 @@ from wormfs.core.content.dedup import (
     packed_tail,
     twins_of,
 )
-from wormfs.core.errors import DataLossError, NoKeyError, NotFoundError, StaleError, WormError
+from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError, NotFoundError, StaleError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
@@ -206,7 +206,7 @@ class Dedup:
                     await self._unpack(each, work)
         except (NotFoundError, StaleError):
             pass  # a program removed or changed the file
-        except (DataLossError, NoKeyError) as error:
+        except (DataLossError, NoKeyError, NoSpaceError) as error:  # merging stripes needs no space
             work.skip(tail.inode, error.message)
         work.advance(tail.length_bytes)
         await work.rest()

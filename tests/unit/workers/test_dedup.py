@@ -2,12 +2,14 @@
 
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from tests.unit.client.test_deferred_flushes import STRIPE, mounted
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.core.content import dedup
+from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.patches import is_pack
 from wormfs.core.model.records import FileStripe
 from wormfs.core.namespace.snapshots import decide_take
@@ -73,6 +75,24 @@ async def test_equal_files_whose_tails_are_in_packs_are_stored_once(
         assert list(map(world.row, equal)) == rows
         await world.merge()
         assert world.stripe_ids(lone) == alone
+        await world.check()
+
+
+async def test_a_full_cluster_merges_stripes_although_no_tail_can_leave_its_pack(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("wormfs.client.master.pack_files.BURST_BYTES", 0)
+    async with mounted(tmp_path) as world:
+        data = world.random.randbytes(STRIPE + 100_000)
+        equal = [await world.make(data, world.folder, flushes=True) for _ in range(3)]
+        await world.closed()
+        monkeypatch.setattr("wormfs.master.service.place", AsyncMock(side_effect=NoSpaceError("all is full")))
+
+        tally = await world.merge()
+
+        assert len({world.node.stripes(inode)[0].stripe_id for inode in equal}) == 1
+        assert all(is_pack(world.node.stripes(inode)[-1].index) for inode in equal)
+        assert (len(tally.found), tally.left_bytes) == (2, 0)
         await world.check()
 
 
