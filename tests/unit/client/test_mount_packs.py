@@ -17,12 +17,16 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.client.master.peers import PeerTable
 from wormfs.core.errors import InvalidError, NoSpaceError
-from wormfs.core.events import NewFormatUsed
+from wormfs.core.events import FileWritten, NewFormatUsed
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
+from wormfs.core.model.records import Extent
 from wormfs.core.placement.policies import decide_set_policy
-from wormfs.core.state import Decision
+from wormfs.core.state import At, Decision
 from wormfs.core.types import Policy
 from wormfs.master import delegated_queue, inline_buffer
+from wormfs.metadata.operations.content import commit_write
+from wormfs.metadata.state.convert import extent_messages
+from wormfs.rpc.v1 import metadata_pb2
 from wormfs.workers import inline_drain
 
 pytestmark = pytest.mark.timeout(60)
@@ -437,6 +441,17 @@ async def test_the_master_takes_only_a_whole_small_file_as_a_save(tmp_path, size
         with pytest.raises(InvalidError, match="inline bytes over stripe 0"):
             await world.other.commits.send_pieces(handle.state, pieces)
         await world.other.release(handle)
+
+
+@pytest.mark.usefixtures("formed_by_older_release")
+async def test_the_header_of_a_long_file_is_no_save_that_older_nodes_would_stop_at(tmp_path):
+    async with space_world(tmp_path) as world:
+        inode = await world.make(b"")
+        request = metadata_pb2.CommitWriteRequest(
+            inode=inode, size_bytes=1 << 20, extents=extent_messages([Extent(0, b"header")])
+        )
+        decision = world.node.machine.read(lambda state: commit_write(state, At(1, 1), request, 0))
+        assert list(map(type, decision.events)) == [FileWritten]
 
 
 async def test_a_save_whose_commit_has_failed_is_written_on(tmp_path, monkeypatch):

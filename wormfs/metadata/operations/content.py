@@ -17,6 +17,7 @@ from wormfs.core.content.writing import (
 )
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import RangeCopied
+from wormfs.core.features import Feature
 from wormfs.core.layout.owners import owners_of
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
@@ -147,6 +148,7 @@ def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, s
     """Decide a commit that names no pack. A delegated one has no caller of its own."""
     extents = extent_records(request.extents[:])
     is_long = bool(extents) and not extents[0].offset_bytes and request.size_bytes > INLINE_MAX_BYTES
+    is_long = is_long and state.features.has(Feature.RELOCATION)  # until then, no client is offered saves
     return decide_commit_write(
         state,
         at,
