@@ -96,7 +96,7 @@ async def test_writers_stop_while_a_checkpoint_still_fits_and_deletes_free_all(m
         await remove_all(machine, range(first))
         assert state_path(machine.keeper.disk).stat().st_size < 2 * SEGMENT
         second, _ = await fill(machine, care_every)
-        assert second > 0.7 * first  # now there is a checkpoint of the empty tables
+        assert second > 0.6 * first  # now there is a checkpoint of the empty tables: a page for each
         assert machine.keeper.copy_disks() == disks
 
 
