@@ -24,6 +24,7 @@ START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 30.0
 _POLL_S = 0.05
 _MAP_S = 2.0  # a node on this machine that has a map answers sooner
+_RELEASE_S = 10.0
 
 
 def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
@@ -36,6 +37,7 @@ def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
     for node, process in running:
         if kill or not process.wait_gone(max(0.0, deadline - time.monotonic())):
             process.end(timeout_s=0, kill=True)
+        process.wait_released(_RELEASE_S)  # a thread may be in a sync, and its disks stay in use until then
         with contextlib.suppress(FileNotFoundError):
             node.pid_file.unlink()
 

@@ -58,6 +58,17 @@ class Process:
             time.sleep(_POLL_S)
         return True
 
+    def wait_released(self, timeout_s: float) -> bool:
+        """As `wait_gone`, for all threads. Until the last has ended, the files of a zombie stay locked."""
+        deadline = time.monotonic() + timeout_s
+        while (fields := _stat_fields(self.pid)) and int(fields[19]) == self.start_ticks:
+            if fields[0] in {"Z", "X"} and int(fields[17]) <= 1:
+                break
+            if time.monotonic() >= deadline:
+                return False
+            time.sleep(_POLL_S)
+        return True
+
     def end(self, *, timeout_s: float, kill: bool = False) -> None:
         """SIGTERM (or at once SIGKILL), then SIGKILL after `timeout_s`; waits until it is gone.
 

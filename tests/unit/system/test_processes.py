@@ -81,3 +81,16 @@ def test_pid_file_of_nobody_is_no_node(tmp_path: Path, content: str) -> None:
     node = DevNode(1, tmp_path)
     node.pid_file.write_text(content, encoding="ascii")
     assert node.process() is None
+
+
+def test_a_zombie_is_released_only_with_its_last_thread() -> None:
+    program = (
+        "import ctypes, threading; threading.Thread(target=input).start(); ctypes.CDLL(None).pthread_exit(0)"
+    )
+    with subprocess.Popen([sys.executable, "-c", program], stdin=subprocess.PIPE) as child:
+        process = Process(child.pid, int(Path(f"/proc/{child.pid}/stat").read_text().split()[21]))
+        try:
+            assert (process.wait_gone(30), process.wait_released(0)) == (True, False)
+        finally:
+            child.kill()
+        assert process.wait_released(30)
