@@ -45,8 +45,8 @@ REST_FACTOR = 10
 """After a copy of the state the next one waits so many times as long as this one took."""
 SPARE_BYTES = 256 << 20
 """A temporary copy of the state leaves so much of the metadata disk free."""
-CATCH_UP_S = 5.0
-"""A master that stops waits at most so long for its catalog."""
+CATCH_UP_S = 8.0
+"""A master that stops waits at most so long for its catalog: for two writes on busy spinning disks."""
 _FORMING_ENTRIES = 100
 """A cluster with fewer is new. Its catalog follows the disks closely, to be there before the first files."""
 _POLL_S = 0.01
