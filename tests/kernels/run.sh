@@ -38,13 +38,14 @@ folder=$(pwd -P) command=("$@")
 declare -p PATH "${!WORMFS_@}" kernel folder command >"$work/job"
 
 cp "$root/tests/kernels/init.sh" "$work"
+"${CC:-cc}" -O2 -shared -fPIC -o "$work/long_xsave.so" "$root/tests/kernels/long_xsave.c"
 mkfifo "$work/console"
 cat "$work/console" &
 # Each system call of the guest switches between processes, which is much quicker on one processor.
 processor=$(cut -d ' ' -f 39 /proc/self/stat)
 # TMPDIR holds the guest's memory.
 TMPDIR=${WORMFS_KERNEL_MEMORY:-/dev/shm} setsid setpriv --pdeathsig TERM taskset -c "$processor" setarch -R \
-  env -C "$kernel" LD_LIBRARY_PATH=libc usr/bin/linux.uml \
+  env -C "$kernel" LD_LIBRARY_PATH=libc LD_PRELOAD="$work/long_xsave.so" usr/bin/linux.uml \
   mem=3G rootfstype=hostfs ro "ubd0=$work/disk" "uml_dir=$work" con=null ssl=null con0=null,fd:1 con1=null,fd:3 \
   init=/bin/bash -- "$work/init.sh" "$work/job" </dev/null >"$work/log" 2>&1 3>"$work/console" &
 guest=$!
