@@ -109,6 +109,7 @@ OTHER_NUMBERS = frozenset(
         "old_stripe_id",
         "new_stripe_id",
         "abandoned",
+        "replaces",
         "holder",
         "period_s",
         "change",
