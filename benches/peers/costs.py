@@ -96,7 +96,9 @@ def _processor_s_of(work: Callable[[], None], *groups: Sequence[Host]) -> list[f
 
 def _small_files(site: Site, folder: Path) -> Figures:
     def inodes() -> int:
-        return sum(1 for server in site.servers for _ in server.folder.rglob("*"))
+        return sum(
+            len(folders + files) for each in site.servers for _, folders, files in os.walk(each.folder)
+        )
 
     photos, before = site.clients[0].mount / "photos", inodes()
     photos.mkdir()

@@ -1,5 +1,6 @@
 """A dev cluster with mounts, and the figures that its processes give."""
 
+import glob
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -130,8 +131,9 @@ class Cluster:
     def first_repair_s(self) -> float:
         """Kill a node, and give its disks up; the seconds from then until a disk has a new chunk."""
 
-        def chunks() -> set[Path]:
-            return {path for node in self._dev.nodes() for path in node.folder.glob("disk-*/chunks/*/*/*")}
+        def chunks() -> set[str]:
+            """Path.glob would raise if a node removed a folder meanwhile."""
+            return set(glob.glob("node-*/disk-*/chunks/*/*/*", root_dir=self._dev.path))
 
         master, before = self._master(), chunks()
         victim = next(node for node in self._dev.nodes() if node != master)

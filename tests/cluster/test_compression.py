@@ -13,6 +13,7 @@ from tests.cluster.test_jobs import online
 from tests.cluster.test_repair import whole
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run_well, wait_until
+from tests.live_files import chunks_under
 from tests.unit.codec.test_compression import text
 from wormfs.codec.chunk_format import parse_header
 
@@ -70,7 +71,7 @@ def test_all_writers_compress_and_usage_tells_what_disks_hold(
         "locate", "/logs/2026/before"
     )
     total = json.loads(one.wormfs("usage", "--json"))["total"]
-    held = [path for path in one.folder.glob("node-1/disk-*/chunks/**/*") if path.is_file()]
+    held = chunks_under(one.folder, "node-1/disk-*")
     assert total["disk_bytes"] == sum(path.stat().st_size for path in held)
     assert total["saved"]["copies_bytes"] > 1.5 * len(WORDS)
     wait_until(lambda: saved(one) == pytest.approx(total["saved"], abs=9), "the status has the same savings")

@@ -12,17 +12,13 @@ import pytest
 from tests.cluster.files import LONG_BYTES, SHORT_BYTES, KnownFiles, digest
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, drop_caches, run, wait_until
+from tests.live_files import chunks_under
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(900)]
 
 
 def chunk_files(cluster: Cluster, disks: int) -> list[Path]:
-    return sorted(
-        path
-        for disk in range(1, disks + 1)
-        for path in (cluster.disk(1, disk) / "chunks").rglob("*")
-        if path.is_file()
-    )
+    return [path for disk in range(1, disks + 1) for path in chunks_under(cluster.disk(1, disk))]
 
 
 def damage(path: Path, random: Random) -> bytes:
@@ -139,8 +135,8 @@ def test_a_lightly_damaged_file_reads_right(cluster: ClusterFactory) -> None:
     known = KnownFiles.write(mount, random, {LONG_BYTES: 1})
     damaged = 0
     for disk in (1, 2):  # at most m chunks of any stripe
-        for path in (one.disk(1, disk) / "chunks").rglob("*"):
-            if path.is_file() and damage(path, random):
+        for path in chunks_under(one.disk(1, disk)):
+            if damage(path, random):
                 damaged += 1
     assert damaged >= 4
     one.remount(mount)

@@ -10,6 +10,7 @@ from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.test_node import status_of
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, drop_caches, run, run_well, wait_until
+from tests.live_files import chunks_under
 from wormfs.rpc.v1 import cluster_pb2
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -110,7 +111,7 @@ def test_a_drain_goes_on_when_its_master_is_killed(cluster: ClusterFactory) -> N
         known.check()
         six.start(killed)
     wait_until(lambda: jobs_of(six)[0]["state"] == "done", "the drain is done", timeout_s=120)
-    left = [path for disk in (1, 2) for path in six.disk(int(drained[-1]), disk).glob("chunks/*/*/*")]
+    left = [path for disk in (1, 2) for path in chunks_under(six.disk(int(drained[-1]), disk))]
     wait_until(lambda: not any(path.exists() for path in left), "its disks are empty", timeout_s=60)
     six.remount(mount)
     known.check()

@@ -11,6 +11,7 @@ import trio
 from tests.cluster.test_snapshot_streams import piped
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, run_well, wait_until
+from tests.live_files import chunks_under, sizes_of
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.limits import ROOT_INODE
@@ -28,8 +29,7 @@ def session(made: Cluster, share: str):
 
 
 def chunk_files(made: Cluster) -> dict[Path, int]:
-    paths = made.folder.glob("node-*/disk-*/chunks/**/*")
-    return {path: path.stat().st_size for path in paths if path.is_file()}
+    return sizes_of(chunks_under(made.folder, "node-*/disk-*"))
 
 
 async def upload(made: Cluster, share: str) -> None:

@@ -17,6 +17,7 @@ from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.test_etcd_migration import node_log
 from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, drop_caches, run, run_well, wait_until
+from tests.live_files import chunks_under, files_under
 from wormfs.client.calls import Target, call_master
 from wormfs.dev.layout import DevFolder
 from wormfs.dev.processes import spawn_node
@@ -67,7 +68,7 @@ def refused(done: subprocess.CompletedProcess[str], text: str) -> None:
 
 def chunks_of(made: Cluster, inode: int) -> list[Path]:
     """Chunk files of an inode on all disks."""
-    return list(made.folder.glob(f"node-*/disk-*/chunks/*/*/{inode:016x}-*"))
+    return files_under(made.folder, f"node-*/disk-*/chunks/*/*/{inode:016x}-*")
 
 
 def no_garbage(made: Cluster) -> bool:
@@ -399,7 +400,7 @@ def test_a_scrub_keeps_what_older_metadata_lacks(cluster: ClusterFactory, tmp_pa
         save("older")
     go_back("older")
     made.wormfs("put", str(source), "/later")
-    chunks = set(made.folder.glob("node-*/disk-*/chunks/*/*/*"))
+    chunks = set(chunks_under(made.folder, "node-*/disk-*"))
     save("newer")
     go_back("older")
     made.wormfs("mkdir", "/first")

@@ -11,6 +11,7 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, wait_until
+from tests.live_files import chunks_under
 from wormfs.core.errors import NoDataError, NotSupportedError
 from wormfs.rpc import methods as m
 from wormfs.rpc.grpc_client import call
@@ -88,7 +89,7 @@ def test_lost_and_forgotten_chunks_are_named_by_fsck(three: Cluster, tmp_path: P
     three.wormfs("put", tmp_path / "data", "/checked")
     three.fsck()
     disk = three.disk(2)
-    chunk = next(iter(disk.glob("chunks/*/*/*")))
+    chunk = chunks_under(disk)[0]
     hidden = chunk.with_suffix(".hidden")
     chunk.rename(hidden)
     done = run("fsck", "--cluster", three.addresses)

@@ -10,6 +10,7 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, run_well, wait_until
+from tests.live_files import chunks_under
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 
@@ -128,7 +129,7 @@ def test_inline_data_of_snapshots_is_drained_and_can_be_restored(cluster: Cluste
         for path, data in files.items():
             shown[folder / ".snapshots" / name / path.name] = data
             path.unlink()
-    wait_until(lambda: any(one.folder.glob("node-1/disk-*/chunks/*/*/*")), "the drain writes a pack")
+    wait_until(lambda: chunks_under(one.folder, "node-1/disk-*"), "the drain writes a pack")
     one.wormfs("snapshot restore", "a", "/d")
     check(one, shown | {folder / path.name: data for path, data in shown.items() if path.parent.name == "a"})
     one.wormfs("metadata verify")

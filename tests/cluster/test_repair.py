@@ -12,6 +12,7 @@ from tests.cluster.test_damage import damage
 from tests.cluster.test_node import status_of
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, drop_caches, run, wait_until
+from tests.live_files import chunks_under
 from wormfs.rpc.v1 import cluster_pb2
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -120,9 +121,7 @@ def test_damaged_and_missing_chunks_are_rebuilt_once_found(impatient: ClusterFac
     six = impatient(nodes=1, disks=7, policy="4+2")
     mount = six.mount()
     known = KnownFiles.write(mount, random, SIZES)
-    paths: list[Path] = [
-        path for disk in (2, 5) for path in (six.disk(1, disk) / "chunks").rglob("*") if path.is_file()
-    ]
+    paths = [path for disk in (2, 5) for path in chunks_under(six.disk(1, disk))]
     for number, path in enumerate(sorted(paths)):
         if number % 3:
             damage(path, random)

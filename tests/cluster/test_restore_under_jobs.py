@@ -17,6 +17,7 @@ from tests.cluster.test_metadata_backup import (
     status,
 )
 from tests.harness import WORMFS, run, wait_until
+from tests.live_files import chunks_under
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
@@ -105,7 +106,7 @@ def test_with_etcd_the_next_master_keeps_the_chunks_of_the_backup(cluster, tmp_p
     made.up()
     made.wormfs("rm", "/file")
     made.wormfs("put", tmp_path / "file", "/newer")
-    chunks = set(made.folder.glob("node-*/disk-*/chunks/*/*/*"))
+    chunks = set(chunks_under(made.folder, "node-*/disk-*"))
     made.wormfs("rm", "/newer")
     wait_until(
         lambda: sum(path.exists() for path in chunks) == len(chunks) // 2, "the newer file is gone", 90

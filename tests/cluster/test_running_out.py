@@ -6,12 +6,13 @@ import os
 import resource
 import shutil
 import socket
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from itertools import count
 
 import pytest
 
 from tests.harness import run, wait_until
+from tests.live_files import chunks_under, sizes_of
 from tests.small_disks import EXT4, XFS, cluster_on_small_disks, take_bytes, take_inodes, without_descriptors
 from wormfs.dev.layout import DevFolder
 
@@ -63,12 +64,7 @@ def fill(cluster, folder, size_bytes):
 
 
 def chunk_bytes(cluster):
-    total_bytes = 0
-    for folder, _, names in os.walk(cluster.folder):  # it skips folders that vanish
-        for name in names if "/wormfs/chunks/" in folder else ():
-            with suppress(FileNotFoundError):
-                total_bytes += os.stat(f"{folder}/{name}").st_size
-    return total_bytes
+    return sum(sizes_of(chunks_under(cluster.folder, "**/wormfs")).values())
 
 
 def restart(cluster, mount, nodes):

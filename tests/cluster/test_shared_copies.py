@@ -9,13 +9,14 @@ import pytest
 from tests.cluster.files import LONG_BYTES, KnownFiles, digest
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, wait_until
+from tests.live_files import chunks_under
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 BIG_BYTES = 21_000_017  # six stripes of 4+2, the last one short
 
 
 def chunk_files(one: Cluster) -> int:
-    return sum(path.is_file() for disk in range(1, 7) for path in one.disk(1, disk).glob("chunks/*/*/*"))
+    return len(chunks_under(one.folder, "node-1/disk-*"))
 
 
 def test_a_copy_outlives_its_original_and_two_disks(cluster: ClusterFactory) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from tests.harness import run_well, spawn, wait_until
+from tests.live_files import chunks_under
 from tests.security.closed_node import ClosedNode, closed_node, free_ports
 from wormfs.core.auth.identities import Kind
 from wormfs.security.credentials import Credentials
@@ -64,7 +65,7 @@ class HostedNode:
 
     def chunks(self) -> list[Path]:
         """The chunk files on its disk."""
-        return sorted(path for path in (self.folder / "disk" / "chunks").rglob("*") if path.is_file())
+        return chunks_under(self.folder / "disk")
 
 
 @dataclass(slots=True)

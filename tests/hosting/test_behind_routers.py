@@ -17,6 +17,7 @@ import trio
 from tests.harness import wait_until
 from tests.hosting.routed_cluster import BOXES, CAFE, HOME, PORT, SERVERS, RoutedCluster, routed_cluster
 from tests.leftovers import TOKEN_VARIABLE, run_folder
+from tests.live_files import chunks_under
 from tests.net_hosts import BRIDGE
 from tests.net_routers import Manner
 from wormfs.client.master import peers
@@ -112,7 +113,7 @@ def test_with_random_ports_relays_carry_the_chunks_and_see_only_tls(cluster: Rou
     assert frames_in(seen) == 0
     assert frames_in(seen + pack_frame(KIND_REPLY, 0, 1, 0, b"", 0)) == 1
     assert b"a-name-that" not in seen
-    chunks = [path for path in (cluster.folder / "box-1/disk/chunks").rglob("*") if path.is_file()]
+    chunks = chunks_under(cluster.folder / "box-1/disk")
     assert chunks
     for stored in (CONTENT, *(path.read_bytes() for path in chunks)):
         assert not [at for at in range(100_000, 1_000_000, 200_000) if stored[at : at + 16] in seen]

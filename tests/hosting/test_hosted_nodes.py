@@ -10,6 +10,7 @@ import pytest
 
 from tests.harness import run, wait_until
 from tests.hosting.hosted_cluster import HostedCluster, HostedNode, hosted_cluster
+from tests.live_files import contents_under, files_under
 from tests.security.by_hand import connected
 from tests.security.closed_node import closed_node
 from tests.unit.node.chunk_damage import flip
@@ -70,10 +71,12 @@ def test_hosts_get_encrypted_chunks_only_and_no_owner_more_than_m(cluster: Hoste
     for owners in stripes:
         assert (owners.total(), len(owners), max(owners.values())) == (6, 4, 2)
     for host in cluster.hosts.values():
-        kept = b"".join(path.read_bytes() for path in host.folder.rglob("*") if path.is_file())
+        kept = b"".join(content for _, content in contents_under(host.folder))
         assert WORD not in kept
         assert b"private" not in kept
-        assert not {path.name for path in host.folder.rglob("*")} & {
+        assert not {
+            name for path in files_under(host.folder) for name in path.relative_to(host.folder).parts
+        } & {
             "authority.pem",
             "sealing.json",
             "catalog",

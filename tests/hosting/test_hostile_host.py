@@ -15,6 +15,7 @@ import pytest
 
 from tests.harness import run, run_well, wait_until
 from tests.hosting.hosted_cluster import HostedCluster, Place, hosted_cluster
+from tests.live_files import is_stored_under
 from tests.security.by_hand import connected
 from tests.unit.node.chunk_damage import flip
 from wormfs.core.errors import ProtocolError
@@ -49,7 +50,7 @@ def cluster(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
 @pytest.fixture
 def unsuspecting(short_folder: Callable[[], Path]) -> Iterator[HostedCluster]:
     """Earlier attacks leave the shared cluster with chunks to move and stripes to widen, at any moment."""
-    yield from _with_enemy(short_folder(), "1h")  # a host that is slow is not given up
+    yield from _with_enemy(short_folder(), "1h")  # a host that is slow is not marked out
 
 
 @pytest.fixture
@@ -200,8 +201,7 @@ def test_no_plain_byte_reaches_a_host_when_a_share_is_removed(cluster: HostedClu
         assert (point / "gone" / "file").read_bytes() == CONTENT + word * 32_768
     finally:
         run_well("umount", point)
-    kept = (path.read_bytes() for path in cluster.hosts[ENEMY].folder.rglob("*") if path.is_file())
-    assert not any(word in each for each in kept)
+    assert not is_stored_under(cluster.hosts[ENEMY].folder, word)
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from playwright.sync_api import expect
 
 from tests.admin_site import PASSWORD, Site, get, mkdir, names, ok, put, reconfigure, refused
 from tests.harness import wait_until
+from tests.live_files import contents_under
 from tests.monitoring.watched import QUICK, free_address, settings_of
 from tests.s3.clusters import Key
 from tests.s3.raw import Raw
@@ -37,10 +38,7 @@ def site(module_cluster, company):
         until(lambda: made.unauthenticated.post("/session/oidc").is_success, "the provider is found")
         yield made
         assert "Traceback" not in made.log()
-        stored = b""
-        for file in cluster.folder.rglob("*"):
-            with suppress(OSError):
-                stored += file.read_bytes().replace(b"\0", b"")
+        stored = b"".join(content.replace(b"\0", b"") for _, content in contents_under(cluster.folder))
         assert not [each for each in company.secrets() if each.encode() in stored]
 
 

@@ -20,11 +20,11 @@ from botocore.credentials import Credentials
 
 from tests.admin_site import Site
 from tests.harness import run, wait_until
+from tests.live_files import is_stored_under
 from tests.s3.clusters import s3_cluster
 from tests.s3.raw import Raw, receive
 from tests.s3.sdk import MIB, Upload, get, keys, refused
 from wormfs.client.calls import Target, call_master
-from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.buckets_pb2 import BucketRequest
 from wormfs.rpc.v1.enrollment_pb2 import MACHINE_KIND_CLIENT, CreateTokenRequest
@@ -301,11 +301,7 @@ def test_a_bad_or_forbidden_snowball_stores_nothing(s3, boto, bucket, admin, gue
 
 
 def _is_on_a_disk(s3, data):
-    for path in DevFolder(s3.cluster.folder).node(1).config.parent.rglob("*"):
-        with suppress(FileNotFoundError):
-            if path.is_file() and data[100:132] in path.read_bytes():
-                return True
-    return False
+    return is_stored_under(s3.cluster.folder / "node-1", data[100:132])
 
 
 def test_an_empty_bucket_can_be_encrypted_and_keeps_its_users(s3, boto, bucket, admin, anna):

@@ -16,6 +16,7 @@ import pytest
 
 from tests.cluster.test_snapshot_streams import piped
 from tests.harness import wait_until
+from tests.live_files import files_under
 from tests.monitoring.watched import fetch, metrics_address
 from tests.s3.clusters import s3_cluster
 from tests.s3.raw import Raw, receive
@@ -47,8 +48,7 @@ def _json(s3, command, *arguments):
 
 
 def _node_files(s3):
-    for folder, _, names in os.walk(s3.cluster.folder / "node-1"):
-        yield from filter(Path.is_file, (Path(folder, name) for name in names))
+    return files_under(s3.cluster.folder / "node-1")
 
 
 def _chunks(s3):

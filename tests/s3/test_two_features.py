@@ -12,6 +12,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.acls import ACCESS, ANNA, BERT, access_of, acl, acting_as, may_read
+from tests.live_files import is_stored_under
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import Upload, connect, get, refused
 
@@ -416,12 +417,7 @@ def test_a_clone_that_a_quota_refuses_names_only_the_quota(s3, boto, bucket):
 
 
 def _is_on_a_disk(s3, data):
-    files = (each for each in (s3.cluster.folder / "node-1").rglob("*") if each.is_file())
-    for path in files:
-        with suppress(FileNotFoundError):
-            if data[100:132] in path.read_bytes():
-                return True
-    return False
+    return is_stored_under(s3.cluster.folder / "node-1", data[100:132])
 
 
 def _encrypted_and_removed(s3, boto, name):

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.harness import run_well, spawn, wait_until
+from tests.live_files import contents_under
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.security.ca import CertificateAuthority, key_pem, new_key, signing_request
 from wormfs.security.credentials import Credentials, save_identity
@@ -86,10 +87,8 @@ class ClosedNode:
         return int(Path(f"/proc/{self.process.pid}/statm").read_text("ascii").split()[1]) * _PAGE_BYTES
 
     def written(self) -> dict[Path, bytes]:
-        """All files in its folder. The node removes some while it runs: then they are read once more."""
-        while True:
-            with contextlib.suppress(FileNotFoundError):
-                return {each: each.read_bytes() for each in self.folder.rglob("*") if each.is_file()}
+        """All files in its folder."""
+        return dict(contents_under(self.folder))
 
     def descriptors(self) -> int:
         """How many files and sockets the process has open."""

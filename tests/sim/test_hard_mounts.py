@@ -9,6 +9,7 @@ from random import Random
 import pytest
 import trio
 
+from tests.live_files import chunks_under
 from tests.sim.test_failover_time import GOOD_NETWORK
 from wormfs.client.filesystem import open_filesystem
 from wormfs.core.errors import DataLossError, RefusedError, StaleError, UnavailableError, WormError
@@ -368,9 +369,8 @@ def test_lost_chunks_are_an_error_and_a_soft_mount_does_not_wait():
     async def story(site, fs):
         await write(fs, b"old", OLD)
         for node in site.nodes[:2]:
-            for path in list((node.disk.folder / "chunks").rglob("*")):
-                if path.is_file():
-                    path.write_bytes(b"damaged")
+            for path in chunks_under(node.disk.folder):
+                path.write_bytes(b"damaged")
         with pytest.raises(DataLossError):
             await site.contents(b"old")
         soft = await site.mount(hard=False)

@@ -9,6 +9,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.live_files import chunks_under
 from tests.unit.client.masters import Kernel
 from tests.unit.client.test_journal import Memory
 from tests.unit.node.space_world import OPTIONS, space_world
@@ -115,7 +116,7 @@ def lose_chunks(world, flushes, *disks):
     """A power cut of these disks' servers."""
     flushes.restarted.update(disks)
     for disk in disks:
-        for path in world.node.disks[disk - 1].path.glob("chunks/*/*/*"):
+        for path in chunks_under(world.node.disks[disk - 1].path):
             path.unlink()
     world.node.store.forget_all()
 

@@ -11,6 +11,7 @@ from random import Random
 import pytest
 import trio
 
+from tests.live_files import contents_under
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import Masters, masters
 from wormfs.client.content import keyring
@@ -79,7 +80,7 @@ async def encrypted_share(folder: Path) -> AsyncIterator[Place]:
 def on_disk(made: Masters) -> bytes:
     """All bytes of the metadata's files: the log, checkpoints, the state."""
     made.machine.keeper.commit()
-    return b"".join(path.read_bytes() for path in made.folder.rglob("*") if path.is_file())
+    return b"".join(content for _, content in contents_under(made.folder))
 
 
 async def test_neither_disks_nor_metadata_have_a_plain_byte(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from tests.live_files import chunks_under, files_under
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
@@ -78,7 +79,7 @@ def waiting(world):
 
 
 def chunk_files(tmp_path):
-    return list(tmp_path.glob("chunks-*/chunks/*/*/*"))
+    return chunks_under(tmp_path, "chunks-*")
 
 
 @pytest.mark.parametrize("how", [{}, {"compression": "zstd"}, {"encrypted": True}], ids=str)
@@ -577,7 +578,7 @@ async def test_another_mount_sees_an_overwrite_while_the_file_is_still_open(tmp_
 def read_now_from_disks(tmp_path, monkeypatch):
     def from_disk(_link, _inode, pack, index, start, length_bytes, _patience_ms):
         """The node shares this event loop, so it could not answer."""
-        (path,) = tmp_path.glob(f"chunks-*/chunks/*/*/*{pack.stripe_id:016x}.{index:02d}")
+        (path,) = files_under(tmp_path, f"chunks-*/chunks/*/*/*{pack.stripe_id:016x}.{index:02d}")
         return bytearray(path.read_bytes()[-pack.chunk_length_bytes :][start : start + length_bytes])
 
     monkeypatch.setattr("wormfs.client.requests.quick_reading.get_block_now", from_disk)

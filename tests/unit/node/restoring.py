@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from tests.live_files import chunks_under
 from tests.unit.node.one_node import ROOMY
 from tests.waiting import until
 from wormfs.metadata.log import disks as files
@@ -46,7 +47,7 @@ def report(world, *disks, online=True, free_bytes=ROOMY):
 
 
 def chunk_files(folder):
-    return set(folder.glob("chunks-*/chunks/*/*/*"))
+    return set(chunks_under(folder, "chunks-*"))
 
 
 class Records:

@@ -7,6 +7,7 @@ import pytest
 import trio
 from google.protobuf.message import Message
 
+from tests.live_files import contents_under
 from tests.unit.node.closed_cluster import CALL_S, Closed, closed_cluster
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.attempts import LIMIT_OF_BOTH
@@ -39,7 +40,7 @@ async def _add_anna(cluster: Closed) -> None:
 
 def _written(folder: Path) -> bytes:
     """The bytes of all files: metadata, access tables."""
-    return b"".join([path.read_bytes() for path in folder.rglob("*") if path.is_file()])
+    return b"".join(content for _, content in contents_under(folder))
 
 
 async def test_a_login_counts_on_every_node_until_it_ends(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 import trio
 
+from tests.live_files import chunks_under
 from tests.unit.master.test_share_gate import FOLDER, shared
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
 from tests.unit.node.serving import cluster_parts, join
@@ -121,9 +122,8 @@ async def test_names_in_a_directory_need_the_permission_to_list_it(tmp_path):
 async def test_fsck_names_a_hidden_file_by_its_inode(tmp_path):
     async with one_node(tmp_path) as node:
         inode = await node.write_file(bytes(2 * CHUNK_BYTES), [1, 2, 3], b"divorce")
-        for chunk in list(tmp_path.glob("chunks-*/chunks/**/*")):
-            if chunk.is_file():
-                chunk.unlink()
+        for chunk in chunks_under(tmp_path, "chunks-*"):
+            chunk.unlink()
         cluster = replace(
             cluster_parts(node.machine, node.nodes, node.master, node.nursery), links=node.links
         )

@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from tests.etcd_members import EtcdMembers
+from tests.live_files import files_under
 from tests.unit.metadata.test_etcd_log import Node
 from tests.waiting import until
 from wormfs.core.model.records import Stripe
@@ -95,7 +96,7 @@ class World:
         return {
             int(path.name.split(".")[0], 16)
             for disk in self.disks
-            for path in Path(disk.chunks_path).rglob("*.*")
+            for path in files_under(Path(disk.chunks_path))
         }
 
     async def until_allocated(self, first: int) -> None:
