@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.admin_site import reconfigure
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, run_well, wait_until
 from tests.live_files import chunks_under
@@ -89,10 +90,7 @@ def test_the_master_works_by_itself_and_a_backup_has_the_result(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     one = cluster(nodes=1, disks=6)
-    one.stop(1)
-    config = one.folder / "node-1" / "node.yaml"
-    config.write_text(config.read_text("utf-8") + "pack_after: 1s\ndedup_after: 1s\n", "utf-8")
-    one.start(1)
+    reconfigure(one, 1, pack_after="1s", dedup_after="1s")
     folder = one.mount() / "d"
     folder.mkdir()
     run_well("share", "create", "/d", "--encrypted", "--cluster", one.addresses)
@@ -105,7 +103,7 @@ def test_the_master_works_by_itself_and_a_backup_has_the_result(
     one.stop(1)
     for metadata in one.folder.glob("node-1/disk-*/metadata"):
         shutil.rmtree(metadata)
-    run_well("metadata", "restore", tmp_path / "backup", "--node-config", config)
+    run_well("metadata", "restore", tmp_path / "backup", "--node-config", one.folder / "node-1/node.yaml")
     one.start(1)
     one.mount()
     check(one, files)
@@ -114,10 +112,7 @@ def test_the_master_works_by_itself_and_a_backup_has_the_result(
 @pytest.mark.usefixtures("without_packs")
 def test_inline_data_of_snapshots_is_drained_and_can_be_restored(cluster: ClusterFactory) -> None:
     one, random = cluster(nodes=1, disks=3, policy="2+1"), Random(1)
-    one.stop(1)
-    config = one.folder / "node-1" / "node.yaml"
-    config.write_text(config.read_text("utf-8") + "pack_inline_after: 1h\ninline_buffer: 4MiB\n", "utf-8")
-    one.start(1)
+    reconfigure(one, 1, pack_inline_after="1h", inline_buffer="4MiB")
     folder = one.mount() / "d"
     folder.mkdir()
     shown = {}

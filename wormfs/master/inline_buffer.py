@@ -80,7 +80,8 @@ class InlineBuffer:
     def takes_saves(self, state: StateView, row: Inode, policy: int) -> bool:
         """Whether clients may save whole files here: this file, or the new ones in this directory.
 
-        Only if the drain will take them, and it is neither behind nor turned off. Dedup skips its packs.
+        Only if the drain will take them, and it is neither behind nor turned off. Not with dedup, which
+        shares no short file once it is in a pack.
         """
         return (
             self.waiting_bytes < self.bound_bytes

@@ -386,7 +386,7 @@ class MasterService:
         if Permission.SERVE not in context.principal.permissions:  # maintenance goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
             if request.pack.replaces:
-                raise NotPermittedError("only the master replaces worn packs")
+                raise NotPermittedError("only the cluster's nodes replace worn packs")
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)

@@ -190,12 +190,13 @@ class ChunkStore:
             raise WrongClusterError(f"chunk of cluster {header.cluster_id!r}, not {self.cluster_id!r}")
         if buffer.length_bytes != header.chunk_length_bytes:
             raise ChunkSizeError(f"{buffer.length_bytes} bytes for a chunk of {header.chunk_length_bytes}")
-        if catalog and header.chunk_length_bytes < chunk_reader.DIRECT_READ_MIN_BYTES:
-            await lane.reads.let_readers_pass()  # not a long chunk: many more of its kind may follow
+        put = Put(header, buffer, replace, defer, upkeep, catalog, frees_space)
+        if put.is_short_catalog:
+            await lane.reads.let_readers_pass()
         if self._nursery is None:
             raise UnavailableError("the chunk store is not running")
         try:
-            return await lane.writes.put(Put(header, buffer, replace, defer, upkeep, catalog, frees_space))
+            return await lane.writes.put(put)
         finally:
             self.forget(disk, header.key)
 

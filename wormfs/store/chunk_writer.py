@@ -99,6 +99,11 @@ class Put:
         return self.length_bytes >= DIRECT_READ_MIN_BYTES and not is_pack(self.header.stripe_index)
 
     @property
+    def is_short_catalog(self) -> bool:
+        """Whether it is one of the catalog's regular writes. Long chunks come in numbers, and cannot wait."""
+        return self.is_catalog and not self.is_long
+
+    @property
     def rank(self) -> Rank:
         """How urgent it is."""
         if self.is_upkeep or self.is_catalog:

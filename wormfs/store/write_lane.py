@@ -280,9 +280,7 @@ class WriteLane:
         return bool(self._unflushed) and trio.current_time() <= since_s + AGE_MAX_S
 
     def _catalog_shares(self) -> bool:
-        return self._disk.spins and self._synced.has_only(
-            Rank.BACKGROUND, lambda put: put.is_catalog and not put.is_long
-        )
+        return self._disk.spins and self._synced.has_only(Rank.BACKGROUND, lambda put: put.is_short_catalog)
 
     def _is_bulk(self) -> bool:
         """Whether all small work belongs to a bulk copy."""

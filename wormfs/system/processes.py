@@ -8,7 +8,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -51,23 +51,17 @@ class Process:
 
     def wait_gone(self, timeout_s: float) -> bool:
         """Wait until it ended; False when it still runs after `timeout_s`."""
-        deadline = time.monotonic() + timeout_s
-        while self.running:
-            if time.monotonic() >= deadline:
-                return False
-            time.sleep(_POLL_S)
-        return True
+        return _wait_while(lambda: self.running, timeout_s)
 
     def wait_released(self, timeout_s: float) -> bool:
         """As `wait_gone`, for all threads. Until the last has ended, the files of a zombie stay locked."""
-        deadline = time.monotonic() + timeout_s
-        while (fields := _stat_fields(self.pid)) and int(fields[19]) == self.start_ticks:
-            if fields[0] in {"Z", "X"} and int(fields[17]) <= 1:
-                break
-            if time.monotonic() >= deadline:
-                return False
-            time.sleep(_POLL_S)
-        return True
+        return _wait_while(self._has_threads, timeout_s)
+
+    def _has_threads(self) -> bool:
+        fields = _stat_fields(self.pid)
+        if not fields or int(fields[19]) != self.start_ticks:
+            return False
+        return fields[0] not in {"Z", "X"} or int(fields[17]) > 1
 
     def end(self, *, timeout_s: float, kill: bool = False) -> None:
         """SIGTERM (or at once SIGKILL), then SIGKILL after `timeout_s`; waits until it is gone.
@@ -81,6 +75,15 @@ class Process:
         self.send(signal.SIGKILL)
         if not self.wait_gone(10):
             raise DeadlineError(f"process {self.pid} does not end, not even by SIGKILL; look at its stack")
+
+
+def _wait_while(holds: Callable[[], bool], timeout_s: float) -> bool:
+    deadline = time.monotonic() + timeout_s
+    while holds():
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(_POLL_S)
+    return True
 
 
 def _stat_fields(pid: int) -> list[str] | None:

@@ -178,7 +178,8 @@ class Collector:
             while after < end and (due := await self._next_ids(disk, after)):
                 await self._machine.log.wait_durable(sequence := self._machine.sequence)
                 await self._wait_for_catalog(disk, sequence)
-                # The rows are read again: meanwhile the mover may have taken some, or a backup may need them.
+                # The rows are read again, because a backup may need some by now. The mover takes none of
+                # them: it copies no chunk to a disk that has garbage of the stripe.
                 last = max(due)
                 while after < last and (found := self._deletable(disk, after)):
                     after = found[-1].stripe_id
@@ -216,12 +217,10 @@ class Collector:
         finally:
             self._waiting.discard(disk)
 
-    async def _delete(self, disk: int, found: list[GarbageChunk]) -> None:
+    async def _delete(self, disk: int, page: list[GarbageChunk]) -> None:
         retention = self._retention
-        page = [each for each in found if (disk, each.stripe_id) not in self._copies]
         if not page:
             return
-        await self._machine.log.wait_durable(self._machine.sequence)
         await trio.sleep(DELAY_S if len(page) < BATCH else DELAY_S / 4)
         if retention:
             await retention.before_deleting(disk, page)

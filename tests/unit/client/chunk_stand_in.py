@@ -88,7 +88,8 @@ class Stripes:
             reader.read_full, reader.read_range = self._read_full, self._read_range
             _show_disks(fs.peers)
 
-    async def _put_all(self, inode: int, stripe: types_pb2.Stripe, _: int, buffer: bytearray) -> _Failures:
+    async def _put_all(self, attempt: Any, buffer: bytearray) -> _Failures:
+        stripe = attempt.stripe
         await trio.lowlevel.checkpoint()
         if self.puts_wait_for is not None:
             self.asked.set()

@@ -84,6 +84,19 @@ class _Failures:
     tickets: dict[int, int] = field(default_factory=dict)  # by disk, of puts that are not durable yet
 
 
+@dataclass(frozen=True, slots=True)
+class _Attempt:
+    """One try to put a stripe on the disks of its placement."""
+
+    inode: int
+    stripe: types_pb2.Stripe
+    stripe_size_bytes: int
+    key: ShareKey | None
+    is_retry: bool  # its bytes have failed on other disks
+    frees_space: bool  # it replaces worn packs on its disks
+    defers_flush: bool
+
+
 class StripeWriter:
     """Makes stripes durable on the cluster; the caller commits them to the metadata."""
 
@@ -98,9 +111,6 @@ class StripeWriter:
         self._doubts = Doubts()
         self._stored_s: dict[int, float] = {}  # when each disk last stored a chunk
         self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
-        self._retried: set[int] = set()  # stripes under way whose bytes have failed on other disks
-        self._deferred: set[int] = set()  # stripes under way whose flush may come later
-        self._freeing: set[int] = set()  # stripes under way that replace worn packs on their disks
         self._abandoned: list[int] = []
         self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
 
@@ -188,19 +198,21 @@ class StripeWriter:
             stripe.length_bytes = stripe.valid_bytes = length_bytes
             ahead = self._ahead.get(purpose)
             put = self._put_compressed if ahead and ahead.compress and may_compress else self._put_payload
-            if pause_s and suspects.isdisjoint(stripe.disks):
-                self._retried.add(stripe.stripe_id)
-            if isinstance(purpose, PackKind) and purpose.replaces:
-                self._freeing.add(stripe.stripe_id)
+            attempt = _Attempt(
+                inode,
+                stripe,
+                stripe_size_bytes,
+                key,
+                is_retry=bool(pause_s) and suspects.isdisjoint(stripe.disks),
+                frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
+                defers_flush=deferral is not None and not deferral.written.is_set(),
+            )
             try:
-                attempt = partial(put, inode, stripe, stripe_size_bytes, buffer, key)
-                failures = await (self._put_deferred(attempt, stripe, deferral) if deferral else attempt())
+                run = partial(put, attempt, buffer)
+                failures = await (self._put_deferred(run, attempt, deferral) if deferral else run())
             except trio.Cancelled:
                 self._abandon(stripe, deferral)
                 raise
-            finally:
-                self._retried.discard(stripe.stripe_id)
-                self._freeing.discard(stripe.stripe_id)
             if not failures.disks:
                 return stripe
             self._abandon(stripe, deferral)
@@ -227,38 +239,32 @@ class StripeWriter:
             self.give_up(stripe)
 
     async def _put_deferred(
-        self, put: Callable[[], Awaitable[_Failures]], stripe: types_pb2.Stripe, deferral: Deferral
+        self, put: Callable[[], Awaitable[_Failures]], attempt: _Attempt, deferral: Deferral
     ) -> _Failures:
         """Put a stripe, and wait for a shared flush. After a failed flush, nothing is deferred."""
-        if deferral.written.is_set():
+        if not attempt.defers_flush:
             # The window may be full of stripes whose allocation waits for the closed file's command.
             async with nullcontext() if deferral.is_closed else self.window:
                 return await put()
-        self._deferred.add(stripe.stripe_id)
-        try:
-            failures = await put()
-        finally:
-            self._deferred.discard(stripe.stripe_id)
+        failures = await put()
         if not failures.disks:
-            deferral.note_written(stripe)
+            deferral.note_written(attempt.stripe)
             if failures.tickets:
-                failures = await self._flush(stripe, deferral, failures.tickets)
+                failures = await self._flush(attempt, deferral, failures.tickets)
         return failures
 
-    async def _flush(
-        self, stripe: types_pb2.Stripe, deferral: Deferral, tickets: Mapping[int, int]
-    ) -> _Failures:
+    async def _flush(self, attempt: _Attempt, deferral: Deferral, tickets: Mapping[int, int]) -> _Failures:
         batch, failures = await deferral.flushes.join(deferral, tickets), _Failures()
 
         async def flushed(index: int) -> None:
-            if (disk := stripe.disks[index]) in tickets:
+            if (disk := attempt.stripe.disks[index]) in tickets:
                 try:
                     await batch.flushed(disk)
                 except StaleError:  # the node has restarted, and its disk is sound
                     failures.refused = True
                     raise
 
-        await self._for_each_chunk(stripe, flushed, failures)
+        await self._for_each_chunk(attempt, flushed, failures)
         if failures.disks:
             deferral.hurry()
         return failures
@@ -270,38 +276,26 @@ class StripeWriter:
         suspects.update(failures.hosted if failures.refused else failures.disks)
         self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
 
-    async def _put_compressed(
-        self,
-        inode: int,
-        stripe: types_pb2.Stripe,
-        stripe_size_bytes: int,
-        buffer: bytearray,
-        key: ShareKey | None,
-    ) -> _Failures:
+    async def _put_compressed(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
         """Put the stripe compressed, or as it is if that saves too little."""
-        out = self._pool.acquire(stripe_size_bytes + STRIPE_SLACK_BYTES)
+        stripe = attempt.stripe
+        out = self._pool.acquire(attempt.stripe_size_bytes + STRIPE_SLACK_BYTES)
         data = memoryview(buffer)[: stripe.length_bytes]
         stripe.compressed_bytes = await compress_stripe(data, memoryview(out))
         if not stripe.compressed_bytes:
             self._pool.release(out)
-            return await self._put_payload(inode, stripe, stripe_size_bytes, buffer, key)
-        failures = await self._put_payload(inode, stripe, stripe_size_bytes, out, key)
+            return await self._put_payload(attempt, buffer)
+        failures = await self._put_payload(attempt, out)
         self._pool.release(out)
         return failures
 
-    async def _put_payload(
-        self,
-        inode: int,
-        stripe: types_pb2.Stripe,
-        stripe_size_bytes: int,
-        payload: bytearray,
-        key: ShareKey | None,
-    ) -> _Failures:
+    async def _put_payload(self, attempt: _Attempt, payload: bytearray) -> _Failures:
+        stripe, key = attempt.stripe, attempt.key
         if key is None:
             stripe.chunk_length_bytes = chunk_length_bytes(payload_bytes(stripe), stripe.k)
-            return await self._put_all(inode, stripe, stripe_size_bytes, payload)
+            return await self._put_all(attempt, payload)
         sealed = self._seal(stripe, payload, key)
-        failures = await self._put_all(inode, stripe, stripe_size_bytes, sealed)
+        failures = await self._put_all(attempt, sealed)
         self._pool.release(sealed)
         return failures
 
@@ -384,9 +378,8 @@ class StripeWriter:
         ahead.stripes.extend(stripes[1:])
         return stripes[0]
 
-    async def _put_all(
-        self, inode: int, stripe: types_pb2.Stripe, stripe_size_bytes: int, buffer: bytearray
-    ) -> _Failures:
+    async def _put_all(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
+        stripe, stripe_size_bytes = attempt.stripe, attempt.stripe_size_bytes
         length = stripe.chunk_length_bytes
         data_end = stripe.k * length
         if not stripe.seal:
@@ -409,7 +402,7 @@ class StripeWriter:
             disk = stripe.disks[index]
             reply = await put_chunk(
                 self._peers.peer_of_disk(disk),
-                inode,
+                attempt.inode,
                 stripe,
                 index,
                 chunks[index],
@@ -418,14 +411,14 @@ class StripeWriter:
                 stripe_size_bytes=stripe_size_bytes,
                 timeout_s=self._options.chunk_write_s,
                 longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
-                defers_flush=stripe.stripe_id in self._deferred,
-                frees_space=stripe.stripe_id in self._freeing,
+                defers_flush=attempt.defers_flush,
+                frees_space=attempt.frees_space,
             )
             if reply.ticket:
                 failures.tickets[disk] = reply.ticket
 
         async with self._convoy.joined(stripe_size_bytes) if is_full else nullcontext():
-            await self._for_each_chunk(stripe, put, failures)
+            await self._for_each_chunk(attempt, put, failures)
         chunks.clear()
         parity.release()
         view.release()
@@ -433,11 +426,11 @@ class StripeWriter:
         return failures
 
     async def _for_each_chunk(
-        self, stripe: types_pb2.Stripe, step: Callable[[int], Awaitable[None]], failures: _Failures
+        self, attempt: _Attempt, step: Callable[[int], Awaitable[None]], failures: _Failures
     ) -> None:
         """Do a step for all chunks side by side, and note the disks that fail or fall behind."""
         # A stripe that is written again may meet further disks that hang, and the waits add up.
-        straggler_s = self._options.straggler_s / (2 if stripe.stripe_id in self._retried else 1)
+        stripe, straggler_s = attempt.stripe, self._options.straggler_s / (2 if attempt.is_retry else 1)
         stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._needed)
         async with trio.open_nursery() as nursery:
             for index in range(len(stripe.disks)):

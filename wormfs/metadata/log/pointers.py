@@ -37,6 +37,11 @@ class Pointer:
     folders: tuple[str, ...]  # fast ones that may hold a copy
 
 
+def is_own(name: str) -> bool:
+    """Whether this module writes a file of this name, be it a temporary one."""
+    return NAME in name or GENERATION_NAME in name
+
+
 def _load(path: Path) -> dict[str, Any]:
     """Empty if the file is missing or damaged."""
     try:

@@ -140,7 +140,7 @@ def refuse_metadata(disks: Sequence[Path]) -> None:
     """Raise ExistsError when one of these disk folders holds anything of a metadata engine."""
     for disk in disks:
         names = (path.name for path in (disk / "metadata").rglob("*") if not path.is_dir())
-        if any(pointers.NAME not in name and pointers.GENERATION_NAME not in name for name in names):
+        if not all(map(pointers.is_own, names)):
             raise ExistsError(
                 f"{disk}/metadata holds metadata already, and a restore would lose it: start the node with "
                 "it; or, if it is of no use, move that folder away"
