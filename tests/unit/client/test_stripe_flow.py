@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.buffers import LENGTHS_MAX, BytesPool
 from wormfs.client.content.convoy import WAIT_MAX_S, Convoy
 from wormfs.client.content.window import Window
 
@@ -68,3 +68,13 @@ def test_odd_lengths_do_not_fill_the_pool_for_ever() -> None:
     stripe = pool.acquire(400)
     pool.release(stripe)
     assert pool.acquire(400) is stripe
+
+
+def test_lengths_that_do_not_repeat_take_little_of_a_large_pool() -> None:
+    pool, stripe = BytesPool(1 << 30), bytearray(4096)
+    odd = [bytearray(length_bytes) for length_bytes in range(1, 200)]
+    for buffer in odd:
+        pool.release(stripe)
+        pool.release(buffer)
+        assert pool.acquire(4096) is stripe
+    assert sum(pool.acquire(len(buffer)) is buffer for buffer in odd) == LENGTHS_MAX - 1

@@ -1,11 +1,13 @@
 """Reused memory for stripes: fresh pages cost more than anything else on the data path."""
 
+LENGTHS_MAX = 24
+
 
 class BytesPool:
-    """Keeps released bytearrays by length, up to `limit_bytes` idle in all.
+    """Keeps released bytearrays by length, up to `limit_bytes` idle in all, of up to LENGTHS_MAX lengths.
 
-    A full pool drops buffers of the length that was released longest ago. Else the many lengths of short
-    stripes would fill it for ever.
+    A full pool drops buffers of the length that was released longest ago. Else the lengths of short stripes,
+    which seldom repeat, would fill it for ever.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -24,7 +26,7 @@ class BytesPool:
         return idle.pop()
 
     def acquire_at_least(self, length_bytes: int) -> bytearray:
-        """As `acquire`, perhaps longer. For lengths that seldom repeat, as those of compressed stripes."""
+        """As `acquire`, perhaps longer. For lengths that seldom repeat, as those of short stripes."""
         return self.acquire(1 << (length_bytes - 1).bit_length() if length_bytes else 0)
 
     def release(self, buffer: bytearray) -> None:
@@ -32,5 +34,5 @@ class BytesPool:
         idle = self._idle[len(buffer)] = self._idle.pop(len(buffer), [])
         idle.append(buffer)
         self._idle_bytes += len(buffer)
-        while self._idle_bytes > self._limit_bytes:
+        while self._idle_bytes > self._limit_bytes or len(self._idle) > LENGTHS_MAX:
             self.acquire(next(iter(self._idle)))

@@ -294,23 +294,25 @@ class StripeWriter:
         if key is None:
             stripe.chunk_length_bytes = chunk_length_bytes(payload_bytes(stripe), stripe.k)
             return await self._put_all(attempt, payload)
-        sealed = self._seal(stripe, payload, key)
+        sealed = self._seal(attempt, payload, key)
         failures = await self._put_all(attempt, sealed)
         self._pool.release(sealed)
         return failures
 
-    def _buffer_for(self, stripe: types_pb2.Stripe, length_bytes: int) -> bytearray:
+    def _buffer_for(self, attempt: _Attempt, length_bytes: int) -> bytearray:
         """A buffer of at least this length."""
-        return (self._pool.acquire_at_least if stripe.compressed_bytes else self._pool.acquire)(length_bytes)
+        repeats = payload_bytes(attempt.stripe) == attempt.stripe_size_bytes
+        return (self._pool.acquire if repeats else self._pool.acquire_at_least)(length_bytes)
 
-    def _seal(self, stripe: types_pb2.Stripe, buffer: bytearray, key: ShareKey) -> bytearray:
+    def _seal(self, attempt: _Attempt, buffer: bytearray, key: ShareKey) -> bytearray:
         """Encrypt a stripe into another buffer, and note in its record how."""
+        stripe = attempt.stripe
         length, parts = payload_bytes(stripe), stripe.k
         open_bytes = parts * chunk_length_bytes(length, parts)
         stripe.chunk_length_bytes = sealed_length_bytes(open_bytes // parts)
         buffer[length:open_bytes] = bytes(open_bytes - length)
         sealed_bytes = parts * stripe.chunk_length_bytes
-        sealed = self._buffer_for(stripe, sealed_bytes)
+        sealed = self._buffer_for(attempt, sealed_bytes)
         with memoryview(buffer)[:open_bytes] as data, memoryview(sealed)[:sealed_bytes] as out:
             stripe.seal = seal_stripe(key, data, length, parts, out).pack()
         return sealed
@@ -386,7 +388,7 @@ class StripeWriter:
             buffer[payload_bytes(stripe) : data_end] = bytes(data_end - payload_bytes(stripe))
         view = memoryview(buffer)
         codec = get_codec(stripe.codec, stripe.k, stripe.m)
-        parity_buffer = self._buffer_for(stripe, 0 if codec.makes_copies else stripe.m * length)
+        parity_buffer = self._buffer_for(attempt, 0 if codec.makes_copies else stripe.m * length)
         parity = memoryview(parity_buffer)
         chunks = [view[j * length : (j + 1) * length] for j in range(stripe.k)]
         if codec.makes_copies:
