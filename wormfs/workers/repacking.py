@@ -25,7 +25,7 @@ from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError
 from wormfs.core.features import Feature
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Span, Stripe
-from wormfs.core.placement.survival import new_stripes
+from wormfs.core.placement.new_stripes import new_k
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.master.nodes import Nodes
 from wormfs.master.placing import is_outdated, may_stay
@@ -154,7 +154,7 @@ class Repacker:
                 if worn is None:
                     self._noted.pop(stripe_id, None)
                     continue
-                disks = () if self._has_disks(worn.kind) else worn.stripe.disks
+                disks = () if self._has_disks(worn) else worn.stripe.disks
                 target = _Target(worn.kind, frozenset(disks))
                 if target in batches and not _has_space(batches[target], worn):
                     await self._merge(target, batches.pop(target), work)
@@ -164,10 +164,11 @@ class Repacker:
         if self._refused:
             raise next(iter(self._refused.values()))
 
-    def _has_disks(self, kind: PackKind) -> bool:
+    def _has_disks(self, worn: _Worn) -> bool:
         """Whether a new pack gets disks with space, and is as strong as on a healthy cluster."""
-        views, policy = self._nodes.views(), self._machine.cluster.policies[kind.policy]
-        return bool(new_stripes(views, policy)) and not packs.is_weakened(views, policy)
+        views = self._nodes.views(hosted=bool(worn.stripe.seal))
+        policy = self._machine.cluster.policies[worn.kind.policy]
+        return new_k(views, policy) > 0 and not packs.is_weakened(views, policy)
 
     def _due(self) -> list[int]:
         """The packs to look at. They stay noted until that is done."""
@@ -185,7 +186,7 @@ class Repacker:
 
     async def _merge(self, target: _Target, batch: list[_Worn], work: Shift) -> None:
         kind = target.kind
-        has_place = may_stay(self._nodes, batch[0].stripe) if target.disks else self._has_disks(kind)
+        has_place = may_stay(self._nodes, batch[0].stripe) if target.disks else self._has_disks(batch[0])
         if not has_place or target in self._refused:
             return
         fs = await work.client()

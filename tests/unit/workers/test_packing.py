@@ -322,7 +322,7 @@ async def test_usage_divides_a_pack_by_the_lengths_of_its_files(tmp_path: Path) 
 
 def set_online(world: World, count: int) -> None:
     beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
-    for number in range(1, 5):
+    for number in range(1, len(world.node.disks) + 1):
         state = cluster_pb2.DISK_STATE_ONLINE if number <= count else cluster_pb2.DISK_STATE_OFFLINE
         beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=1 << 40)
     world.node.nodes.heartbeat(beat)

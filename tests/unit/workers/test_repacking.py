@@ -182,3 +182,22 @@ async def test_the_drain_and_the_mover_leave_the_reserve_to_merges(
         await mover.rewrite(each)
         assert (world.packs, each.stripe.stripe_id in world.stripe_ids()) == ((2, 4), False)
         await world.check()
+
+
+async def test_packs_of_an_encrypted_share_are_merged_onto_hosted_disks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path, (5,)) as world:
+        nodes, folder = world.node.nodes, await world.share(await world.directory(b"d"), encrypted=True)
+        nodes.hosted = nodes.owners = {number: f"owner-{number}" for number in range(2, 6)}
+        nodes.is_hosting = True
+        monkeypatch.setattr(nodes, "_learn_nodes", lambda: None)
+        groups = [await pack_of(world, 4, folder) for _ in range(6)]
+        assert len({frozenset(world.stripe(each[0]).disks) for each in groups}) > 1
+        await world.remove(*[inode for each in groups for inode in each[2:]])
+        set_online(world, 2)
+        assert await settle(world) == 6 * 4 * 2048  # a new pack would be narrower
+        set_online(world, 4)
+        assert (await settle(world), world.packs[0]) == (6 * 2 * 2048, 1)
+        set_online(world, 5)
+        await world.check()

@@ -33,7 +33,8 @@ from wormfs.core.model.patches import (
 from wormfs.core.model.records import Extent, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.stripe_notes import Pack
 from wormfs.core.namespace.space_settings import OFF, settings_for
-from wormfs.core.placement.new_stripes import DiskView, new_k
+from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.new_stripes import DiskView, new_k, writable
 from wormfs.core.placement.survival import new_stripes
 from wormfs.core.shares.membership import share_of
 from wormfs.core.shares.share_keys import check_sealed
@@ -116,10 +117,13 @@ def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
     """
 
     def strength(views: Sequence[DiskView]) -> tuple[int, int] | None:
-        parts = new_stripes(views, policy)
-        return (new_k(views, policy), parts[0].servers) if parts else None
+        if (k := new_k(views, policy)) < 1:
+            return None
+        if any(disk.owner for disk in views):  # every stripe survives the owner of a hosted disk
+            return k, FailureDomains.of(writable(views, policy)).surviving_k(policy.k, policy.m)
+        return k, new_stripes(views, policy)[0].servers
 
-    kept = [disk for disk in disks if not disk.suspect]
+    kept = [disk for disk in disks if disk.weight and not disk.suspect]
     now = strength(kept)
     return now not in (None, strength([replace(disk, online=True, free_bytes=NUMBER_MAX) for disk in kept]))
 
