@@ -8,7 +8,7 @@ from typing import NamedTuple
 import trio
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import overlay_index, overlays_in, page_of
+from wormfs.core.model.patches import overlay_indexes, overlay_number, unpack
 from wormfs.core.model.records import Inode, Span
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
@@ -18,6 +18,8 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 PAGE = 200
 WORK_S = 0.005
 """After so much work the master serves others."""
+PIECES_MAX = 64
+"""If more patches over a stripe differ, its whole range counts as changed: each piece costs a request."""
 
 
 class PathPair(NamedTuple):
@@ -150,8 +152,9 @@ def changed_ranges(
         return [], 0
     end = first - first % FILE_MAP_PAGE_DEFAULT + FILE_MAP_PAGE_DEFAULT
     parts = _parts(state, new, first, end) ^ (set() if old is None else _parts(state, old, first, end))
+    spans = {span for span, _ in parts}.union(_changed_patches(state, old, new, first, end))
     ranges: list[Span] = []
-    for start, length in sorted({span for span, _ in parts if span.offset_bytes < new.size_bytes}):
+    for start, length in sorted([span for span in spans if span.offset_bytes < new.size_bytes]):
         stop = min(start + length, new.size_bytes)
         if ranges and start <= ranges[-1].end_bytes:
             before = ranges.pop()
@@ -161,15 +164,42 @@ def changed_ranges(
 
 
 def _parts(state: SqliteState, row: Inode, first: int, end: int) -> set[tuple[Span, object]]:
-    """Everything that gives bytes to the stripes [first, end) of a file, with the range that it may cover."""
+    """The stripes [first, end) of a file and the extents over them, each with the range that it may cover."""
     content, size = state.content, row.stripe_size_bytes
     parts: set[tuple[Span, object]] = {
         (Span(stripe.index * size, stripe.valid_bytes), (stripe.stripe_id, stripe.holes))
         for stripe in content.stripes_from(row.inode, first, end_index=end)
     }
-    for index, packed in content.patches(row.inode, first, end).items():
-        overlays = [content.stripe(row.inode, overlay_index(page_of(index), n)) for n in overlays_in(packed)]
-        parts.add((Span(index * size, size), (packed, *[each.stripe_id for each in overlays if each])))
     for offset, data, _ in content.extents(row.inode, first * size, end * size):
         parts.add((Span(offset, len(data)), data))
     return parts
+
+
+def _changed_patches(
+    state: SqliteState, old: Inode | None, new: Inode, first: int, end: int
+) -> Iterator[Span]:
+    """What the patches over the stripes [first, end) cover that the two files do not have in common.
+
+    A patch is common if it has the same position in both lists, and names the same bytes of the same stripe.
+    """
+    size = new.stripe_size_bytes
+    patches, overlays = _patches(state, new, first, end)
+    old_patches, old_overlays = ({}, set()) if old is None else _patches(state, old, first, end)
+    replaced = {number for number, _ in overlays - old_overlays}
+    for index in patches.keys() | old_patches.keys():
+        now, before = [set(enumerate(unpack(each.get(index, b"")))) for each in (patches, old_patches)]
+        changed = (now ^ before) | {(at, patch) for at, patch in now if patch[2] in replaced}
+        if len(changed) > PIECES_MAX:
+            yield Span(index * size, size)
+        else:
+            yield from [Span(index * size + start, length) for _, (start, length, _, _) in changed]
+
+
+def _patches(
+    state: SqliteState, row: Inode, first: int, end: int
+) -> tuple[dict[int, bytes], set[tuple[int, int]]]:
+    """The patches over the stripes [first, end) by index, and the number and stripe id of each overlay."""
+    low, high = overlay_indexes(first, end)
+    overlays = state.content.stripes_from(row.inode, low, end_index=high)
+    numbers = {(overlay_number(each.index), each.stripe_id) for each in overlays}
+    return state.content.patches(row.inode, first, end), numbers
