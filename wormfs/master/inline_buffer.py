@@ -114,6 +114,10 @@ class InlineBuffer:
             self._files[inode] = _Listed(since_s, length_bytes)
             self._count(length_bytes + FILE_WEIGHT_BYTES)
 
+    def bytes_of(self, inode: int) -> int:
+        """How much of a file's inline data counts."""
+        return self._files[inode].length_bytes if inode in self._files else 0
+
     def _count(self, added_bytes: int) -> None:
         self.waiting_bytes += added_bytes
         if self.waiting_bytes - added_bytes < self.start_bytes <= self.waiting_bytes:

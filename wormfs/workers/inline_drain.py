@@ -34,7 +34,7 @@ from wormfs.metadata.operations.content import written_stripe
 from wormfs.metadata.state.convert import extent_messages
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Worker, item
-from wormfs.workers.inline_plan import Part, Way, plan_file, plan_kept
+from wormfs.workers.inline_plan import Part, Way, page_around, plan_file, plan_kept
 from wormfs.workers.packing import may_pack, pack_kind, pack_whole_files
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, Shift, shift
 
@@ -143,7 +143,7 @@ class InlineDrain:
         due = buffer.due(trio.current_time() - after_s)
         batches: dict[tuple[PackKind, Way], _Batch] = {}
         for at in range(0, len(due), FILES_AT_ONCE):
-            for kind, part in self._machine.read(partial(self._plan, inodes=due[at : at + FILES_AT_ONCE])):
+            for kind, part in await self._plan(due[at : at + FILES_AT_ONCE], work):
                 key = kind, part.way
                 if key in batches and (part.way is Way.OVERLAY or not batches[key].has_space(part)):
                     await self._write(batches.pop(key), work)
@@ -199,32 +199,53 @@ class InlineDrain:
                 since_s = -inf if row.ctime_ns <= cold_ns else trio.current_time()
                 buffer.add(row.inode, min(held_bytes, buffer.start_bytes // 2), since_s)
 
-    def _plan(self, state: SqliteState, inodes: Iterable[int]) -> list[tuple[PackKind, Part]]:
+    async def _plan(self, inodes: Iterable[int], work: Shift) -> list[tuple[PackKind, Part]]:
         """What can leave of these files. The others stop counting."""
-        writers, views, relocates = self._master.leases.writers, self._nodes.views(), self._relocates
-        has_disks = {
-            number: bool(self._nodes.hosted or new_stripes(views, policy))
-            for number, policy in state.policies.all.items()
+        machine, buffer, views = self._machine, self._buffer, self._nodes.views()
+        lacking = {
+            number
+            for number, policy in machine.cluster.policies.items()
+            if not (self._nodes.hosted or new_stripes(views, policy))
         }
         found = []
         for inode in inodes:
-            row = state.inodes.get(inode)
-            if row is None:
-                parts = []
-            elif is_in_snapshot(inode):
-                parts = plan_kept(state, row) if relocates else []
-            else:
-                parts = plan_file(state, row, is_written=inode in writers, relocates=relocates)
-            leaving = [part for part in parts if part.way is not Way.LATER and has_disks[part.row.policy]]
-            if len(leaving) < len(parts):
+            listed_bytes = buffer.bytes_of(inode)
+            parts, next_bytes = machine.read(partial(self._plan_page, inode=inode, offset_bytes=0))
+            while next_bytes is not None:
+                await self._rest(work)
+                more, next_bytes = machine.read(
+                    partial(self._plan_page, inode=inode, offset_bytes=next_bytes)
+                )
+                parts += more
+            leaving = [
+                (kind, part)
+                for kind, part in parts
+                if part.way is not Way.LATER and kind.policy not in lacking
+            ]
+            has_changed = buffer.bytes_of(inode) != listed_bytes  # perhaps on a page that was planned already
+            if len(leaving) < len(parts) or (has_changed and not parts):
                 self._postpone(inode)
             elif not parts:
-                self._buffer.forget(inode)
-            for part in leaving:
-                kind = pack_kind(state, part.row)
-                # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
-                found.append((kind._replace(compress=False) if part.way is Way.OVERLAY else kind, part))
+                buffer.forget(inode)
+            found += leaving
         return found
+
+    def _plan_page(
+        self, state: SqliteState, inode: int, offset_bytes: int
+    ) -> tuple[list[tuple[PackKind, Part]], int | None]:
+        """The parts on the page of the map that has this offset, and the next offset with inline data."""
+        row, relocates = state.inodes.get(inode), self._relocates
+        if row is None or (is_in_snapshot(inode) and not relocates):
+            return [], None
+        page = page_around(row, offset_bytes)
+        if is_in_snapshot(inode):
+            parts = plan_kept(state, row, page)
+        else:
+            is_written = inode in self._master.leases.writers
+            parts = plan_file(state, row, page, is_written=is_written, relocates=relocates)
+        return [(_kind_for(state, part), part) for part in parts], state.content.next_listed(
+            inode, page.end_bytes
+        )
 
     def _postpone(self, inode: int) -> None:
         self._buffer.forget(inode)
@@ -297,6 +318,12 @@ class InlineDrain:
         finally:
             fs.pack_builder.give_up(stripe)  # nothing, if files use it
         await self._machine.log.confirm()
+
+
+def _kind_for(state: SqliteState, part: Part) -> PackKind:
+    """Overlays are read in tiny pieces, and their bytes are compressed when they are compacted."""
+    kind = pack_kind(state, part.row)
+    return kind._replace(compress=False) if part.way is Way.OVERLAY else kind
 
 
 def _listed_as(inode: int) -> int:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from wormfs.core.content import packs
 from wormfs.core.content.relocation import MOVED_PIECES_MAX, is_free, takes_overlay, takes_patches
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import Inode, Span
 from wormfs.core.model.snapshot_inodes import real_inode
@@ -53,13 +54,20 @@ def _may_leave(state: SqliteState, row: Inode) -> bool:
     return policy is not None and policy.m > 0 and not would_decrypt(state, row)
 
 
-def plan_kept(state: SqliteState, row: Inode) -> list[Part]:
+def page_around(row: Inode, offset_bytes: int) -> Span:
+    """The bytes of a file that one page of its map describes. So much is planned in one step."""
+    length_bytes = FILE_MAP_PAGE_DEFAULT * row.stripe_size_bytes
+    return Span(offset_bytes - offset_bytes % length_bytes, length_bytes)
+
+
+def plan_kept(state: SqliteState, row: Inode, page: Span) -> list[Part]:
     """As `plan_file` with `relocates`, for what only snapshots keep of a file."""
     if state.snapshots.deleted:  # its rows are being handed to older snapshots
         return [Part(row, Way.LATER, ())]
+    kept = state.relocation.kept_extents(real_inode(row.inode), page.offset_bytes, page.end_bytes)
     return [
         part
-        for inode, spans in state.relocation.kept_extents(real_inode(row.inode))
+        for inode, spans in kept
         if _total_bytes(spans) >= packs.FILE_MIN_BYTES
         and (shown := state.inodes.get(inode))
         and _may_leave(state, shown)
@@ -67,11 +75,11 @@ def plan_kept(state: SqliteState, row: Inode) -> list[Part]:
     ]
 
 
-def plan_file(state: SqliteState, row: Inode, *, is_written: bool, relocates: bool) -> list[Part]:
+def plan_file(state: SqliteState, row: Inode, page: Span, *, is_written: bool, relocates: bool) -> list[Part]:
     """No parts: the inline data stays. `relocates`: the cluster has the feature `relocation`."""
     if not _may_leave(state, row):
         return []
-    spans = list(state.content.extent_spans_from(row.inode, 0))
+    spans = state.content.extent_spans(row.inode, page.offset_bytes, page.end_bytes)
     inline_bytes = _total_bytes(spans)
     if inline_bytes < packs.FILE_MIN_BYTES:
         return []

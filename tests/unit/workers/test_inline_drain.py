@@ -20,6 +20,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.events import FileWritten, NewFormatUsed
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import overlay_index
 from wormfs.core.model.records import Extent
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
@@ -32,9 +33,10 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES
 from wormfs.metadata.state.convert import fill_event
 from wormfs.rpc.v1 import event_pb2
-from wormfs.workers import inline_drain, space_work
+from wormfs.workers import inline_drain, inline_plan, space_work
 
 pytestmark = pytest.mark.timeout(120)
+PAGE_BYTES = FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES
 
 
 @pytest.fixture(autouse=True)
@@ -291,6 +293,68 @@ async def test_very_many_extents_move_in_entries_that_etcd_takes(
         assert await world.read(inodes[-1]) == world.files[inodes[-1]]
 
 
+class Steps(trio.abc.Instrument):
+    """Counts how often the event loop gives a task its turn."""
+
+    count = 0
+
+    def before_task_step(self, task: trio.lowlevel.Task) -> None:
+        self.count += 1
+
+
+async def on_pages(world: World, count: int, data: bytes) -> int:
+    """A sparse file that has these bytes at the start of so many pages of its map."""
+    _, handle = await world.one.create(1, b"long", 0o644, 0, 0, os.O_RDWR)
+    for page in range(count):
+        await world.one.write(handle, page * PAGE_BYTES, data)
+        await world.one.fsync(handle)
+    await world.one.release(handle)
+    await world.closed()
+    return handle.inode
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+async def test_the_master_serves_others_between_the_pages_of_a_long_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_kept: bool
+) -> None:
+    async with space_world(tmp_path) as world:
+        data, keeper = world.random.randbytes(2048), SnapshotKeeper(world.node.machine, world.node.master)
+        inode = await on_pages(world, 4, data)
+        shown = Shown(inode, slot_of((await keeper.take("s")).number)).number
+        if is_kept:
+            await world.one.setattr(inode, size_bytes=0)
+        steps, seen, real = Steps(), set(), inline_plan.takes_overlay
+        trio.lowlevel.add_instrument(steps)
+        monkeypatch.setattr(inline_plan, "takes_overlay", lambda *args: seen.add(steps.count) or real(*args))
+        await world.drain.look(0)
+        assert len(seen) == 4
+        assert (inline_bytes(world), kept_bytes(world)) == (0, 0)
+        handle = await world.other.open(shown, os.O_RDONLY)
+        for page in range(4):
+            assert bytes(await world.other.read(handle, page * PAGE_BYTES, 2048)) == data
+        await world.other.release(handle)
+
+
+async def test_bytes_that_come_while_a_long_file_is_planned_are_not_forgotten(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with space_world(tmp_path) as world:
+        await world.drain.look(0)
+        inode, rest = await on_pages(world, 2, b"x"), world.drain._rest
+
+        async def write_first(work: space_work.Shift) -> None:
+            monkeypatch.setattr(world.drain, "_rest", rest)
+            event = FileWritten(inode, (), (Extent(100, b"y" * 5000),), PAGE_BYTES + 1, 1)
+            world.node.machine.change(lambda _: Decision((event,)))
+            await rest(work)
+
+        monkeypatch.setattr(world.drain, "_rest", write_first)
+        for _ in range(2):
+            await world.drain.look(0)
+            world.drain._later_s = -inf
+        assert inline_bytes(world) == 1
+
+
 @pytest.mark.usefixtures("formed_by_older_release")
 async def test_an_upgraded_cluster_drains_its_backlog_far_below_the_bound(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -348,10 +412,10 @@ async def test_a_long_list_of_files_that_cannot_leave_is_tried_only_once(
         world.node.master.inline.bound_bytes, tried = 100_000, []
         plan_file = inline_drain.plan_file
 
-        def plan_once(state: Any, row: Any, **options: bool) -> Any:
+        def plan_once(state: Any, row: Any, page: Any, **options: bool) -> Any:
             assert row.inode not in tried
             tried.append(row.inode)
-            return plan_file(state, row, **options)
+            return plan_file(state, row, page, **options)
 
         monkeypatch.setattr(inline_drain, "plan_file", plan_once)
         set_online(world, 1)

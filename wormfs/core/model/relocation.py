@@ -31,8 +31,8 @@ class RelocationView(Protocol):
     def pack_uses(self, stripe_id: int) -> list[PatchRow] | None:
         """All rows whose patches name a pack. None: they cannot be told from those of other packs now."""
 
-    def kept_extents(self, inode: int) -> list[KeptExtents]:
-        """All extents of a real inode that only snapshots show. Not while a deleted snapshot is purged."""
+    def kept_extents(self, inode: int, start_bytes: int, end_bytes: int) -> list[KeptExtents]:
+        """Extents of a real inode in [start, end) that only snapshots show. Not during a purge of one."""
 
     def showing(self, inode: int, offsets_bytes: Sequence[int]) -> list[int]:
         """The numbers of a file for each of its maps that change when the extents at these offsets move.

@@ -314,6 +314,16 @@ class SqliteContent:
         query = f"SELECT coalesce(sum(length_bytes), 0) FROM {table} WHERE inode = ?"
         return int(self._execute(query, (inode - base,)).fetchone()[0])
 
+    def next_listed(self, inode: int, start_bytes: int) -> int | None:
+        """The offset of the first extent of an inode of `inline_files` at `start_bytes` or beyond."""
+        table, base = _extents_of(inode)
+        query = (
+            f"SELECT offset_bytes FROM {table} WHERE inode = ? AND offset_bytes >= ? "
+            "AND length_bytes IS NOT NULL ORDER BY offset_bytes LIMIT 1"
+        )
+        found = self._execute(query, (inode - base, start_bytes)).fetchone()
+        return None if found is None else int(found[0])
+
     def inline_files(self, after: int, least_bytes: int, limit: int) -> tuple[list[int], int | None]:
         """Files behind the inode `after` with at least so many bytes in extents, and the next call's `after`.
 

@@ -42,7 +42,10 @@ _BEFORE = (
 )
 """The newest snapshot that is older than the extent `k`; 0: none."""
 _OF_FILE = "FROM kept_extents k WHERE length_bytes IS NOT NULL AND inode = ?"
-_KEPT_EXTENTS = f"SELECT {_BEFORE}, snapshot, offset_bytes, length_bytes {_OF_FILE} ORDER BY offset_bytes"
+_KEPT_EXTENTS = (
+    f"SELECT {_BEFORE}, snapshot, offset_bytes, length_bytes {_OF_FILE} "
+    "AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes"
+)
 _LIFETIME = f"SELECT {_BEFORE} {_OF_FILE} AND offset_bytes = ? AND snapshot = ?"
 _MAPS = "SELECT ?3" + "".join(
     f" UNION SELECT snapshot FROM kept_{table} WHERE inode = ?1 AND snapshot > ?2 AND snapshot < ?3"
@@ -90,10 +93,11 @@ class SqliteRelocation:
             uses += [row for row in found if PACK_NUMBER in overlays_in(row.packed)]
         return uses
 
-    def kept_extents(self, inode: int) -> list[KeptExtents]:
-        """All extents of a real inode that only snapshots show. Not while a deleted snapshot is purged."""
+    def kept_extents(self, inode: int, start_bytes: int, end_bytes: int) -> list[KeptExtents]:
+        """See the protocol."""
         groups = defaultdict[tuple[int, int], list[Span]](list)
-        for before, number, offset_bytes, length_bytes in self._execute(_KEPT_EXTENTS, (inode,)):
+        rows = self._execute(_KEPT_EXTENTS, (inode, start_bytes, end_bytes))
+        for before, number, offset_bytes, length_bytes in rows:
             groups[number, before].append(Span(offset_bytes, length_bytes))
         return [
             KeptExtents(_number_in(number, inode), spans) for (number, _), spans in sorted(groups.items())
