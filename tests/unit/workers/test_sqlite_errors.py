@@ -5,6 +5,7 @@ import sqlite3
 
 import pytest
 import trio
+import trio.testing
 
 from tests.unit.metadata.test_machine import Owner
 from tests.unit.node.one_node import CHUNK_BYTES, one_node
@@ -60,7 +61,7 @@ async def test_the_state_is_rebuilt_after_a_workers_error_but_not_again_and_agai
     with listing_workers({}):
         async with trio.open_nursery() as nursery:
             await nursery.start(keeper.run)
-            await trio.sleep(0.01)
+            await trio.testing.wait_all_tasks_blocked()  # the workers have begun
             assert [is_rebuilt_after_error() for _ in range(3)] == [True, False, False]
             owner.make(b"new")
             keeper.state.connection.execute("ROLLBACK")  # as SQLite does by itself
