@@ -402,8 +402,9 @@ class ReplicaRole:
         if not self._told_empty:
             log.error(
                 "etcd has no metadata of a cluster named %s, and this node belongs to cluster %s: move its "
-                "metadata there (wormfs metadata migrate), or bring etcd's data back; to give that cluster "
-                "up, run `wormfs-node --config FILE --forget-missing-disks`%s",
+                "metadata there (wormfs metadata migrate), or bring etcd's data back; if no node has the "
+                "metadata any more, see `wormfs rescue`; to give that cluster up, run "
+                "`wormfs-node --config FILE --forget-missing-disks`%s",
                 self._keys.cluster_name,
                 cluster,
                 kept,

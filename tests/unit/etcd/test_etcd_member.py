@@ -526,6 +526,7 @@ async def test_an_empty_folder_of_a_known_member_waits_for_the_others(
     wiped = Node(settings(tmp_path, endpoints, 2), has_run=True, start_wait_s=0.2)
     async with living(wiped):
         assert "is empty, but this node has been in the cluster before" in caplog.text
+        assert "wormfs rescue" in caplog.text
         assert not wiped.pid_file.exists()  # nothing that could vote
         # The others form the cluster; they say that this one never ran: it may.
         others = [Node(settings(tmp_path, endpoints, number)) for number in range(2)]

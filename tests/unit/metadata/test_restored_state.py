@@ -162,7 +162,7 @@ async def test_a_restore_refuses_disks_with_metadata(machine: Machine, tmp_path:
     (disks[0] / STAGE_NAME).mkdir()  # a try before was killed
     (disks[0] / STAGE_NAME / "metadata").touch()
     install(file, disks, copies=2)
-    with pytest.raises(er.ExistsError):
+    with pytest.raises(er.ExistsError, match=r"new-0/metadata holds .* empty .* with .*new-1/metadata$"):
         install(file, disks, copies=2)
 
 

@@ -74,7 +74,8 @@ async def without_data(
         if has_run:
             raise UnavailableError(
                 f"{data} is empty, but this node has been in the cluster before: its etcd member "
-                "does not start until another member answers whether it may"
+                "does not start until another member answers whether it may. If all members have lost their "
+                "data, see `wormfs metadata migrate`; if the nodes have lost theirs too, `wormfs rescue`"
             )
         return configured(metadata, tls)  # all begin now, or no member runs yet
     for answer in formed:

@@ -138,13 +138,18 @@ def begin_again(state: SqliteState) -> None:
 
 def refuse_metadata(disks: Sequence[Path]) -> None:
     """Raise ExistsError when one of these disk folders holds anything of a metadata engine."""
-    for disk in disks:
-        names = (path.name for path in (disk / "metadata").rglob("*") if not path.is_dir())
-        if not all(map(pointers.is_own, names)):
-            raise ExistsError(
-                f"{disk}/metadata holds metadata already, and a restore would lose it: start the node with "
-                "it; or, if it is of no use, move that folder away"
-            )
+    used = [
+        str(folder)
+        for folder in dict.fromkeys(disk / "metadata" for disk in disks)
+        if not all(path.is_dir() or pointers.is_own(path.name) for path in folder.rglob("*"))
+    ]
+    if used:
+        others = f", together with {', '.join(used[1:])}" if used[1:] else ""
+        raise ExistsError(
+            f"{used[0]} holds metadata already, and a restore would lose it: start the node with it. If it "
+            "is of no use, like the empty log that a node begins when it starts without its metadata, move "
+            f"that folder away{others}"
+        )
 
 
 def install(
