@@ -310,8 +310,8 @@ class Nodes:
                 changed = True
                 if before is not None:
                     state = "online" if online else "offline"
-                    where = f"disk {disk.number} of {self._called(node)}"
-                    log.warning("%s is %s: %s", where, state, disk.problem)
+                    reason = f": {disk.problem}" if disk.problem else ""
+                    log.warning("disk %d of %s is %s%s", disk.number, self._called(node), state, reason)
             now = self._disks[disk.number] = _disk_life(disk)
             was_slow = before is not None and before.is_slow
             if len(disks) == 1 and (was_slow or load <= BUSY_LOAD):  # its node has none to compare it with
