@@ -32,6 +32,8 @@ _SHARED_S: Final = 2.0
 """For so long after a short synced put, a spinning disk has shorter rounds: the next one waits less."""
 _BULK_BYTES: Final = 128 << 10
 """A synced chunk of this length is mostly a pack of a bulk copy: its flush serves the copy's stripes, too."""
+_NEXT_FILE_S: Final = 0.3
+"""For so long after the flush of a stream, a spinning disk expects the writer's next file."""
 _CLOSE_S: Final = 1.0
 _STOPPING: Final = "the node is stopping"
 _RANKS_IN_ROUND: Final = {
@@ -168,7 +170,7 @@ class WriteLane:
         self._removals: list[_QueuedRemoval] = []
         self._closer = DiskThreads(1)
         self._turns = Turns()
-        self._shared_until_s = -inf
+        self._shared_until_s = self._streams_until_s = -inf
         self._has_stopped = False
 
     async def put(self, put: Put) -> int:
@@ -270,14 +272,16 @@ class WriteLane:
             if self._removals and not self._awaits_flush(self._removals[0].since_s):
                 waiting.append((Rank.BACKGROUND, self._removals[0].since_s))
             if not waiting:
-                await self._synced.sleep(next_s)
+                is_between_files = now_s < self._streams_until_s
+                await self._synced.sleep(min(next_s, self._streams_until_s) if is_between_files else next_s)
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()
             await self._round(self._turns.choose(dict(sorted(waiting, reverse=True)), now_s))
 
     def _awaits_flush(self, since_s: float) -> bool:
         """Whether work that nobody waits for should share the flush that is about to come."""
-        return bool(self._unflushed) and trio.current_time() <= since_s + AGE_MAX_S
+        now_s = trio.current_time()
+        return (bool(self._unflushed) or now_s < self._streams_until_s) and now_s <= since_s + AGE_MAX_S
 
     def _catalog_shares(self) -> bool:
         return self._disk.spins and self._synced.has_only(Rank.BACKGROUND, lambda put: put.is_short_catalog)
@@ -309,6 +313,8 @@ class WriteLane:
         for removal in removed:
             removal.error = removal.error or hang
         self._unflushed.settle(flushed)
+        if self._disk.spins and any(put.is_long for put in placed):
+            self._streams_until_s = trio.current_time() + _NEXT_FILE_S
         self._turns.ended(rank, trio.current_time())
         self.burst.wrote(sum(put.length_bytes for put in (*placed, *(each.put for each in taken))))
         for event in (*(each.done for each in taken), *(each.done for each in removals), self._deferred.wake):

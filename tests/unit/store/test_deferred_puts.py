@@ -298,6 +298,25 @@ async def test_records_of_the_catalog_share_the_flush_of_a_stream(spinning, sync
     ]
 
 
+async def test_records_of_the_catalog_wait_for_the_next_file_of_a_stream(spinning, syncs, monkeypatch):
+    monkeypatch.setattr(write_lane, "AGE_MAX_S", 3600)
+    monkeypatch.setattr(write_lane, "_NEXT_FILE_S", 3600)
+    await spinning.flush(1, [await defer(spinning, 1, LONG)])
+    data = content_of(key := ChunkKey(KEY.file + 1, 2, KEY.index), 4096)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: put_as(spinning, header_of(key, data), data, catalog=True))
+        await trio.testing.wait_all_tasks_blocked()
+        await spinning.flush(1, [await defer(spinning, 3, LONG)])
+    assert syncs.of("chunk") == [1, 3, 2]
+
+
+async def test_records_of_the_catalog_are_written_if_no_file_follows(spinning, syncs):
+    await spinning.flush(1, [await defer(spinning, 1, LONG)])
+    data = content_of(key := ChunkKey(KEY.file + 1, 2, KEY.index), 4096)
+    await put_as(spinning, header_of(key, data), data, catalog=True)
+    assert syncs.of("chunk") == [1, 2]
+
+
 def test_no_rank_starves() -> None:
     turns, chosen = Turns(), []
     for step in range(1000):
