@@ -34,7 +34,8 @@ def status_text(reply: cluster_pb2.StatusReply, *, paint: Paint = PLAIN, width: 
         for warning in reply.warnings:
             say("problem", escaped(warning))
     for problem in reply.problems:
-        say("note" if reply.health == "healthy" else "problem", escaped(problem.text))
+        is_note = reply.health == "healthy" or problem.severity == "note"
+        say("note" if is_note else "problem", escaped(problem.text))
         if problem.remedy:
             say("  remedy", escaped(problem.remedy), "bold")
     if reply.master:

@@ -28,7 +28,7 @@ _RELEASE_S = 10.0
 
 
 def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
-    """Stop nodes side by side; returns when all are gone."""
+    """Stop nodes side by side; returns when all have let go of their disks. Raises DeadlineError."""
     running = [(node, process) for node in nodes if (process := node.process()) is not None]
     if not kill:
         for _, process in running:
@@ -37,7 +37,8 @@ def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
     for node, process in running:
         if kill or not process.wait_gone(max(0.0, deadline - time.monotonic())):
             process.end(timeout_s=0, kill=True)
-        process.wait_released(_RELEASE_S)  # a thread may be in a sync, and its disks stay in use until then
+        if not process.wait_released(_RELEASE_S):
+            raise DeadlineError(f"{node.name} has ended, but a thread still waits for a disk: check its disks")
         with contextlib.suppress(FileNotFoundError):
             node.pid_file.unlink()
 

@@ -62,12 +62,14 @@ def test_a_degraded_cluster_begins_with_what_matters() -> None:
     reply.health = "degraded"
     reply.problems.add(text="node-3 is offline", remedy="start it")
     reply.problems.add(text="files are being repaired")
-    assert status_text(reply).splitlines()[:6] == [
+    reply.problems.add(text="a fast disk is not used", severity="note")
+    assert status_text(reply).splitlines()[:7] == [
         "cluster    office: degraded",
         "survives   the loss of any 1 server, or of any 2 disks",
         "problem    node-3 is offline",
         "  remedy   start it",
         "problem    files are being repaired",
+        "note       a fast disk is not used",
         "free space 3.0 GiB (policy 4+2; 6.0 GiB of 48.0 GiB on disks are free)",
     ]
 

@@ -115,6 +115,7 @@ async def test_a_failed_sync_makes_nothing_durable(disks: list[Path]) -> None:
     with pytest.raises(UnavailableError):
         await log.wait_durable(1)
     assert log.durable_sequence == 0
+    assert log.copies.failures == {disks[0]: "Invalid argument"}
     log.close()
 
 

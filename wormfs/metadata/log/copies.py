@@ -145,7 +145,7 @@ class LogCopies:
 
     def _drop_failed(self, failed: _Failed) -> None:
         if failed:
-            self.drop(list(failed), str(_first(failed)))
+            self.drop(list(failed), _reason(_first(failed)))
 
     # --- current copies -----------------------------------------------------------------------
 
@@ -166,7 +166,7 @@ class LogCopies:
             failed = self._on_each(joined, LogCopy.write_copy_list, self._generation, listed)
             if not failed:
                 break
-            self._forget([copy for copy in joined if copy.disk in failed], str(_first(failed)))
+            self._forget([copy for copy in joined if copy.disk in failed], _reason(_first(failed)))
         if listed:  # else the last copies are still the newest
             if not self._listed <= listed.keys():
                 self._tell_witnesses()
@@ -216,7 +216,7 @@ class LogCopies:
                 self.guard.call(copy.disk, _require_writable, copy)
             return self.guard.call(copy.disk, copy.problem)
         except OSError as error:
-            return str(error)
+            return _reason(error)
 
     def begin_join(self, disk: Path, first_sequence: int) -> bool:
         """Start a copy on one more disk: delete stale metadata there, and send it every append from now on.
@@ -228,7 +228,7 @@ class LogCopies:
             self.all.append(self.guard.call(disk, self._new_copy, disk, first_sequence))
         except (OSError, NoSpaceError) as error:
             logger.warning("disk %s takes no metadata: %s", disk, error)
-            self.failures[disk] = str(error)
+            self.failures[disk] = _reason(error)
             return False
         return True
 
@@ -238,7 +238,7 @@ class LogCopies:
             try:
                 self.guard.call(disk, _sync_copy, copy)
             except OSError as error:
-                self._forget([copy], str(error))
+                self._forget([copy], _reason(error))
                 continue
             copy.joined = True
             self._last_copies = {}
@@ -340,7 +340,7 @@ class LogCopies:
                     self._doomed += whole
             broken = [copy for copy in self.all if copy.id in failed]
             if broken:
-                self._forget(broken, str(next(iter(failed.values()))))
+                self._forget(broken, _reason(next(iter(failed.values()))))
                 self._write_copy_lists()
             return any(copy.joined for copy, _ in work if copy.id not in failed)
         finally:
@@ -362,6 +362,11 @@ class LogCopies:
             self.guard.call(group[0][0].disk, _sync_group, group, failed)
         except DiskHangError as error:
             failed.update({copy.id: error for copy, _ in group})
+
+
+def _reason(error: Exception) -> str:
+    """For `status`: without Python's `[Errno 5]`."""
+    return getattr(error, "strerror", None) or str(error)
 
 
 def _first(failed: _Failed) -> OSError:
