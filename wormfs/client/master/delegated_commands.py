@@ -36,6 +36,9 @@ IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - (256 << 10)
 """For all commands of a share's mount, the next one included: they fit into one message."""
 LINGER_S = 0.05
 """Commands are confirmed together after this time."""
+AHEAD_FILES = UNCONFIRMED_MAX // 4 - 16
+"""So many files, with two commands each, take nearly half of the credit. Their pack is written at once, while
+the master still performs the other half."""
 SENT_S = 0.1
 JUST_SENT = 16
 RETRY_S = 0.1
@@ -117,6 +120,8 @@ class DelegatedCommands:
         """Set it before a command has a file."""
         self._acknowledged = 0
         self._due, self._wake, self._round_ended = trio.Event(), trio.Event(), trio.Event()
+        self._packing, self._has_many = trio.Lock(), trio.Event()
+        self._new_count = 0  # of files since packs were last written
         self._is_hurried = self._lacks_credit = False  # then packs that are not full are written, too
         self.count = 0
         """Of all commands so far."""
@@ -242,6 +247,9 @@ class DelegatedCommands:
             long_file = None
         if file is not None and self._file_bytes >= file.kind.stripe_size_bytes:
             self._wake.set()  # a pack is full: write it while the program fills the next one
+        self._new_count += file is not None
+        if self._new_count >= AHEAD_FILES:
+            self._has_many.set()
         self.count += len(payloads)
         return True
 
@@ -321,15 +329,29 @@ class DelegatedCommands:
 
     async def run(self) -> NoReturn:
         """Have commands confirmed until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._write_ahead)
+            await self._run_rounds()
+
+    async def _write_ahead(self) -> NoReturn:
+        while True:
+            await self._has_many.wait()
+            async with self._packing:
+                self._has_many = trio.Event()
+                if self._new_count >= AHEAD_FILES and not self._long_files:  # those share a round's flush
+                    await self._write_packs(hurried=True)
+                    self._wake.set()
+
+    async def _run_rounds(self) -> NoReturn:
         while True:
             if not self._sent:
                 self._due = trio.Event()
                 await self._due.wait()
             with trio.move_on_after(LINGER_S):
                 await self._wake.wait()
-            hurried = self._is_hurried or self._lacks_credit or self.must_resend
+            hurried, lacks_credit = self._is_hurried or self.must_resend, self._lacks_credit
             self._is_hurried, self._wake = False, trio.Event()
-            await self._make_durable(hurried=hurried)
+            await self._make_durable(hurried=hurried, lacks_credit=lacks_credit)
             try:
                 await self._confirm()
             except (UnavailableError, NoSpaceError) as error:
@@ -341,13 +363,29 @@ class DelegatedCommands:
             self._round_ended.set()
             self._round_ended = trio.Event()
 
-    async def _make_durable(self, *, hurried: bool) -> None:
+    async def _make_durable(self, *, hurried: bool, lacks_credit: bool) -> None:
         """Write the packs that are due. Their disks flush the stripes of earlier files with them."""
         now_s, unflushed = trio.current_time(), [file for file in self._long_files if not file.is_tried]
-        if packs := due_packs(self._files, now_s, hurried=hurried):
-            await self.packs.write(packs)
-        if unflushed and (packs or hurried or unflushed[0].is_due(now_s)):
+        has_written = False
+        if self._files:
+            async with self._packing:
+                # A pack that was written ahead gives credit, so the next one need not be cut short.
+                is_ahead = bool(self._files) and self._files[0].is_tried
+                has_written = await self._write_packs(hurried=hurried or (lacks_credit and not is_ahead))
+        if unflushed and (has_written or hurried or lacks_credit or unflushed[0].is_due(now_s)):
             await self.stripes.flush(unflushed)
+
+    async def _write_packs(self, *, hurried: bool) -> bool:
+        """False if none is due."""
+        packs = due_packs(self._files, trio.current_time(), hurried=hurried)
+        if not packs:
+            return False
+        self._new_count = 0
+        await self.packs.write(packs)
+        for first, *_ in packs:
+            if first.stripe is not None and first not in self._files:  # its commands were lost meanwhile
+                self.packs.give_up(first.stripe)
+        return True
 
     async def _confirm(self) -> None:
         reply = await self._session.ask_now(METADATA_CONFIRM_OWN, self._question)
