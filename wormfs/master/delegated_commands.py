@@ -26,6 +26,8 @@ log = logging.getLogger(__name__)
 
 TURN_COMMANDS = 4
 """A confirmation performs so many commands without a pause. Then other sessions have their turn."""
+LONE_TURN_COMMANDS = 32
+"""The same if there is no other session."""
 TIMES_APART_NS = 120 * 10**9
 """A command whose time is further from the master's gets the master's: audits rely on these times."""
 
@@ -126,8 +128,9 @@ class DelegatedCommandService:
 
     def _perform_some(self, session: int, through: int) -> bool:
         """Perform waiting commands for one turn. False: more are due."""
+        most = TURN_COMMANDS if len(self._leases.sessions) > 1 else LONE_TURN_COMMANDS
         try:
-            return self._queues.perform(session, through, TURN_COMMANDS)
+            return self._queues.perform(session, through, most)
         except WormError as error:
             raise UnavailableError(
                 f"session {session} must send its delegated commands again: {error}"
