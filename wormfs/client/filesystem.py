@@ -137,7 +137,15 @@ class FileSystem:
         )
 
         known = KnownAnswers(
-            session, inodes, maps, caches, locks, kernel, nursery, NextFiles(ahead), reader.segments
+            session,
+            inodes,
+            maps,
+            caches,
+            locks,
+            kernel,
+            nursery,
+            NextFiles(ahead, reader.segments.expect_pack),
+            reader.segments,
         )
         uploads = UploadPacks(self.shared_packs, self.commits, writer)
         self._offer_names(known, uploads)

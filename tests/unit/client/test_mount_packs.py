@@ -11,13 +11,14 @@ from tests.live_files import chunks_under, files_under
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
+from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.pieces import pieces_of
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
-from wormfs.client.master import pack_files
+from wormfs.client.master import delegated_commands, pack_files
 from wormfs.client.master.peers import PeerTable
-from wormfs.core.errors import InvalidError, NoSpaceError
+from wormfs.core.errors import DataLossError, InvalidError, NoSpaceError
 from wormfs.core.events import FileWritten, NewFormatUsed
 from wormfs.core.limits import INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, OWN_PART_MAX_BYTES, ROOT_INODE
 from wormfs.core.model.records import Extent
@@ -614,3 +615,69 @@ async def test_other_tasks_run_while_the_files_of_a_pack_are_performed(tmp_path)
         assert len(seen) > 1
         assert world.packs == (1, 25)
         await world.check()
+
+
+async def test_the_next_pack_is_written_while_the_master_performs_the_last_one(tmp_path, monkeypatch):
+    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 10)
+    async with mounted(tmp_path) as world:
+        own, may_confirm = world.one.session.own, trio.Event()
+        confirm = own._confirm
+
+        async def slowly():
+            await may_confirm.wait()
+            await confirm()
+
+        monkeypatch.setattr(own, "_confirm", slowly)
+        for chunks in (3, 6):
+            await photos(world, 10, 70_000)
+            await until(lambda: len(chunk_files(tmp_path)) == chunks, "the pack is written")  # noqa: B023
+        await photos(world, 3, 70_000)
+        may_confirm.set()
+        await until(lambda: world.packs == (2, 20), "the master has both packs")
+        await world.one.sync()
+        assert world.packs == (3, 23)
+        await world.check()
+
+
+async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tmp_path, monkeypatch):
+    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 10)
+    async with mounted(tmp_path) as world:
+        own, written, given_up = world.one.session.own, [], []
+        write = own.packs.write
+
+        async def losing(packs):
+            own._lose("a test")
+            await write(packs)
+            written.append(packs[0][0].stripe)
+
+        monkeypatch.setattr(own.packs, "write", losing)
+        monkeypatch.setattr(own.packs, "give_up", given_up.append)
+        await photos(world, 10, 70_000)
+        await until(lambda: written, "the pack is written")
+        assert given_up == written != [None]
+        with pytest.raises(DataLossError):
+            await world.one.sync()
+
+
+@pytest.mark.parametrize("in_order", [True, False])
+async def test_a_program_that_reads_files_in_order_finds_the_next_pack_fetched(
+    tmp_path, monkeypatch, in_order
+):
+    monkeypatch.setattr("wormfs.client.requests.known_answers.PAGE_WAIT_S", 3600)
+    async with mounted(tmp_path) as world:
+        made = []
+        for _ in range(4):
+            made += await photos(world, 20, 70_000)
+            await world.one.sync()
+        pack_ids = [world.stripe(inode).stripe_id for inode in made[::20]]
+        async with open_filesystem(world.addresses, label="reader", options=OPTIONS, kernel=Kernel()) as fs:
+            expected, expect = [], PacksAhead.expect
+            monkeypatch.setattr(
+                PacksAhead, "expect", lambda *args: expected.append(args[1].stripe_id) or expect(*args)
+            )
+            for inode in made if in_order else made[::2]:
+                await fs.lookup(*world.names[inode])
+                handle = await fs.open(inode, os.O_RDONLY)
+                assert bytes(await fs.read(handle, 0, 1 << 20)) == world.files[inode]
+                await fs.release(handle)
+        assert expected[-2:] == (pack_ids[-2:] if in_order else [])

@@ -3,6 +3,7 @@
 import random
 
 import trio
+import trio.testing
 
 from wormfs.client.content import packs_ahead
 from wormfs.client.content.packs_ahead import PacksAhead
@@ -95,3 +96,19 @@ async def test_prefetches_are_limited_and_a_failed_one_wakes_its_readers(nursery
     await trio.sleep(2)
     assert [each.is_set() for each in waits] == [True] * most
     assert cache.prefetch(0, fail)
+
+
+async def test_an_expected_pack_is_fetched_once_and_only_into_a_cache_with_room(nursery):
+    pack = types_pb2.Stripe(stripe_id=1, length_bytes=PACK_BYTES)
+    for packs, is_fetched in ((4, True), (3, False)):
+        cache, fetches = PacksAhead(packs * PACK_BYTES), []
+
+        async def fetch(cache=cache, fetches=fetches):
+            fetches.append(cache.put(1, memoryview(bytes(PACK_BYTES))))
+
+        nursery.start_soon(cache.run)
+        for _ in range(3):
+            await trio.testing.wait_all_tasks_blocked()
+            cache.expect(pack, fetch)
+        assert len(fetches) == is_fetched
+        assert read(cache, [FILES_OF_PACK]) == (int(not is_fetched), 0)

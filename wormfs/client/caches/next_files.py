@@ -1,19 +1,26 @@
-"""Fetches the stripes of a directory's next files while a program reads its files in order."""
+"""Fetches the stripes and packs of a directory's next files while a program reads its files in order."""
 
 from bisect import bisect_right
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
+from operator import attrgetter
 
 from wormfs.client.caches.fetched_ahead import Fetched, Page
 from wormfs.client.content.stripes_ahead import StripesAhead, coded_bytes
 from wormfs.core.lru import LruDict
-from wormfs.rpc.v1 import filesystem_pb2
+from wormfs.rpc.v1 import filesystem_pb2, types_pb2
 
 IN_ORDER_MIN = 3
 """Nothing is fetched before so many opens in a row came in order."""
 FILES_MAX = 16
 FILE_MAX_BYTES = 1 << 20
 """Longer files gain little, and a program may read only their start."""
+PACK_RUN_MIN = 8
+"""A pack is fetched ahead if so many files in a row lie in it, and a program has opened as many in order."""
+PACK_AHEAD_FILES = 128
 _PAGES_MAX = 8
+_NAME = attrgetter("name")
 
 
 @dataclass(slots=True)
@@ -22,15 +29,29 @@ class _PageWalk:
 
     files: list[filesystem_pb2.DirEntry]  # short ones that have a stripe
     names: list[bytes]  # of `files`
+    pack_runs: list[int]  # in the page: the first entry of each run that is not fetched yet, last one first
+    entry_position: int = 0  # in the page: after the file opened last
     position: int = 0  # in `files`: after the file opened last
     fetched: int = 0  # in `files`: after the file fetched last
+
+
+def _pack_runs(entries: Sequence[filesystem_pb2.DirEntry]) -> Iterator[int]:
+    """Where each long run of entries begins that lie in one pack."""
+    position = 0
+    for stripe_id, run in groupby(each.stripes[0].stripe_id if each.patches else 0 for each in entries):
+        count = len(list(run))
+        if stripe_id and count >= PACK_RUN_MIN:
+            yield position
+        position += count
 
 
 class NextFiles:
     """Prefetches the stripes of the files that a program will read next."""
 
-    def __init__(self, stripes: StripesAhead) -> None:
+    def __init__(self, stripes: StripesAhead, expect_pack: Callable[[int, types_pb2.Stripe], None]) -> None:
         self._stripes = stripes
+        self._expect_pack = expect_pack
+        self._entries_in_order = 0
         self._walks = LruDict[Page, _PageWalk](_PAGES_MAX)
         self._in_order = 0
 
@@ -40,6 +61,7 @@ class NextFiles:
             self._in_order += 1
             return
         walk = self._walks.get(found.page) or self._begin(found.page)
+        self._follow_packs(walk, found)
         position = bisect_right(walk.names, found.entry.name)
         self._in_order = self._in_order + 1 if 0 <= position - walk.position <= 1 else 0
         walk.position = position
@@ -55,12 +77,26 @@ class NextFiles:
                 self._stripes.fetch(entry.inode, entry.stripes[0])
                 walk.fetched = at + 1
 
+    def _follow_packs(self, walk: _PageWalk, found: Fetched) -> None:
+        entries, runs = found.page.entries, walk.pack_runs
+        position = bisect_right(entries, found.entry.name, key=_NAME)
+        self._entries_in_order = self._entries_in_order + 1 if position == walk.entry_position + 1 else 0
+        walk.entry_position = position
+        if self._entries_in_order < PACK_RUN_MIN:
+            return
+        while runs and runs[-1] < position - 1:
+            runs.pop()
+        # A program that stops soon has caused few bytes to be fetched in vain.
+        if runs and runs[-1] < position + min(self._entries_in_order, PACK_AHEAD_FILES):
+            first = entries[runs.pop()]
+            self._expect_pack(first.inode, first.stripes[0])
+
     def _begin(self, page: Page) -> _PageWalk:
         files = [
             each
             for each in page.entries
             if each.has_content and each.stripes and each.attributes.size_bytes <= FILE_MAX_BYTES
         ]
-        walk = _PageWalk(files, [each.name for each in files])
+        walk = _PageWalk(files, [each.name for each in files], [*_pack_runs(page.entries)][::-1])
         self._walks.put(page, walk)
         return walk

@@ -74,6 +74,14 @@ class PacksAhead:
         self._nursery.start_soon(self._prefetch, stripe_id, fetch)
         return True
 
+    def expect(self, stripe: types_pb2.Stripe, fetch: Callable[[], Awaitable[object]]) -> None:
+        """Prefetch a pack that a program is about to reach, unless that would evict the one that it reads."""
+        pack = self._packs.get(stripe.stripe_id)
+        if (pack and pack.is_fetched) or PREFETCHES_MAX * stripe.length_bytes > self._packs.limit_bytes:
+            return
+        if self.prefetch(stripe.stripe_id, fetch):
+            (pack or self._add(stripe)).is_fetched = True
+
     async def _prefetch(self, stripe_id: int, fetch: Callable[[], Awaitable[object]]) -> None:
         try:
             with suppress(WormError):  # a program that needs these bytes gets the error from its own read

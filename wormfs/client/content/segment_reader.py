@@ -127,6 +127,10 @@ class SegmentReader:
         # A random reader's next file is in another pack, so it need not wait for this one.
         return None if not is_in_order and packs.prefetch(pack.stripe_id, fetch) else await fetch()
 
+    def expect_pack(self, inode: int, pack: types_pb2.Stripe) -> None:
+        """Fetch a pack of this file in the background."""
+        self._packs.expect(pack, partial(self._fetch_pack, inode, pack))
+
     async def _fetch_pack(self, inode: int, pack: types_pb2.Stripe) -> memoryview | None:
         data = mapped_memory(whole_bytes(pack))
         with suppress(DataLossError):  # the blocks of the wanted file may be sound
