@@ -38,7 +38,9 @@ def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
         if kill or not process.wait_gone(max(0.0, deadline - time.monotonic())):
             process.end(timeout_s=0, kill=True)
         if not process.wait_released(_RELEASE_S):
-            raise DeadlineError(f"{node.name} has ended, but a thread still waits for a disk: check its disks")
+            raise DeadlineError(
+                f"{node.name} has ended, but a thread still waits for a disk: check its disks"
+            )
         with contextlib.suppress(FileNotFoundError):
             node.pid_file.unlink()
 
