@@ -1,6 +1,7 @@
 """Starts and stops the nodes of a dev cluster."""
 
 import contextlib
+import logging
 import os
 import signal
 import socket
@@ -25,10 +26,12 @@ STOP_TIMEOUT_S = 30.0
 _POLL_S = 0.05
 _MAP_S = 2.0  # a node on this machine that has a map answers sooner
 _RELEASE_S = 10.0
+"""A thread may be in a sync, and the node's disks stay in use until that ends."""
+log = logging.getLogger(__name__)
 
 
 def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
-    """Stop nodes side by side; returns when all have let go of their disks. Raises DeadlineError."""
+    """Stop nodes side by side; returns when all are gone."""
     running = [(node, process) for node in nodes if (process := node.process()) is not None]
     if not kill:
         for _, process in running:
@@ -38,9 +41,7 @@ def end_nodes(nodes: Sequence[DevNode], *, kill: bool) -> None:
         if kill or not process.wait_gone(max(0.0, deadline - time.monotonic())):
             process.end(timeout_s=0, kill=True)
         if not process.wait_released(_RELEASE_S):
-            raise DeadlineError(
-                f"{node.name} has ended, but a thread still waits for a disk: check its disks"
-            )
+            log.warning("%s has ended, but one of its threads still waits for a disk", node.name)
         with contextlib.suppress(FileNotFoundError):
             node.pid_file.unlink()
 

@@ -639,6 +639,30 @@ async def test_the_next_pack_is_written_while_the_master_performs_the_last_one(t
         await world.check()
 
 
+async def test_a_pack_that_was_written_ahead_is_confirmed_before_the_next_one_is_written(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 12)
+    async with mounted(tmp_path) as world:
+        own, allowed = world.one.session.own, trio.Semaphore(0)
+        write = own.packs.write
+
+        async def slowly(packs):
+            await allowed.acquire()
+            await write(packs)
+
+        monkeypatch.setattr(own.packs, "write", slowly)
+        await photos(world, 12, 70_000)
+        await until(lambda: allowed.statistics().tasks_waiting, "the first pack is being written")
+        await photos(world, 5, 500_000)  # more than a full pack
+        allowed.release()
+        await until(lambda: world.packs == (1, 12), "the master has the first pack")
+        for _ in range(3):
+            allowed.release()
+        await world.one.sync()
+        await world.check()
+
+
 async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tmp_path, monkeypatch):
     monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 10)
     async with mounted(tmp_path) as world:
@@ -650,6 +674,7 @@ async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tm
             await write(packs)
             written.append(packs[0][0].stripe)
 
+        monkeypatch.setattr(own, "_question", lambda: None)  # only a round or a new connection loses commands
         monkeypatch.setattr(own.packs, "write", losing)
         monkeypatch.setattr(own.packs, "give_up", given_up.append)
         await photos(world, 10, 70_000)
@@ -659,10 +684,13 @@ async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tm
             await world.one.sync()
 
 
-@pytest.mark.parametrize("in_order", [True, False])
-async def test_a_program_that_reads_files_in_order_finds_the_next_pack_fetched(
-    tmp_path, monkeypatch, in_order
+@pytest.mark.parametrize(
+    ("step", "long_bytes", "is_fetched"), [(1, 70_001, True), (2, 70_001, False), (1, 70_000, False)]
+)
+async def test_a_program_that_reads_short_files_in_order_finds_the_next_pack_fetched(
+    tmp_path, monkeypatch, step, long_bytes, is_fetched
 ):
+    monkeypatch.setattr("wormfs.client.caches.next_files.LONG_READ_BYTES", long_bytes)
     monkeypatch.setattr("wormfs.client.requests.known_answers.PAGE_WAIT_S", 3600)
     async with mounted(tmp_path) as world:
         made = []
@@ -675,9 +703,10 @@ async def test_a_program_that_reads_files_in_order_finds_the_next_pack_fetched(
             monkeypatch.setattr(
                 PacksAhead, "expect", lambda *args: expected.append(args[1].stripe_id) or expect(*args)
             )
-            for inode in made if in_order else made[::2]:
+            for inode in made[::step]:
                 await fs.lookup(*world.names[inode])
                 handle = await fs.open(inode, os.O_RDONLY)
                 assert bytes(await fs.read(handle, 0, 1 << 20)) == world.files[inode]
                 await fs.release(handle)
-        assert expected[-2:] == (pack_ids[-2:] if in_order else [])
+                assert not set(expected) & set(pack_ids[made.index(inode) // 20 + 2 :])
+        assert expected[-2:] == (pack_ids[-2:] if is_fetched else [])

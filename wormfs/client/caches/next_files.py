@@ -7,6 +7,7 @@ from itertools import groupby
 from operator import attrgetter
 
 from wormfs.client.caches.fetched_ahead import Fetched, Page
+from wormfs.client.content.packs_ahead import LONG_READ_BYTES
 from wormfs.client.content.stripes_ahead import StripesAhead, coded_bytes
 from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
@@ -30,15 +31,22 @@ class _PageWalk:
     files: list[filesystem_pb2.DirEntry]  # short ones that have a stripe
     names: list[bytes]  # of `files`
     pack_runs: list[int]  # in the page: the first entry of each run that is not fetched yet, last one first
+    expected: int = -1  # in the page: the first entry of the run that was fetched last
     entry_position: int = 0  # in the page: after the file opened last
     position: int = 0  # in `files`: after the file opened last
     fetched: int = 0  # in `files`: after the file fetched last
 
 
+def _pack_id(entry: filesystem_pb2.DirEntry) -> int:
+    """0: the file is in no pack, or so long that it is read by itself."""
+    is_short = entry.patches and entry.attributes.size_bytes < LONG_READ_BYTES
+    return entry.stripes[0].stripe_id if is_short else 0
+
+
 def _pack_runs(entries: Sequence[filesystem_pb2.DirEntry]) -> Iterator[int]:
     """Where each long run of entries begins that lie in one pack."""
     position = 0
-    for stripe_id, run in groupby(each.stripes[0].stripe_id if each.patches else 0 for each in entries):
+    for stripe_id, run in groupby(entries, _pack_id):
         count = len(list(run))
         if stripe_id and count >= PACK_RUN_MIN:
             yield position
@@ -82,13 +90,14 @@ class NextFiles:
         position = bisect_right(entries, found.entry.name, key=_NAME)
         self._entries_in_order = self._entries_in_order + 1 if position == walk.entry_position + 1 else 0
         walk.entry_position = position
-        if self._entries_in_order < PACK_RUN_MIN:
+        if self._entries_in_order < PACK_RUN_MIN or position <= walk.expected:  # one pack ahead is enough
             return
         while runs and runs[-1] < position - 1:
             runs.pop()
         # A program that stops soon has caused few bytes to be fetched in vain.
         if runs and runs[-1] < position + min(self._entries_in_order, PACK_AHEAD_FILES):
-            first = entries[runs.pop()]
+            walk.expected = runs.pop()
+            first = entries[walk.expected]
             self._expect_pack(first.inode, first.stripes[0])
 
     def _begin(self, page: Page) -> _PageWalk:

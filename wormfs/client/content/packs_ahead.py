@@ -75,7 +75,7 @@ class PacksAhead:
         return True
 
     def expect(self, stripe: types_pb2.Stripe, fetch: Callable[[], Awaitable[object]]) -> None:
-        """Prefetch a pack that a program is about to reach, unless that would evict the one that it reads."""
+        """Prefetch a pack that a program is about to reach, if the cache has space for several such."""
         pack = self._packs.get(stripe.stripe_id)
         if (pack and pack.is_fetched) or PREFETCHES_MAX * stripe.length_bytes > self._packs.limit_bytes:
             return

@@ -339,7 +339,8 @@ class DelegatedCommands:
             async with self._packing:
                 self._has_many = trio.Event()
                 if self._new_count >= AHEAD_FILES and not self._long_files:  # those share a round's flush
-                    await self._write_packs(hurried=True)
+                    if not await self._write_packs(hurried=False):  # else the rest would be a tiny pack
+                        await self._write_packs(hurried=True)
                     self._wake.set()
 
     async def _run_rounds(self) -> NoReturn:
@@ -367,13 +368,16 @@ class DelegatedCommands:
         """Write the packs that are due. Their disks flush the stripes of earlier files with them."""
         now_s, unflushed = trio.current_time(), [file for file in self._long_files if not file.is_tried]
         has_written = False
-        if self._files:
+        if self._needs_pack(hurried=hurried):
             async with self._packing:
-                # A pack that was written ahead gives credit, so the next one need not be cut short.
-                is_ahead = bool(self._files) and self._files[0].is_tried
-                has_written = await self._write_packs(hurried=hurried or (lacks_credit and not is_ahead))
+                if self._needs_pack(hurried=hurried):
+                    has_written = await self._write_packs(hurried=hurried or lacks_credit)
         if unflushed and (has_written or hurried or lacks_credit or unflushed[0].is_due(now_s)):
             await self.stripes.flush(unflushed)
+
+    def _needs_pack(self, *, hurried: bool) -> bool:
+        """A pack that was written ahead is confirmed first: that gives credit."""
+        return bool(self._files) and (hurried or not self._files[0].is_tried)
 
     async def _write_packs(self, *, hurried: bool) -> bool:
         """False if none is due."""
