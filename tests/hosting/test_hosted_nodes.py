@@ -1,5 +1,6 @@
 """Real hosted nodes: what they get, what they may do, and what their owners cannot do to files."""
 
+import os
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -10,7 +11,7 @@ import pytest
 
 from tests.harness import run, wait_until
 from tests.hosting.hosted_cluster import HostedCluster, HostedNode, hosted_cluster
-from tests.live_files import contents_under, files_under
+from tests.live_files import contents_under
 from tests.security.by_hand import connected
 from tests.security.closed_node import closed_node
 from tests.unit.node.chunk_damage import flip
@@ -74,13 +75,8 @@ def test_hosts_get_encrypted_chunks_only_and_no_owner_more_than_m(cluster: Hoste
         kept = b"".join(content for _, content in contents_under(host.folder))
         assert WORD not in kept
         assert b"private" not in kept
-        assert not {
-            name for path in files_under(host.folder) for name in path.relative_to(host.folder).parts
-        } & {
-            "authority.pem",
-            "sealing.json",
-            "catalog",
-        }
+        names = {name for _, folders, files in os.walk(host.folder) for name in folders + files}
+        assert not names & {"authority.pem", "sealing.json", "catalog"}
         assert host.credentials.ca() is None
 
 

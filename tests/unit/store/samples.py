@@ -65,7 +65,3 @@ async def get(store: ChunkStore, key: ChunkKey, offset: int = 0, length: int = 0
     data = bytes(answer.data)
     answer.release()
     return data
-
-
-def chunk_files(folder: Path) -> list[Path]:
-    return sorted(path for path in (folder / "chunks").rglob("*") if path.is_file())

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, header_of, open_disk, put
+from tests.live_files import chunks_under
+from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put
 from wormfs.codec.chunk_format import CHUNK_LENGTH_MAX_BYTES
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import (
@@ -92,7 +93,7 @@ async def test_putting_again_is_harmless(store: ChunkStore, folder: Path) -> Non
     assert await get(store, KEY) == data
     await put(store, KEY, 70_016)
     assert await get(store, KEY) == data
-    assert len(chunk_files(folder)) == 1
+    assert len(chunks_under(folder)) == 1
     assert list((folder / "tmp").iterdir()) == []
 
 
@@ -118,7 +119,7 @@ async def test_damaged_or_foreign_puts_are_refused_alone(store: ChunkStore, fold
     with pytest.raises(ChunkSizeError):
         await store.put(1, header_of(KEY, data[:64]), buffer)
     buffer.release()
-    assert len(chunk_files(folder)) == 2
+    assert len(chunks_under(folder)) == 2
     assert list((folder / "tmp").iterdir()) == []
 
 
@@ -129,7 +130,7 @@ async def test_many_puts_at_once_share_rounds(store: ChunkStore, folder: Path) -
             nursery.start_soon(put, store, key, 1024)
     for key in keys:
         assert await get(store, key) == content_of(key, 1024)
-    assert len(chunk_files(folder)) == 150
+    assert len(chunks_under(folder)) == 150
 
 
 async def test_damage_is_told_and_other_blocks_still_served(store: ChunkStore) -> None:
@@ -217,7 +218,7 @@ async def test_deletes_remove_empty_folders_and_forget(store: ChunkStore, folder
         await get(store, keys[0])
     assert await get(store, keys[40]) == content_of(keys[40], 64)
     assert await store.delete(1, keys) == []
-    assert chunk_files(folder) == []
+    assert chunks_under(folder) == []
     assert [path for path in (folder / "chunks").glob("*/*") if path.is_dir()] == []
 
 
@@ -252,7 +253,9 @@ async def test_listing_pages_cover_every_chunk_once(store: ChunkStore, folder: P
         after = page.next
     assert pages == 8
     assert sorted(info.key for info in seen) == sorted(keys)
-    assert [info.path for info in seen] == [str(path) for path in chunk_files(folder) if path.name != "stray"]
+    assert [info.path for info in seen] == [
+        str(path) for path in chunks_under(folder) if path.name != "stray"
+    ]
     assert all(info.problem == "" and info.length_bytes == 128 and info.header for info in seen)
     with pytest.raises(InvalidError):
         await store.list(1, b"garbage")

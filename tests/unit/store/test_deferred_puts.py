@@ -12,7 +12,8 @@ import pytest
 import trio
 import trio.testing
 
-from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, header_of, open_disk, put, put_as
+from tests.live_files import chunks_under
+from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put, put_as
 from tests.waiting import until
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import ExistsError, NoSpaceError, StaleError
@@ -203,7 +204,7 @@ async def test_a_torn_chunk_can_be_put_again_and_deleted(store: ChunkStore, fold
     assert await get(store, KEY) == data
     path.write_bytes(torn)
     assert await store.delete(1, [KEY]) == []
-    assert chunk_files(folder) == []
+    assert chunks_under(folder) == []
 
 
 async def test_a_simulated_power_cut_harms_only_unflushed_chunks(
@@ -216,7 +217,7 @@ async def test_a_simulated_power_cut_harms_only_unflushed_chunks(
         await nursery.start(store.run)
         await store.flush(1, [await defer(store, stripe) for stripe in range(10)])
         await put(store, KEY, 64)
-        durable = {path.relative_to(disk.folder): path.read_bytes() for path in chunk_files(disk.folder)}
+        durable = {path.relative_to(disk.folder): path.read_bytes() for path in chunks_under(disk.folder)}
         for stripe in range(10, 30):
             await defer(store, stripe)
         fates = disk.lose_power(image := disk.image()).split()

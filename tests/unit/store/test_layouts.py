@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, header_of, put, put_as
+from tests.live_files import chunks_under
+from tests.unit.store.samples import CLUSTER, content_of, get, header_of, put, put_as
 from wormfs.core.errors import ExistsError
 from wormfs.core.features import ALL_FEATURES, features_of_release
 from wormfs.core.types import ChunkKey
@@ -29,7 +30,7 @@ async def test_old_chunks_stay_where_they_are_and_new_ones_share_folders(
         for key in keys:
             await put(store, key, 64)
     assert await store.layouts(1, OLD + NEW) == [1] * len(OLD) + [2] * len(NEW)
-    assert len(chunk_files(folder)) == len(OLD + NEW)
+    assert len(chunks_under(folder)) == len(OLD + NEW)
     assert len({store.chunk_path(1, key).parent for key in NEW[:3]}) == 1
     with pytest.raises(ExistsError):  # it would hide the old chunk
         await put_as(store, header_of(OLD[0], bytes(64)), bytes(64), replace=False)
@@ -40,7 +41,9 @@ async def test_old_chunks_stay_where_they_are_and_new_ones_share_folders(
     listed, after = [], b""
     while (page := await store.list(1, after, 1)).chunks:
         listed, after = listed + page.chunks, page.next
-    assert [(each.path, each.problem) for each in listed] == [(str(each), "") for each in chunk_files(folder)]
+    assert [(each.path, each.problem) for each in listed] == [
+        (str(each), "") for each in chunks_under(folder)
+    ]
     rescued = Disks([folder])
     found = [key for top in rescued.folders() for key in rescued.chunk_keys(top)]
     assert sorted(each.header.key for key in found for each in rescued.copies(key)) == sorted(OLD + NEW)

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.unit.store.samples import CLUSTER, chunk_files, get, open_disk, put
+from tests.live_files import chunks_under
+from tests.unit.store.samples import CLUSTER, get, open_disk, put
 from tests.waiting import until
 from wormfs.core.errors import DiskError
 from wormfs.core.types import ChunkKey
@@ -77,7 +78,7 @@ async def test_a_chunk_does_not_count_as_deleted_while_its_cancelled_put_goes_on
     assert failed == [KEY]
     await put(store, other, 4096)
     assert await store.delete(1, [KEY, other]) == []
-    assert chunk_files(folder) == []
+    assert chunks_under(folder) == []
 
 
 def test_a_write_that_fails_while_the_disk_is_taken_back_keeps_it_offline(

@@ -14,7 +14,8 @@ import pytest
 import trio
 import trio.testing
 
-from tests.unit.store.samples import CLUSTER, chunk_files, content_of, get, open_disk, put
+from tests.live_files import chunks_under
+from tests.unit.store.samples import CLUSTER, content_of, get, open_disk, put
 from wormfs.core.errors import DiskError, NoSpaceError, NotFoundError, UnavailableError
 from wormfs.core.types import ChunkKey
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
@@ -322,7 +323,7 @@ async def test_a_killed_writer_loses_nothing_it_acknowledged(tmp_path: Path, lin
                 assert await get(store, key) == content_of(key, length)
         page = await store.list(1, limit=100_000, verify=True)
         assert [info.problem for info in page.chunks if info.problem] == []
-        assert len(page.chunks) == len(chunk_files(folder))
+        assert len(page.chunks) == len(chunks_under(folder))
         nursery.cancel_scope.cancel()
     store.close()
     assert len(present) >= lines // 2
