@@ -10,7 +10,7 @@ import trio.testing
 from wormfs.core.errors import NotMasterError, UnavailableError, UncertainError
 from wormfs.etcd.types import prefix_end, put
 from wormfs.metadata.log.election import Mastership
-from wormfs.metadata.log.etcd import CROWD, LINGER_S, EtcdLog
+from wormfs.metadata.log.etcd import CROWD, GATHER_S, LINGER_S, EtcdLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.sim.etcd_store import EtcdStore
@@ -65,7 +65,7 @@ class World:
 
 
 @pytest.fixture
-async def world(nursery, autojump_clock):
+async def world(nursery):
     made = World()
     nursery.start_soon(made.log.run)
     return made
@@ -129,7 +129,9 @@ async def test_a_refusal_by_one_damaged_member_deposes_no_master(world, disagree
     assert not world.mastership.ended
 
 
-async def test_entries_that_nobody_waits_for_linger_beside_a_running_transaction(world, nursery):
+async def test_entries_that_nobody_waits_for_linger_beside_a_running_transaction(
+    world, nursery, autojump_clock
+):
     await world.send(1)
     world.log.append(2, b"2")
     nursery.start_soon(world.log.wait_durable, 1)
@@ -151,3 +153,34 @@ async def test_many_waiting_requests_share_one_transaction_at_a_time(world, nurs
     await world.step("take", 1)
     await world.step("answer", 1)
     assert (len(world.requests), world.stored()) == (3, [1, 2, 3, 4])
+
+
+async def _burst(world, nursery, count, crowd=CROWD):
+    """After a commit for which `crowd` requests waited, one request begins in each turn of the event loop."""
+    await world.send(1)
+    for _ in range(crowd):
+        nursery.start_soon(world.log.wait_durable, 1)
+    await world.step("take", 0)
+    await world.step("answer", 0)
+    for sequence in range(2, 2 + count):
+        world.log.append(sequence, b"%d" % sequence)
+        nursery.start_soon(world.log.wait_durable, sequence)
+        await trio.lowlevel.checkpoint()
+        yield
+
+
+async def test_requests_that_arrive_together_share_one_transaction_at_once(world, nursery, autojump_clock):
+    began_s = trio.current_time()
+    async for _ in _burst(world, nursery, 20):
+        pass
+    await trio.testing.wait_all_tasks_blocked()
+    await world.step("take", 1)
+    assert (world.stored(), trio.current_time()) == (list(range(1, 22)), began_s)
+
+
+@pytest.mark.parametrize(("crowd", "most"), [(1, 3), (CROWD, 14)])
+async def test_endless_requests_do_not_hold_a_transaction_back(world, nursery, autojump_clock, crowd, most):
+    async for _ in _burst(world, nursery, 30, crowd):
+        autojump_clock.jump(GATHER_S / 8)
+    await world.step("take", 1)
+    assert 1 < len(world.stored()) <= 1 + most

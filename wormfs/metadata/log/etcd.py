@@ -41,6 +41,9 @@ TRANSACTIONS_AT_ONCE = 2
 """A second one lets a request begin its commit while another commit runs. More would shorten the batches."""
 CROWD = 3
 """If so many requests waited at the last commit, one long batch serves them sooner than two short ones."""
+GATHER_S = 0.005
+"""Then a batch takes further requests for at most so long, while they follow each other without a pause."""
+_GATHER_TURNS = 3
 RETRY_S = 0.1
 APPEND_TIMEOUT_S = 1.0
 """For one try. etcd never answers a request that a member passed on to a leader that died: send it again."""
@@ -301,6 +304,16 @@ class EtcdLog:
                 await self._wanted.wait()
         while self._sent and self._is_crowded and not self._mastership.ended:
             await self._moved.wait()
+        if self._is_crowded:
+            await self._gather()
+
+    async def _gather(self) -> None:
+        """Let requests that have arrived already join the batch. A connection starts one in each turn."""
+        waiting, until_s = -1, trio.current_time() + GATHER_S
+        while self._waiting > waiting and trio.current_time() < until_s:
+            waiting = self._waiting
+            for _ in range(_GATHER_TURNS):
+                await trio.lowlevel.checkpoint()
 
     def _next_batch(self) -> _Batch:
         size_bytes = 0
