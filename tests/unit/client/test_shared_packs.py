@@ -40,6 +40,7 @@ from wormfs.rpc.v1.types_pb2 import RangePatches
 pytestmark = pytest.mark.timeout(120)
 INLINE = FILES_MIN - 1
 """So many PUTs begin before they count as many."""
+OBJECT_BYTES = shared_packs.CROWD_BYTES // FILES_MIN
 
 
 @dataclass
@@ -68,14 +69,14 @@ class Bucket:
         await fs.session.command(m.METADATA_PUT_OBJECT, request)
         self.world.files[(await self.find(key)).attributes.inode] = data
 
-    async def put(self, key, size_bytes=3000, **more):
+    async def put(self, key, size_bytes=OBJECT_BYTES, **more):
         async def find_kind():
             return pack_kind(await self.find(key, to_write=True), self.world.row(self.root).share, size_bytes)
 
         fs, data = self.world.one, self.world.random.randbytes(size_bytes)
         await fs.shared_packs.store(data, self.root, find_kind, partial(self.commit, fs, key, data, more))
 
-    async def put_many(self, count, size_bytes=3000):
+    async def put_many(self, count, size_bytes=OBJECT_BYTES):
         async with trio.open_nursery() as nursery:
             for number in range(count):
                 nursery.start_soon(self.put, b"%d" % number, size_bytes)
@@ -117,6 +118,15 @@ async def test_sequential_puts_never_wait_and_concurrent_ones_share_a_pack(tmp_p
 
             await read_object(bucket.world.other, found, range(5, 2000), send)
             assert parts == [bucket.world.files[found.attributes.inode][5:2000]]
+
+
+@pytest.mark.parametrize(("count", "packs"), [(31, (0, 0)), (31 + 16, (1, 16))])
+async def test_short_objects_wait_for_a_pack_only_if_they_can_fill_one(
+    tmp_path, monkeypatch, patient, count, packs
+):
+    async with new_bucket(tmp_path, monkeypatch) as bucket:
+        await bucket.put_many(count, 4096)
+        assert (bucket.world.packs, len(bucket.world.files)) == (packs, count)
 
 
 async def test_a_pack_that_no_object_takes_is_given_up(tmp_path, monkeypatch):
@@ -203,7 +213,7 @@ async def test_uploads_that_are_published_together_share_a_pack(tmp_path, monkey
         lone = await written_upload(world, fs, directory, 70_000)
         await lone.publish()
         assert world.packs == (0, 0)
-        uploads = [await written_upload(world, fs, directory, 3000) for _ in range(FILES_MIN)]
+        uploads = [await written_upload(world, fs, directory, OBJECT_BYTES) for _ in range(FILES_MIN)]
         async with trio.open_nursery() as nursery:
             for new in uploads:
                 nursery.start_soon(new.publish)
@@ -224,7 +234,7 @@ async def test_a_lone_upload_waits_for_no_pack(tmp_path, monkeypatch, patient, o
             other = await NewFile.begin(fs, Destination(ROOT_INODE, b"other"), 0o644, (0, 0))
             if others == "are closed":
                 await other.aclose()
-        lone = await written_upload(world, fs, ROOT_INODE, 3000)
+        lone = await written_upload(world, fs, ROOT_INODE, OBJECT_BYTES)
         if others == "are old":
             monkeypatch.setattr(shared_packs, "EXPECTED_S", 0)
         await lone.publish()

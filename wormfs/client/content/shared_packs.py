@@ -1,7 +1,8 @@
 """Lets files share packs although each of their writers waits until its own is durable, as S3's do.
 
 This is group commit: files that arrive while a pack is being written go into the next one together. A lone
-writer never waits for others.
+writer never waits for others. Nor do writers who have few bytes among them: their files go into the write
+buffer, whose drain makes full packs.
 """
 
 import logging
@@ -37,6 +38,10 @@ CROWDED_S = 0.25
 """Small files wait for others for so long after there were enough of them for a pack."""
 EXPECTED_S = 1.0
 """An upload is expected to share a pack for so long after it began. Older ones are long, or slow."""
+WORTH_BYTES = INLINE_MAX_BYTES
+"""A shorter pack is not written. Its flushes and chunk files would cost more than the write buffer does."""
+CROWD_BYTES = 2 * WORTH_BYTES
+"""With so much under way, half of the writers fill a pack while the others commit."""
 ENOUGH_BYTES = 1 << 20
 """A pack of this length does not wait for the one before."""
 PAUSE_S = 30.0
@@ -66,7 +71,7 @@ class _Batch:
 
     @property
     def is_worth_writing(self) -> bool:
-        return len(self.contents) >= FILES_MIN or self.content_bytes > INLINE_MAX_BYTES
+        return self.content_bytes >= WORTH_BYTES
 
 
 class SharedPacks:
@@ -78,6 +83,7 @@ class SharedPacks:
         self._filling: dict[PackKind, _Batch] = {}
         self._changed = trio.lowlevel.ParkingLot()
         self._small = 0  # files under way that go into a pack only with others
+        self._small_bytes = 0
         self._expected: dict[int, float] = {}  # when uploads began, by inode; the oldest first
         self._arriving = 0  # files that are finding out their kind
         self._writing = 0
@@ -117,7 +123,7 @@ class SharedPacks:
         is_long = len(data) > INLINE_MAX_BYTES and not only_shared
         is_small = not is_long and len(data) >= FILE_MIN_BYTES
         self._forget_old()
-        self._count(is_small, len(self._expected) if only_shared else 0)
+        self._count(is_small, len(data), len(self._expected) if only_shared else 0)
         try:
             is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
             kind = await self._kind(find_kind) if is_crowded or is_long else None
@@ -127,12 +133,15 @@ class SharedPacks:
             if batch is None or not await self._pack(batch, commit, is_long=is_long):
                 await commit(None)
         finally:
-            self._count(-is_small)
+            self._count(-is_small, len(data))
 
-    def _count(self, added: int, expected: int = 0) -> None:
-        if max(self._small, self._small + added) + expected >= FILES_MIN:
+    def _count(self, added: int, size_bytes: int, expected: int = 0) -> None:
+        """A small file comes (1) or goes (-1). Expected uploads are taken to be as long as this one."""
+        more = max(added, 0) + expected
+        if self._small + more >= FILES_MIN and self._small_bytes + more * size_bytes >= CROWD_BYTES:
             self._crowded_until_s = trio.current_time() + CROWDED_S
         self._small += added
+        self._small_bytes += added * size_bytes
 
     async def _kind(self, find_kind: Callable[[], Awaitable[PackKind | None]]) -> PackKind | None:
         self._arriving += 1
