@@ -10,6 +10,7 @@ from typing import NamedTuple
 import yaml
 
 from tests.harness import Cluster, run_well
+from tests.live_files import is_stored_under
 from tests.monitoring.watched import free_address
 from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.system.processes import command_line
@@ -58,6 +59,10 @@ class S3Cluster:
             with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
                 children += map(int, (task / "children").read_text().split())
         return sorted({pid for pid in children if "wormfs.s3" in command_line(pid)})
+
+    def has_on_a_disk(self, data: bytes) -> bool:
+        """Whether a file of the first node has a part of these bytes in the clear."""
+        return is_stored_under(self.cluster.folder / "node-1", data[100:132])
 
     def log(self, node: int = 1) -> str:
         return DevFolder(self.cluster.folder).node(node).log.read_text()

@@ -20,7 +20,6 @@ from botocore.credentials import Credentials
 
 from tests.admin_site import Site
 from tests.harness import run, wait_until
-from tests.live_files import is_stored_under
 from tests.s3.clusters import s3_cluster
 from tests.s3.raw import Raw, receive
 from tests.s3.sdk import MIB, Upload, get, keys, refused
@@ -300,15 +299,11 @@ def test_a_bad_or_forbidden_snowball_stores_nothing(s3, boto, bucket, admin, gue
     assert keys(boto, bucket) == ["first"]
 
 
-def _is_on_a_disk(s3, data):
-    return is_stored_under(s3.cluster.folder / "node-1", data[100:132])
-
-
 def test_an_empty_bucket_can_be_encrypted_and_keeps_its_users(s3, boto, bucket, admin, anna):
     s3.grant(bucket, "anna")
     limited, setting = Raw(s3.endpoint, s3.new_key("anna/one", "--bucket", bucket)), f"/{bucket}?encryption"
     assert limited.ok(f"PUT /{bucket}/k", plain := randbytes(1000)).headers[SSE] is None
-    assert _is_on_a_disk(s3, plain)
+    assert s3.has_on_a_disk(plain)
     assert admin.outcome(f"PUT {setting}", ENCRYPTION % "AES256") == "InvalidBucketState"
     assert admin.outcome(f"PUT /{bucket}/k", **{SSE: "AES256"}) == "NotImplemented"
     admin.ok(f"DELETE /{bucket}/k")
@@ -321,7 +316,7 @@ def test_an_empty_bucket_can_be_encrypted_and_keeps_its_users(s3, boto, bucket, 
         assert writer.ok(f"PUT /{bucket}/{key}", data).headers[SSE] == "AES256"
         read = writer.ok(f"GET /{bucket}/{key}")
         assert (read.body, read.headers[SSE]) == (data, "AES256")
-        assert not _is_on_a_disk(s3, data)
+        assert not s3.has_on_a_disk(data)
     upload = admin.ok(f"POST /{bucket}/m?uploads", **{SSE: "AES256"})
     part = admin.ok(f"PUT /{bucket}/m?partNumber=1&uploadId={upload.texts('UploadId')[0]}", "part")
     assert (upload.headers[SSE], part.headers[SSE]) == ("AES256", "AES256")
@@ -377,7 +372,7 @@ def test_a_mount_encrypts_at_once_and_its_modes_hide_metadata(s3, bucket, admin)
     admin.ok(f"PUT /{bucket}?encryption", ENCRYPTION % "AES256")
     (root / "after").write_bytes(data)
     read = admin.ok(f"GET /{bucket}/after")
-    assert (read.body, read.headers[SSE], _is_on_a_disk(s3, data)) == (data, "AES256", False)
+    assert (read.body, read.headers[SSE], s3.has_on_a_disk(data)) == (data, "AES256", False)
     for key in ("hidden", "shown"):
         admin.ok(f"PUT /{bucket}/{key}", x_amz_meta_a=key, x_amz_tagging=f"t={key}")
     (root / "hidden").chmod(0o600)

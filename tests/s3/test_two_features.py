@@ -12,7 +12,6 @@ import pytest
 from botocore.exceptions import ClientError
 
 from tests.acls import ACCESS, ANNA, BERT, access_of, acl, acting_as, may_read
-from tests.live_files import is_stored_under
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import Upload, connect, get, refused
 
@@ -416,10 +415,6 @@ def test_a_clone_that_a_quota_refuses_names_only_the_quota(s3, boto, bucket):
     assert "no such file" not in str(caught.value)
 
 
-def _is_on_a_disk(s3, data):
-    return is_stored_under(s3.cluster.folder / "node-1", data[100:132])
-
-
 def _encrypted_and_removed(s3, boto, name):
     (s3.cluster.mounts[0] / name).mkdir()
     s3.cluster.wormfs("share create", f"/{name}", "--encrypted")
@@ -446,7 +441,7 @@ def test_a_share_that_is_made_again_is_encrypted_again(s3, boto):
         s3.cluster.wormfs("snapshot restore", "again", "/again/d")
         assert (s3.cluster.mounts[0] / "again/d/1000").read_bytes() == objects["d/1000"]
         s3.cluster.wormfs("share remove", "again")
-    assert not [name for name, data in objects.items() if _is_on_a_disk(s3, data)]
+    assert not [name for name, data in objects.items() if s3.has_on_a_disk(data)]
 
 
 def test_encrypted_and_plain_files_do_not_become_one_share(s3, boto):
@@ -489,11 +484,11 @@ def test_a_gateway_notices_that_a_bucket_is_another_share_now(s3, boto):
     (s3.cluster.mounts[0] / "renewed").mkdir()
     s3.cluster.wormfs("share create", "/renewed")
     put(boto, "renewed", "plain", plain := randbytes(192_000))
-    assert _is_on_a_disk(s3, plain)
+    assert s3.has_on_a_disk(plain)
     boto.delete_object(Bucket="renewed", Key="plain")
     s3.cluster.wormfs("share remove", "renewed")
     s3.cluster.wormfs("share create", "/renewed", "--encrypted")
     assert json.loads(os.getxattr(s3.cluster.mounts[0] / "renewed", "trusted.s3.bucket"))["revision"]
     put(boto, "renewed", "k", data := randbytes(192_000))
     assert get(boto, "renewed", "k") == data
-    assert not _is_on_a_disk(s3, data)
+    assert not s3.has_on_a_disk(data)

@@ -1,4 +1,4 @@
-"""Formats counts, sizes and times for messages to people."""
+"""Formats counts, sizes, times and errors for messages to people."""
 
 from collections.abc import Sequence
 
@@ -41,6 +41,11 @@ def printable(text: str, length_max: int) -> str:
     """An unauthenticated client's text: short, and safe for logs and terminals."""
     text = text[:length_max]
     return text if text.isprintable() else "".join(each if each.isprintable() else "?" for each in text)
+
+
+def plain_reason(error: BaseException) -> str:
+    """The text of an error, without Python's `[Errno 5]`."""
+    return getattr(error, "strerror", None) or str(error)
 
 
 def one_of(names: Sequence[str], word: str = "or") -> str:

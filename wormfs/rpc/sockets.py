@@ -24,6 +24,7 @@ import trio
 from wormfs.core.auth.access import Link, Principal
 from wormfs.core.errors import ConfigError
 from wormfs.core.values.addresses import split_address
+from wormfs.core.wording import plain_reason
 from wormfs.rpc import local_users
 from wormfs.rpc.link import LinkSocket
 from wormfs.rpc.patience import Traffic
@@ -238,7 +239,7 @@ def reason_of(error: OSError) -> str:
         cause = cause.exceptions[0]
     if isinstance(cause, OSError) and cause.errno and not isinstance(cause, ssl.SSLError):
         return os.strerror(cause.errno)
-    return error.strerror or str(error)
+    return plain_reason(error)
 
 
 class Listener:
@@ -292,7 +293,7 @@ async def listen(text: str, *, shared: bool = False) -> Listener:
             _listen_unix(address) if isinstance(address, UnixAddress) else await _listen_tcp(address, shared)
         )
     except OSError as error:
-        raise ConfigError(f"cannot listen on {text}: {error.strerror or error}") from error
+        raise ConfigError(f"cannot listen on {text}: {plain_reason(error)}") from error
 
 
 def _listen_unix(address: UnixAddress) -> Listener:

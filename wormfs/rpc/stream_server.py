@@ -32,6 +32,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
 from wormfs.core.repeats import RepeatFilter
+from wormfs.core.wording import plain_reason
 from wormfs.rpc import unauthenticated
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
 from wormfs.rpc.errors_wire import to_reply
@@ -559,7 +560,7 @@ class _Clients:
             others[0].end()
 
     def _note_refused(self, address: str, error: OSError) -> None:
-        reason = error.strerror or str(error)
+        reason = plain_reason(error)
         self._unauthenticated.tell(f"a client left at once: {reason}")
         if isinstance(error, PermissionError) or error.errno == errno.EPROTO:
             self._registry.trail.refused(Principal(address), "connect", reason)

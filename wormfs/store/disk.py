@@ -23,6 +23,7 @@ from wormfs.core.placement.fast_disks import SPINNING_S
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
+from wormfs.core.wording import plain_reason
 from wormfs.store import layout
 from wormfs.store.io_meter import IoMeter
 from wormfs.store.reserved_runs import ReservedRuns
@@ -301,7 +302,7 @@ class Disk:
     def failure(self, error: OSError, doing: str) -> WormError:
         """Return the error to raise for an OSError. After an I/O error the disk is taken offline."""
         code = error.errno or errno.EIO
-        problem = f"{doing}: {error.strerror or error}"
+        problem = f"{doing}: {plain_reason(error)}"
         text = f"{self.path}: {problem}"
         if code in NO_SPACE:
             return NoSpaceError(text)

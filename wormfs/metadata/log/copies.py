@@ -18,6 +18,7 @@ from pathlib import Path
 import trio
 
 from wormfs.core.errors import NoSpaceError, UnavailableError
+from wormfs.core.wording import plain_reason
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError
@@ -145,7 +146,7 @@ class LogCopies:
 
     def _drop_failed(self, failed: _Failed) -> None:
         if failed:
-            self.drop(list(failed), _reason(_first(failed)))
+            self.drop(list(failed), plain_reason(_first(failed)))
 
     # --- current copies -----------------------------------------------------------------------
 
@@ -166,7 +167,7 @@ class LogCopies:
             failed = self._on_each(joined, LogCopy.write_copy_list, self._generation, listed)
             if not failed:
                 break
-            self._forget([copy for copy in joined if copy.disk in failed], _reason(_first(failed)))
+            self._forget([copy for copy in joined if copy.disk in failed], plain_reason(_first(failed)))
         if listed:  # else the last copies are still the newest
             if not self._listed <= listed.keys():
                 self._tell_witnesses()
@@ -216,7 +217,7 @@ class LogCopies:
                 self.guard.call(copy.disk, _require_writable, copy)
             return self.guard.call(copy.disk, copy.problem)
         except OSError as error:
-            return _reason(error)
+            return plain_reason(error)
 
     def begin_join(self, disk: Path, first_sequence: int) -> bool:
         """Start a copy on one more disk: delete stale metadata there, and send it every append from now on.
@@ -228,7 +229,7 @@ class LogCopies:
             self.all.append(self.guard.call(disk, self._new_copy, disk, first_sequence))
         except (OSError, NoSpaceError) as error:
             logger.warning("disk %s takes no metadata: %s", disk, error)
-            self.failures[disk] = _reason(error)
+            self.failures[disk] = plain_reason(error)
             return False
         return True
 
@@ -238,7 +239,7 @@ class LogCopies:
             try:
                 self.guard.call(disk, _sync_copy, copy)
             except OSError as error:
-                self._forget([copy], _reason(error))
+                self._forget([copy], plain_reason(error))
                 continue
             copy.joined = True
             self._last_copies = {}
@@ -340,7 +341,7 @@ class LogCopies:
                     self._doomed += whole
             broken = [copy for copy in self.all if copy.id in failed]
             if broken:
-                self._forget(broken, _reason(next(iter(failed.values()))))
+                self._forget(broken, plain_reason(next(iter(failed.values()))))
                 self._write_copy_lists()
             return any(copy.joined for copy, _ in work if copy.id not in failed)
         finally:
@@ -362,11 +363,6 @@ class LogCopies:
             self.guard.call(group[0][0].disk, _sync_group, group, failed)
         except DiskHangError as error:
             failed.update({copy.id: error for copy, _ in group})
-
-
-def _reason(error: Exception) -> str:
-    """For `status`: without Python's `[Errno 5]`."""
-    return getattr(error, "strerror", None) or str(error)
 
 
 def _first(failed: _Failed) -> OSError:

@@ -16,7 +16,7 @@ import trio
 
 from wormfs.core.features import Feature
 from wormfs.core.placement.fast_disks import is_one_copy_enough, needed_free_bytes
-from wormfs.core.wording import human_bytes
+from wormfs.core.wording import human_bytes, plain_reason
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disks import free_inodes, read_copy_list
@@ -88,7 +88,7 @@ class FastDisks:
                 continue
             except OSError as error:
                 if folder in self._fast:  # else it was never used
-                    self.fail(folder, error.strerror or str(error))
+                    self.fail(folder, plain_reason(error))
 
     def _claim(self, folder: Path) -> None:
         self._locks.take(folder)
@@ -211,7 +211,7 @@ class FastDisks:
                 try:
                     device, lacking = await self._calls.on(folder, self._space, folder, needed_bytes, disk)
                 except OSError as error:
-                    self.fail(folder, error.strerror or str(error))
+                    self.fail(folder, plain_reason(error))
                 else:
                     if lacking:
                         notes[folder] = MetadataPlace(problem="is too full", remedy=lacking, is_full=True)
@@ -265,7 +265,7 @@ class FastDisks:
         try:
             await self._calls.on(folder, self._locks.make, folder)
         except OSError as error:
-            self.fail(folder, error.strerror or str(error))
+            self.fail(folder, plain_reason(error))
             return False
         if folder not in self._outside:
             self._outside.append(folder)
