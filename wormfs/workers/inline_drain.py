@@ -243,9 +243,9 @@ class InlineDrain:
         else:
             is_written = inode in self._master.leases.writers
             parts = plan_file(state, row, page, is_written=is_written, relocates=relocates)
-        return [(_kind_for(state, part), part) for part in parts], state.content.next_listed(
-            inode, page.end_bytes
-        )
+        is_last = page.end_bytes >= row.size_bytes and not is_in_snapshot(inode)
+        next_bytes = None if is_last else state.content.next_listed(inode, page.end_bytes)
+        return [(_kind_for(state, part), part) for part in parts], next_bytes
 
     def _postpone(self, inode: int) -> None:
         self._buffer.forget(inode)
