@@ -95,8 +95,13 @@ async def read_object(client: FileSystem, found: FindObjectReply, wanted: range,
 async def _read_by_map(client: FileSystem, found: FindObjectReply, wanted: range, send: Send) -> None:
     """Read an object of at most one stripe's length, without opening its file."""
     await client.keys.have_keys(found.extents)
+    extents = client.keys.opened(found.extents, found.attributes.stripe_size_bytes)
+    first = extents[0].data if extents else None
+    if isinstance(first, bytes) and len(first) == found.attributes.size_bytes:  # it is the whole object
+        await send(first[wanted.start : wanted.stop])
+        return
     shown = FileMapReply(attributes=found.attributes, count=1, stripes=found.stripes, patches=found.patches)
-    state = InodeState.of_map(shown, client.keys.opened(found.extents, found.attributes.stripe_size_bytes))
+    state = InodeState.of_map(shown, extents)
     padded = [each for each in map(whole_bytes, found.stripes) if each <= len(wanted) + STRIPE_SLACK_BYTES]
     buffer = POOL.acquire_at_least(max([len(wanted), *padded]))
     await client.reader.segments.read_range(state, 0, wanted.start, wanted.stop, memoryview(buffer))
