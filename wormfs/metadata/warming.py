@@ -1,13 +1,10 @@
 """Keeps the live state in memory: its hot pages in SQLite's cache, and its files in the kernel's.
 
-A spinning disk reads 400 pages in a row in the time of one seek. So when samples show that the kernel has
-dropped parts of the files, a thread reads them from their start. Followers do that, too: they apply changes
-all over the state, and may be master at any moment. Commits also need it, because they overwrite parts of
-pages in the write-ahead log and in the checksums.
+Followers do that, too: they apply changes all over the state, and may be master at any moment. Commits also
+need it, because they overwrite parts of pages in the write-ahead log and in the checksums.
 """
 
 import os
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -16,15 +13,13 @@ import trio
 
 from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.system.cores import usable_memory_bytes
-from wormfs.system.linux import pread_nowait
+from wormfs.system.page_cache import ReadAhead
 
 CACHE_MIN_BYTES, CACHE_MAX_BYTES = 16 << 20, 1 << 30
 CACHE_SHARE = 256
 """By default SQLite's cache takes one part in so many of the memory."""
 WARM_SHARE = 4
 """No more than one part in so many of the memory is read ahead."""
-SAMPLES = 16
-_READ_BYTES = 1 << 20
 _chosen_cache_bytes = [0]
 
 
@@ -61,26 +56,11 @@ class Warmer:
         self._limit_bytes = usable_memory_bytes() // WARM_SHARE
         self._database: Path | None = None
         self._descriptors: dict[int, Path] = {}
-        self._rest_until_s = 0.0
-        self._rounds = 0
+        self._ahead = ReadAhead()
 
     async def warm(self, database: Path) -> None:
         """One round, in a thread."""
-        await trio.to_thread.run_sync(self._warm, database, abandon_on_cancel=True)
-
-    def _warm(self, database: Path) -> None:
-        began_s = time.monotonic()
-        if began_s < self._rest_until_s:
-            return
-        self._rounds += 1
-        with suppress(OSError):  # the state is being replaced, or its file system cannot tell what is cached
-            for descriptor, length_bytes in self._files(database):
-                if not self._is_cached(descriptor, length_bytes):
-                    buffer = bytearray(_READ_BYTES)
-                    for offset in range(0, length_bytes, _READ_BYTES):
-                        os.preadv(descriptor, [buffer], offset)
-        # If the kernel needs the memory, it drops the pages again: the disk must not be busy with that alone.
-        self._rest_until_s = began_s + 10 * (time.monotonic() - began_s)
+        await trio.to_thread.run_sync(self._ahead.look, self._files(database), abandon_on_cancel=True)
 
     def _files(self, database: Path) -> Iterator[tuple[int, int]]:
         """Descriptors, and how much of each file to keep in memory."""
@@ -96,13 +76,3 @@ class Warmer:
             length_bytes = min(os.fstat(descriptor).st_size, left_bytes)
             left_bytes -= length_bytes
             yield descriptor, length_bytes
-
-    def _is_cached(self, descriptor: int, length_bytes: int) -> bool:
-        """Look at evenly spread bytes; in each round at others."""
-        step = length_bytes // SAMPLES + 1
-        try:
-            for offset in range(self._rounds * 1_000_003 % step, length_bytes, step):
-                pread_nowait(descriptor, bytearray(1), offset)
-        except BlockingIOError:
-            return False
-        return True

@@ -19,6 +19,7 @@ from wormfs.metadata.replica import TURN_ENTRIES, Replica
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.system import page_cache
 from wormfs.system.cores import usable_memory_bytes
 
 pytestmark = pytest.mark.timeout(120)
@@ -199,8 +200,8 @@ async def test_files_are_read_again_if_the_kernel_has_dropped_them(owner, monkey
     owner.fill(0, 100)
     await owner.machine.keeper.commit_when_settled()
     database, read, preadv = state_path(owner.machine.keeper.disk), Counter(), os.preadv
-    monkeypatch.setattr(warming, "_READ_BYTES", 8192)
-    monkeypatch.setattr(warming, "pread_nowait", Mock(side_effect=BlockingIOError if is_dropped else None))
+    monkeypatch.setattr(page_cache, "_READ_BYTES", 8192)
+    monkeypatch.setattr(page_cache, "pread_nowait", Mock(side_effect=BlockingIOError if is_dropped else None))
     monkeypatch.setattr(os, "preadv", lambda each, *rest: read.update({each: preadv(each, *rest)}))
     await warming.Warmer().warm(database)
     lengths = {each: path.stat().st_size for each, path in warming.open_descriptors(database).items()}
