@@ -80,6 +80,8 @@ def _measure(
             else:
                 rows = _standard_rows([each.mount for each in site.clients], parts, options.scale, folder)
             if elections is not None:
+                for line in deployed.depositions(site):  # the logs go with the folder
+                    print(line, file=sys.stderr)
                 found.failovers[system] = (
                     found.failovers.get(system, 0) + deployed.elections(site) - elections
                 )

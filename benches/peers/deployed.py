@@ -37,6 +37,12 @@ def elections(site: Site) -> int:
     return count
 
 
+def depositions(site: Site) -> list[str]:
+    """The lines in which masters have logged why they lost their role."""
+    lines = [line for server in site.servers for line in server.log.read_text(errors="replace").splitlines()]
+    return [line for line in lines if "this node is no longer master" in line]
+
+
 def _wormfs(site: Site, *, in_share: bool = False) -> str:
     """4+2 on three servers with two disks each. `in_share`: the clients may use one share only."""
 

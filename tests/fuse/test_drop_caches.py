@@ -1,23 +1,14 @@
 """The tests of damage and loss prove nothing if their reads come from the kernel's cache."""
 
-import ctypes
 import mmap
 import os
 
 import pytest
 
 from tests.harness import drop_caches
+from tests.page_cache import cached_pages
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse]
-
-
-def cached_pages(descriptor):
-    """By mincore(2), which reads nothing."""
-    with mmap.mmap(descriptor, 0, access=mmap.ACCESS_COPY) as mapped:
-        start = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped)))
-        pages = (ctypes.c_ubyte * (len(mapped) // mmap.PAGESIZE))()
-        assert ctypes.CDLL(None).mincore(start, ctypes.c_size_t(len(mapped)), pages) == 0
-    return sum(page & 1 for page in pages)
 
 
 def test_no_page_of_a_mount_stays_cached(mounted):

@@ -13,13 +13,11 @@ import trio
 
 from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.system.cores import usable_memory_bytes
-from wormfs.system.page_cache import ReadAhead
+from wormfs.system.page_cache import ReadAhead, ahead_max_bytes
 
 CACHE_MIN_BYTES, CACHE_MAX_BYTES = 16 << 20, 1 << 30
 CACHE_SHARE = 256
 """By default SQLite's cache takes one part in so many of the memory."""
-WARM_SHARE = 4
-"""No more than one part in so many of the memory is read ahead."""
 _chosen_cache_bytes = [0]
 
 
@@ -53,7 +51,7 @@ class Warmer:
     """Reads the files of a state ahead when they are not in memory."""
 
     def __init__(self) -> None:
-        self._limit_bytes = usable_memory_bytes() // WARM_SHARE
+        self._limit_bytes = ahead_max_bytes()
         self._database: Path | None = None
         self._descriptors: dict[int, Path] = {}
         self._ahead = ReadAhead()

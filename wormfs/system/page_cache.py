@@ -5,10 +5,16 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 
+from wormfs.system.cores import usable_memory_bytes
 from wormfs.system.linux import pread_nowait
 
 SAMPLES = 16
 _READ_BYTES = 1 << 20
+
+
+def ahead_max_bytes() -> int:
+    """How much of one database is worth keeping in memory."""
+    return usable_memory_bytes() // 4
 
 
 class ReadAhead:

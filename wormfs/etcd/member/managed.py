@@ -32,6 +32,7 @@ from wormfs.etcd.member import certificate as etcd_certificate
 from wormfs.etcd.member import command as etcd_command
 from wormfs.etcd.member import output as etcd_output
 from wormfs.etcd.member import process as etcd_process
+from wormfs.etcd.member.cached import keep_cached
 from wormfs.etcd.member.changes import correct_address, options_of, promote
 from wormfs.etcd.member.process import EtcdProcess
 from wormfs.etcd.member.replacement import OUTVOTED, Replacement
@@ -124,6 +125,7 @@ class ManagedMember:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._announce, task_status)
                     nursery.start_soon(self._look_after_files)
+                    nursery.start_soon(keep_cached, self._data)
                     nursery.start_soon(
                         partial(self._checker.run, self._compare, _COMPARE_S, share=_COMPARE_SHARE)
                     )
