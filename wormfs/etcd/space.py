@@ -6,13 +6,15 @@ raises the NOSPACE alarm: then all members refuse puts and new leases until a cl
 """
 
 import logging
+from contextlib import suppress
 from dataclasses import dataclass
 
 import trio
 
-from wormfs.core.errors import NotPermittedError, UnavailableError
+from wormfs.core.errors import NotPermittedError, UnavailableError, WormError
 from wormfs.core.wording import human_bytes
 from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.leader import hand_over
 from wormfs.etcd.types import EtcdStatus
 
 DEFAULT_QUOTA_BYTES = 2 << 30
@@ -132,6 +134,8 @@ class EtcdSpace:
 
     async def _defragment(self, member: MemberSpace) -> None:
         self._free_since_s.pop(member.endpoint, None)
+        with suppress(WormError):  # a leader would renew no lease meanwhile, and the master's would expire
+            await hand_over(self._client, member.endpoint, await self._client.status(timeout_s=_STATUS_S))
         await self._client.defragment(member.endpoint, timeout_s=_MAINTENANCE_S)
         self._defragmented[member.endpoint] = trio.current_time()
         size = human_bytes(member.file_bytes)

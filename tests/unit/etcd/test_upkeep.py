@@ -1,4 +1,4 @@
-"""A member that hashes a cold database is silent for so long that the master loses its lease."""
+"""The upkeep of etcd must not silence its leader: the master would lose its lease."""
 
 import mmap
 import os
@@ -6,10 +6,11 @@ import os
 import pytest
 
 from tests.page_cache import cached_pages
-from tests.unit.etcd.test_etcd_member import Node, free_endpoints, living, settings
+from tests.unit.etcd.test_etcd_member import Node, free_endpoints, living, settings, until_voting
 from tests.waiting import until
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.changes import options_of
+from wormfs.etcd.space import EtcdSpace, MemberSpace
 from wormfs.etcd.types import put
 
 pytestmark = pytest.mark.process
@@ -37,3 +38,20 @@ async def test_a_dropped_database_is_read_again_also_after_a_defragmentation(tmp
         await fill_and_drop(client, database, b"first")
         await client.defragment(node.metadata.member, timeout_s=60)
         await fill_and_drop(client, database, b"second")
+
+
+async def test_no_member_leads_while_it_defragments(tmp_path, monkeypatch):
+    endpoints, leads = free_endpoints(3), {}
+    nodes = [Node(settings(tmp_path, endpoints, number)) for number in range(3)]
+    async with living(*nodes), EtcdClient(options_of(nodes[0].metadata)) as client:
+        await until_voting(nodes[0].metadata, 3)
+        defragment = client.defragment
+
+        async def noting(endpoint, **how):
+            status = await client.status_at(endpoint)
+            leads[endpoint] = status.leader == status.member_id
+            await defragment(endpoint, **how)
+
+        monkeypatch.setattr(client, "defragment", noting)
+        await EtcdSpace(client).defragment([MemberSpace(each, 90, 1, 100, 1, False) for each in endpoints])
+    assert leads == dict.fromkeys(endpoints, False)
