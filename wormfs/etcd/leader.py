@@ -37,23 +37,16 @@ def relief(
     return None
 
 
-async def hand_over(client: EtcdClient, endpoint: str, statuses: Sequence[EtcdStatus]) -> str:
-    """If the member at this endpoint leads, have another one lead, and return its endpoint."""
-    chosen = successor(statuses, endpoint)
-    if chosen is None:
-        return ""
-    await client.move_leader(endpoint, chosen.member_id)
-    await client.status()  # appends go straight to the leader that this finds
-    return chosen.endpoint
-
-
 async def keep_leader_away(client: EtcdClient, own: str, sick: Callable[[], Collection[str]] = tuple) -> None:
     """Have the member at the endpoint `own` hand over whenever it leads, until cancelled."""
 
     async def look() -> None:
-        sound = [each for each in await client.status() if each.endpoint not in sick()]
-        if chosen := await hand_over(client, own, sound):
-            log.info("etcd's leader is %s now, away from the master's server", chosen)
+        if (
+            chosen := successor([each for each in await client.status() if each.endpoint not in sick()], own)
+        ) is not None:
+            await client.move_leader(own, chosen.member_id)
+            log.info("etcd's leader is %s now, away from the master's server", chosen.endpoint)
+            await client.status()  # appends go straight to the leader that this finds
 
     failing = "etcd's leader stays on the master's server"
     await NodeWorker("etcd-leader", "moves etcd's leader", log, failing=failing).run(look, LOOK_S)

@@ -6,15 +6,14 @@ raises the NOSPACE alarm: then all members refuse puts and new leases until a cl
 """
 
 import logging
-from contextlib import suppress
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 import trio
 
-from wormfs.core.errors import NotPermittedError, UnavailableError, WormError
+from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.core.wording import human_bytes
 from wormfs.etcd.client import EtcdClient
-from wormfs.etcd.leader import hand_over
 from wormfs.etcd.types import EtcdStatus
 
 DEFAULT_QUOTA_BYTES = 2 << 30
@@ -83,6 +82,8 @@ class EtcdSpace:
         self._rest_until_s = float("-inf")
         self._may_shrink = True
         self._all_answer = False
+        self.step_down: Callable[[str], Awaitable[None]] | None = None
+        """Gets a member before it defragments. As the leader it would renew no lease meanwhile."""
 
     async def measure(self) -> list[MemberSpace]:
         """The members that answer; at least one."""
@@ -134,8 +135,8 @@ class EtcdSpace:
 
     async def _defragment(self, member: MemberSpace) -> None:
         self._free_since_s.pop(member.endpoint, None)
-        with suppress(WormError):  # a leader would renew no lease meanwhile, and the master's would expire
-            await hand_over(self._client, member.endpoint, await self._client.status(timeout_s=_STATUS_S))
+        if self.step_down is not None:
+            await self.step_down(member.endpoint)
         await self._client.defragment(member.endpoint, timeout_s=_MAINTENANCE_S)
         self._defragmented[member.endpoint] = trio.current_time()
         size = human_bytes(member.file_bytes)

@@ -150,6 +150,7 @@ class ReplicaRole:
     def _watch_etcd(self, member: ManagedMember | None) -> None:
         self._health = EtcdHealth(self._parts.config.metadata, self._client, self._keys, member)
         self._nursery.start_soon(self._health.run)
+        self._alarm.space.step_down = self._health.step_down
         if self._parts.log_members is not None:
             self._parts.log_members.diagnoses = self._health.diagnoses
 

@@ -12,6 +12,9 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.space import EtcdSpace, MemberSpace
 from wormfs.etcd.types import put
+from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.node.replica.etcd_health import EtcdHealth
+from wormfs.system.linux import pread_nowait
 
 pytestmark = pytest.mark.process
 
@@ -32,6 +35,11 @@ async def fill_and_drop(client, database, prefix):
 
 
 async def test_a_dropped_database_is_read_again_also_after_a_defragmentation(tmp_path):
+    with (tmp_path / "probe").open("wb+") as file:
+        try:
+            pread_nowait(file.fileno(), bytearray(1), 0)
+        except OSError:
+            pytest.skip("this file system cannot tell what is cached")
     node = Node(settings(tmp_path, free_endpoints(1)))
     database = node.metadata.folder / "data/member/snap/db"
     async with living(node), EtcdClient(options_of(node.metadata)) as client:
@@ -40,18 +48,21 @@ async def test_a_dropped_database_is_read_again_also_after_a_defragmentation(tmp
         await fill_and_drop(client, database, b"second")
 
 
-async def test_no_member_leads_while_it_defragments(tmp_path, monkeypatch):
-    endpoints, leads = free_endpoints(3), {}
+@pytest.mark.parametrize("is_managed", [True, False])
+async def test_no_managed_member_leads_while_it_defragments(tmp_path, monkeypatch, is_managed):
+    endpoints, leads = free_endpoints(3), []
     nodes = [Node(settings(tmp_path, endpoints, number)) for number in range(3)]
     async with living(*nodes), EtcdClient(options_of(nodes[0].metadata)) as client:
         await until_voting(nodes[0].metadata, 3)
-        defragment = client.defragment
+        defragment, space = client.defragment, EtcdSpace(client)
+        member = nodes[0].member if is_managed else None
+        space.step_down = EtcdHealth(nodes[0].metadata, client, EtcdKeys("office"), member).step_down
 
         async def noting(endpoint, **how):
             status = await client.status_at(endpoint)
-            leads[endpoint] = status.leader == status.member_id
+            leads.append(status.leader == status.member_id)
             await defragment(endpoint, **how)
 
         monkeypatch.setattr(client, "defragment", noting)
-        await EtcdSpace(client).defragment([MemberSpace(each, 90, 1, 100, 1, False) for each in endpoints])
-    assert leads == dict.fromkeys(endpoints, False)
+        await space.defragment([MemberSpace(each, 90, 1, 100, 1, False) for each in endpoints])
+    assert (len(leads), any(leads)) == (3, not is_managed)

@@ -5,6 +5,7 @@ up the mastership too.
 """
 
 import logging
+from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from functools import partial
 from math import inf
@@ -19,7 +20,7 @@ from wormfs.etcd.links import LOSES_LARGE, LinkProbe, Outcome
 from wormfs.etcd.member.changes import options_of, quorum
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.slow_disks import SlowDisks
-from wormfs.etcd.types import put
+from wormfs.etcd.types import EtcdStatus, put
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.settings.node import MetadataConfig
@@ -188,11 +189,26 @@ class EtcdHealth:
         """Of three nodes, all that act choose the same member: a second choice would abort the first."""
         if self.mastership is None and self._metadata.member in self._disks.complaints:
             return
+        if move := await self._choose_leader(self.complaints()):
+            self._alert_until_s = trio.current_time() + _ALERT_S  # if it fails, try again soon
+            await self._move_leader(*move)
+            log.warning("etcd's leader is %s now, instead of the slow %s", move[1].endpoint, move[0])
+
+    async def step_down(self, endpoint: str) -> None:
+        """If this managed member leads, try to have a sound one lead instead."""
+        try:
+            if self._member is not None and (
+                move := await self._choose_leader({endpoint, *self.complaints()})
+            ):
+                await self._move_leader(*move)
+        except WormError as error:
+            log.warning("the etcd member %s did not hand over its leadership: %s", endpoint, error.message)
+
+    async def _choose_leader(self, shunned: Collection[str]) -> tuple[str, EtcdStatus] | None:
         statuses = await self._client.status(timeout_s=_CALL_S)
         shuns_own = self.mastership is not None and not self._metadata.local_leader
-        if move := relief(statuses, self.complaints(), self._metadata.member, prefers_own=not shuns_own):
-            leader, chosen = move
-            self._alert_until_s = trio.current_time() + _ALERT_S  # if it fails, try again soon
-            await self._client.move_leader(leader, chosen.member_id)
-            log.warning("etcd's leader is %s now, instead of the slow %s", chosen.endpoint, leader)
-            await self._client.status(timeout_s=_CALL_S)  # appends go straight to the leader that this finds
+        return relief(statuses, shunned, self._metadata.member, prefers_own=not shuns_own)
+
+    async def _move_leader(self, leader: str, chosen: EtcdStatus) -> None:
+        await self._client.move_leader(leader, chosen.member_id)
+        await self._client.status(timeout_s=_CALL_S)  # appends go straight to the leader that this finds
