@@ -261,12 +261,12 @@ def test_the_small_entries_of_a_snowball_share_packs(s3, boto, bucket, admin, en
     if encrypted:
         admin.ok(f"PUT /{bucket}?encryption", ENCRYPTION % "AES256")
     boto.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-    objects = {f"{number % 2}/{number}": randbytes(600 + 20 * number) for number in range(200)}
+    objects = {f"{number % 2}/{number}": randbytes(16_400 + 100 * number) for number in range(40)}
     admin.ok(f"PUT /{bucket}/s.tar", _tar(*objects.items()), **EXTRACT)
     assert {key: get(boto, bucket, key) for key in keys(boto, bucket)} == objects
-    located = json.loads(s3.cluster.wormfs("locate", "--json", f"/{bucket}/1/149"))
+    located = json.loads(s3.cluster.wormfs("locate", "--json", f"/{bucket}/1/19"))
     (pack,) = located["stripes"]
-    assert int(pack["length_bytes"]) > 3 * len(objects["1/149"])
+    assert int(pack["length_bytes"]) > 3 * len(objects["1/19"])
 
 
 def test_a_bad_or_forbidden_snowball_stores_nothing(s3, boto, bucket, admin, guest):

@@ -1,9 +1,11 @@
 """Concurrent PUTs and uploads share packs, and no failure of a pack or of another PUT loses bytes."""
 
 import threading
+from collections import Counter
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -127,6 +129,26 @@ async def test_short_objects_wait_for_a_pack_only_if_they_can_fill_one(
     async with new_bucket(tmp_path, monkeypatch) as bucket:
         await bucket.put_many(count, 4096)
         assert (bucket.world.packs, len(bucket.world.files)) == (packs, count)
+
+
+async def test_writers_of_many_kinds_that_fill_no_pack_seldom_wait_for_one(nursery, autojump_clock):
+    packs, counts = shared_packs.SharedPacks(None, nursery), Counter()
+
+    async def commit(place):
+        await trio.sleep(0.005)
+        counts[place] += 1
+
+    async def write(share):
+        find_kind = AsyncMock(return_value=pack_files.PackKind(1, share, 2, 1 << 21, False, True))
+        while True:
+            await packs.store(bytes(4096), 1, find_kind, commit)
+
+    with trio.move_on_after(5):
+        async with trio.open_nursery() as writers:
+            for number in range(48):
+                writers.start_soon(write, number % 8)
+    assert counts.keys() == {None}
+    assert counts[None] > 0.9 * 48 * 5 / 0.005
 
 
 async def test_a_pack_that_no_object_takes_is_given_up(tmp_path, monkeypatch):

@@ -44,6 +44,8 @@ CROWD_BYTES = 2 * WORTH_BYTES
 """With so much under way, half of the writers fill a pack while the others commit."""
 ENOUGH_BYTES = 1 << 20
 """A pack of this length does not wait for the one before."""
+RARE_S = 1.0
+"""If the crowd has not filled a pack of one kind, small files of that kind do not wait for so long."""
 PAUSE_S = 30.0
 """After a pack has failed, small files go into the metadata for so long."""
 _REFUSALS = (StaleError, NotSupportedError, InvalidError, NoKeyError)
@@ -87,6 +89,7 @@ class SharedPacks:
         self._expected: dict[int, float] = {}  # when uploads began, by inode; the oldest first
         self._arriving = 0  # files that are finding out their kind
         self._writing = 0
+        self._rare_until_s: dict[PackKind, float] = {}
         self._crowded_until_s = self._paused_until_s = -inf
 
     def expect(self, inode: int) -> None:
@@ -128,7 +131,7 @@ class SharedPacks:
             is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
             kind = await self._kind(find_kind) if is_crowded or is_long else None
             # A pack without parity is less safe than the metadata.
-            may_pack = kind is not None and (is_long or kind.has_parity)
+            may_pack = kind is not None and (is_long or (kind.has_parity and not self._is_rare(kind)))
             batch = self._join(kind, data, inode, alone=alone) if kind and may_pack else None
             if batch is None or not await self._pack(batch, commit, is_long=is_long):
                 await commit(None)
@@ -142,6 +145,9 @@ class SharedPacks:
             self._crowded_until_s = trio.current_time() + CROWDED_S
         self._small += added
         self._small_bytes += added * size_bytes
+
+    def _is_rare(self, kind: PackKind) -> bool:
+        return trio.current_time() < self._rare_until_s.get(kind, -inf)
 
     async def _kind(self, find_kind: Callable[[], Awaitable[PackKind | None]]) -> PackKind | None:
         self._arriving += 1
@@ -209,6 +215,9 @@ class SharedPacks:
                 batch.pack = await self._builder.write(kind, inode, batch.contents)
             elif self._small <= len(batch.contents):
                 self._crowded_until_s = -inf
+            else:
+                rare = {each: until_s for each, until_s in self._rare_until_s.items() if self._is_rare(each)}
+                self._rare_until_s = rare | {kind: trio.current_time() + RARE_S}
         except WormError as error:
             log.info("a pack cannot be written: %s", error.message)
             batch.error = error

@@ -22,7 +22,7 @@ from wormfs.fs.trees.walk import Visit, walk
 
 _SET_ID = stat.S_ISUID | stat.S_ISGID
 TOGETHER_MIN = 16
-"""So many short files in a row are uploaded side by side, and then share packs and commits."""
+"""So many short files in a row are uploaded side by side, and then share commits, or packs too."""
 TOGETHER_MAX = 1024
 THREADS = 64
 
