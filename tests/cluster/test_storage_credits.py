@@ -81,8 +81,8 @@ def test_a_share_costs_its_chunks_and_what_snapshots_keep(site: Site) -> None:
     folder = new_share(site, "anna", "--payer", "anna")
     (folder.parent / "outside").write_bytes(DATA)
     (folder / "large").write_bytes(DATA)
-    (folder / "small").write_bytes(b"x" * 512)
-    wait_for(6 * MIB + 1024)
+    (folder / "small").write_bytes(b"x" * 500)  # too short for a pack: two copies in the metadata
+    wait_for(6 * MIB + 1000)
     assert "user/anna has 99.9" in (text := cluster.wormfs("credits", "--account", "anna"))
     assert text.splitlines()[-1].split() == ["anna", "6.0", "MiB", "0.00586"]
     cluster.wormfs("cp", "/anna/large", "/anna/copy")
@@ -93,7 +93,7 @@ def test_a_share_costs_its_chunks_and_what_snapshots_keep(site: Site) -> None:
     (folder / "wide").mkdir()
     cluster.wormfs("policy set", "/anna/wide", "1+2")
     (folder / "wide" / "file").write_bytes(DATA[:MIB])
-    wait_for(9 * MIB + 1024)
+    wait_for(9 * MIB + 1000)
     (folder / "copy").unlink()
     cluster.wormfs("snapshot delete", "before")
     wait_for(3 * MIB)
