@@ -62,8 +62,13 @@ class NetCluster:
         clients: int = 2,
         policy: tuple[int, int] = (2, 1),
         disks: Sequence[int] = (),
+        **settings: object,
     ) -> None:
-        """`prefix` begins the namespaces' names; `policy` is k and m; `disks`: how many each node has (1)."""
+        """`prefix` begins the namespaces' names; `policy` is k and m; `disks`: how many each node has (1).
+
+        `settings`: further ones for each node.
+        """
+        self._settings = settings
         self.folder = folder
         self.nodes = tuple(range(1, nodes + 1))
         self.clients = tuple(range(1, clients + 1))
@@ -349,6 +354,7 @@ class NetCluster:
             "cluster": {"name": self.folder.name},
             "policy": {"k": k, "m": m},
             "metadata": metadata,
+            **self._settings,
         }
         self._config(number).write_text(yaml.safe_dump(config, sort_keys=False), encoding="utf-8")
 

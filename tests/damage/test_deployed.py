@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.unsampled, pytest.mark.timeout(600)]
 
 def test_a_reader_gets_the_right_bytes_from_the_next_master(short_folder):
     precious = Random(1).randbytes(3000)
-    with net_cluster(short_folder() / "c", nodes=3) as net:
+    with net_cluster(short_folder() / "c", nodes=3, metadata_cache="8MiB") as net:
         one, other = net.up().mount(1), net.mount(2)
         (one / "file").touch()
         os.setxattr(one / "file", "user.a", precious)
