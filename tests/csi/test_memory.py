@@ -14,7 +14,7 @@ from tests.csi.driver import MIB, Kubelet, claim
 from wormfs.system.mounts import read_record
 
 pytestmark = [pytest.mark.unsampled, pytest.mark.fuse, pytest.mark.cluster, pytest.mark.timeout(900)]
-MOUNTER_MIB, BUSY_VOLUME_MIB = 128, 320
+MOUNTER_MIB, BUSY_VOLUME_MIB = 128, 384
 SMALL = {"cache": "32MiB", "pack_cache": "32MiB", "dirty": "32MiB"}
 BLOCK = os.urandom(MIB)
 
