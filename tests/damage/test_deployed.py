@@ -68,7 +68,13 @@ def test_a_node_with_a_damaged_log_on_a_full_disk_serves_chunks_and_recovers_wit
         net.start(node)
         net.wait_online()
         assert any("its repair needs space" in line for line in net.log_tails(100))
-        assert f"not ready: node-{node} " in ready()
+
+        def is_named():  # at first the reason may be its etcd member, which is still starting
+            assert (answer := ready()).startswith("not ready: ")
+            return f"not ready: node-{node} " in answer
+
+        wait_until(is_named, "`node ready` names the node")
+        net.wait_members(node)
         other = 6 - node - net.master()
         net.stop(other)  # now the chunks and the etcd member of the full node are needed
         assert (net.mount(2) / "the-first-name").read_bytes() == content
