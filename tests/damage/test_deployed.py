@@ -70,7 +70,8 @@ def test_a_node_with_a_damaged_log_on_a_full_disk_serves_chunks_and_recovers_wit
         assert any("its repair needs space" in line for line in net.log_tails(100))
 
         def is_named():  # at first the reason may be its etcd member, which is still starting
-            assert (answer := ready()).startswith("not ready: ")
+            answer = ready()
+            assert answer.startswith("not ready: ")
             return f"not ready: node-{node} " in answer
 
         wait_until(is_named, "`node ready` names the node")
