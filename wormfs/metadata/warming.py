@@ -4,7 +4,6 @@ Followers do that, too: they apply changes all over the state, and may be master
 need it, because they overwrite parts of pages in the write-ahead log and in the checksums.
 """
 
-import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,7 +12,7 @@ import trio
 
 from wormfs.metadata.page_checksums import sums_path, wal_path
 from wormfs.system.cores import usable_memory_bytes
-from wormfs.system.page_cache import ReadAhead, ahead_max_bytes
+from wormfs.system.page_cache import ReadAhead
 
 CACHE_MIN_BYTES, CACHE_MAX_BYTES = 16 << 20, 1 << 30
 CACHE_SHARE = 256
@@ -51,7 +50,6 @@ class Warmer:
     """Reads the files of a state ahead when they are not in memory."""
 
     def __init__(self) -> None:
-        self._limit_bytes = ahead_max_bytes()
         self._database: Path | None = None
         self._descriptors: dict[int, Path] = {}
         self._ahead = ReadAhead()
@@ -60,8 +58,8 @@ class Warmer:
         """One round, in a thread."""
         await trio.to_thread.run_sync(self._ahead.look, self._files(database), abandon_on_cancel=True)
 
-    def _files(self, database: Path) -> Iterator[tuple[int, int]]:
-        """Descriptors, and how much of each file to keep in memory."""
+    def _files(self, database: Path) -> Iterator[int]:
+        """Their descriptors. It is a generator, so the thread does this work, too."""
         known, self._database = self._database, None
         with suppress(OSError):
             links = {each: Path(f"/proc/self/fd/{each}").readlink() for each in self._descriptors}
@@ -69,8 +67,4 @@ class Warmer:
                 self._database = database
         if self._database is None:
             self._database, self._descriptors = database, open_descriptors(database)
-        left_bytes = self._limit_bytes
-        for descriptor in self._descriptors:
-            length_bytes = min(os.fstat(descriptor).st_size, left_bytes)
-            left_bytes -= length_bytes
-            yield descriptor, length_bytes
+        yield from self._descriptors

@@ -8,30 +8,31 @@ from contextlib import suppress
 from wormfs.system.cores import usable_memory_bytes
 from wormfs.system.linux import pread_nowait
 
+MEMORY_SHARE = 4
+"""Of one database, no more than one part in so many of the memory is read ahead."""
 SAMPLES = 16
 _READ_BYTES = 1 << 20
-
-
-def ahead_max_bytes() -> int:
-    """How much of one database is worth keeping in memory."""
-    return usable_memory_bytes() // 4
 
 
 class ReadAhead:
     """Reads files from their start when samples show that the kernel has dropped parts of them."""
 
     def __init__(self) -> None:
+        self._limit_bytes = usable_memory_bytes() // MEMORY_SHARE
         self._rest_until_s = 0.0
         self._rounds = 0
 
-    def look(self, files: Iterable[tuple[int, int]]) -> None:
-        """One round, which blocks. `files`: descriptors, and how much of each file to keep in memory."""
+    def look(self, descriptors: Iterable[int]) -> None:
+        """One round, which blocks. If the memory does not take all files, the first ones are kept."""
         began_s = time.monotonic()
         if began_s < self._rest_until_s:
             return
         self._rounds += 1
+        left_bytes = self._limit_bytes
         with suppress(OSError):  # a file is being replaced, or its file system cannot tell what is cached
-            for descriptor, length_bytes in files:
+            for descriptor in descriptors:
+                length_bytes = min(os.fstat(descriptor).st_size, left_bytes)
+                left_bytes -= length_bytes
                 if not self._is_cached(descriptor, length_bytes):
                     buffer = bytearray(_READ_BYTES)
                     for offset in range(0, length_bytes, _READ_BYTES):

@@ -6,13 +6,12 @@ expires meanwhile.
 """
 
 import logging
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import trio
 
-from wormfs.system.page_cache import ReadAhead, ahead_max_bytes
+from wormfs.system.page_cache import ReadAhead
 from wormfs.system.worker import NodeWorker
 
 LOOK_S = 0.5
@@ -21,11 +20,11 @@ log = logging.getLogger(__name__)
 
 async def keep_cached(data: Path) -> None:
     """Work until cancelled. `data`: the member's data directory."""
-    ahead, limit_bytes = ReadAhead(), ahead_max_bytes()
+    ahead = ReadAhead()
 
-    def files() -> Iterator[tuple[int, int]]:
+    def files() -> Iterator[int]:
         with (data / "member/snap/db").open("rb", buffering=0) as file:  # a defragmentation replaces it
-            yield file.fileno(), min(os.fstat(file.fileno()).st_size, limit_bytes)
+            yield file.fileno()
 
     async def look() -> None:
         await trio.to_thread.run_sync(ahead.look, files(), abandon_on_cancel=True)
