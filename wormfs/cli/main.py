@@ -17,6 +17,7 @@ try:  # Ctrl-C may come before main() is there to answer it
     from wormfs.cli.parsing import Parser, Subparsers, VersionAction
     from wormfs.core.errors import WormError
     from wormfs.core.escaping import escaped
+    from wormfs.core.wording import plain_reason
     from wormfs.system.importing import importing
 except KeyboardInterrupt:
     sys.exit(130)
@@ -163,7 +164,7 @@ def _report(error: BaseException) -> int:
         return _fail((leaf.message or type(leaf).__name__).rstrip("\n").split("\n"), leaf.exit_code)
     if isinstance(leaf, OSError):
         where = f"{leaf.filename}: " if leaf.filename is not None else ""
-        return _fail([f"{where}{leaf.strerror or leaf}"], 1)
+        return _fail([f"{where}{plain_reason(leaf)}"], 1)
     if os.environ.get("WORMFS_DEBUG"):
         raise error
     text = " ".join(str(leaf).split())

@@ -28,6 +28,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import INLINE_MAX_BYTES, PACK_WAIT_S
+from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
@@ -48,6 +49,7 @@ RARE_S = 1.0
 """If the crowd has not filled a pack of one kind, small files of that kind do not wait for so long."""
 PAUSE_S = 30.0
 """After a pack has failed, small files go into the metadata for so long."""
+_RARE_KINDS_MAX = 1024
 _REFUSALS = (StaleError, NotSupportedError, InvalidError, NoKeyError)
 """The session, the policy or the key has changed, the pack is gone, or a program is too old for packs."""
 _FINAL = (S3Error, BucketChangedError)
@@ -89,7 +91,7 @@ class SharedPacks:
         self._expected: dict[int, float] = {}  # when uploads began, by inode; the oldest first
         self._arriving = 0  # files that are finding out their kind
         self._writing = 0
-        self._rare_until_s: dict[PackKind, float] = {}
+        self._rare_until_s = LruDict[PackKind, float](_RARE_KINDS_MAX)
         self._crowded_until_s = self._paused_until_s = -inf
 
     def expect(self, inode: int) -> None:
@@ -216,8 +218,7 @@ class SharedPacks:
             elif self._small <= len(batch.contents):
                 self._crowded_until_s = -inf
             else:
-                rare = {each: until_s for each, until_s in self._rare_until_s.items() if self._is_rare(each)}
-                self._rare_until_s = rare | {kind: trio.current_time() + RARE_S}
+                self._rare_until_s.put(kind, trio.current_time() + RARE_S)
         except WormError as error:
             log.info("a pack cannot be written: %s", error.message)
             batch.error = error
