@@ -190,9 +190,10 @@ class EtcdHealth:
         if self.mastership is None and self._metadata.member in self._disks.complaints:
             return
         if move := await self._choose_leader(self.complaints()):
+            leader, chosen = move
             self._alert_until_s = trio.current_time() + _ALERT_S  # if it fails, try again soon
-            await self._move_leader(*move)
-            log.warning("etcd's leader is %s now, instead of the slow %s", move[1].endpoint, move[0])
+            await self._move_leader(leader, chosen)
+            log.warning("etcd's leader is %s now, instead of the slow %s", chosen.endpoint, leader)
 
     async def step_down(self, endpoint: str) -> None:
         """If this managed member leads, try to have a sound one lead instead."""
