@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import re
 from contextlib import contextmanager
 
 import pytest
@@ -11,7 +12,10 @@ import yaml
 from tests.etcd_members import EtcdMembers
 from tests.etcd_quota import OtherProgram, etcd_with_quota
 from tests.harness import run, run_well, wait_until
+from wormfs.etcd.member.changes import options_of
 from wormfs.etcd.types import EtcdOptions
+from wormfs.security.credentials import Credentials, use
+from wormfs.settings.node import load_node_config
 
 pytestmark = [
     pytest.mark.cluster,
@@ -101,6 +105,36 @@ def test_a_cluster_starts_although_its_own_log_is_longer_than_the_quota(managed,
     wait_until(lambda: write(mount / "new") == 0, "a file is written", 60)
     wait_until(lambda: run("metadata", "verify", "--cluster", three.addresses).returncode == 0, "equal", 60)
     assert all(map(three.running, NODES))
+
+
+def led_while_defragmenting(log):
+    """For each defragmentation in a member's log, whether the member was the leader then."""
+    leads, found = False, []
+    for event in re.findall(r"became (leader|follower) at term|starting defragment", log.read_text("utf-8")):
+        if event:
+            leads = event == "leader"
+        else:
+            found.append(leads)
+    return found
+
+
+@pytest.mark.unsampled
+def test_the_master_has_each_member_defragment_as_a_follower(managed, request):
+    three = managed(3, QUOTA_BYTES)
+    mount, master = three.mount(), three.master()
+    config = load_node_config(three.folder / "node-1" / "node.yaml")
+    use(Credentials(config.security_folder))
+    request.addfinalizer(lambda: use(None))
+    other = OtherProgram(options_of(config.metadata))
+    assert [each.problem for each in other.status()] == ["", "", ""]
+    assert other.store(QUOTA_BYTES * 2 // 3)
+    wait_until(lambda: all(each.db_size_bytes > QUOTA_BYTES * 0.6 for each in other.status()), "it is stored")
+    other.remove_all()
+    logs = [three.folder / f"node-{node}/etcd/etcd.log" for node in NODES]
+    wait_until(lambda: all(map(led_while_defragmenting, logs)), "every member is defragmented", 60)
+    assert write(mount / "after") == 0
+    assert [log for log in logs if any(led_while_defragmenting(log))] == []
+    assert three.master() == master
 
 
 @pytest.fixture

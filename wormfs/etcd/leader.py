@@ -31,7 +31,7 @@ def relief(
     """The endpoint of a sick leader, and the sound member that should lead. None: leave it as it is."""
     sound = [each for each in statuses if each.leader and each.endpoint not in sick and not each.is_learner]
     leaders = {each.leader for each in sound} - {each.member_id for each in sound}
-    for leader in statuses:
+    for leader in sorted(statuses, key=lambda each: bool(each.problem)):  # a silent one is only a guess
         if leader.endpoint in sick and leaders and (leader.problem or leader.member_id in leaders):
             return leader.endpoint, max(sound, key=lambda each: (each.endpoint == own) == prefers_own)
     return None

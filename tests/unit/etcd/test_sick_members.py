@@ -106,6 +106,7 @@ def test_only_a_sick_leader_is_relieved_also_if_it_does_not_answer():
     assert relief([one, two, three], ["s1"], "s2", prefers_own=False) == ("s1", three)
     assert relief([EtcdStatus("s1", "late"), two, three], ["s1"], "s2", prefers_own=True) == ("s1", two)
     assert relief([one, two, EtcdStatus("s3", "late")], ["s3"], "s2", prefers_own=True) is None
+    assert relief([EtcdStatus("s3", "late"), one, two], ["s1", "s3"], "s2", prefers_own=True) == ("s1", two)
 
 
 async def test_a_sick_member_is_asked_last_even_on_its_own_server():

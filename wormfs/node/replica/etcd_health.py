@@ -32,6 +32,8 @@ _ELECTION_S = 5.0
 _HANGS_S = 0.9
 _NOTICE_S = 5
 _CALL_S = 0.3
+_STEP_DOWN_S = 1.0
+"""Longer than other calls: a leader that is about to defragment has only one try to hand over."""
 # Pauses between two samples of the disks
 _CALM_S = 5.0
 _SICK_S = 2.0
@@ -189,7 +191,7 @@ class EtcdHealth:
         """Of three nodes, all that act choose the same member: a second choice would abort the first."""
         if self.mastership is None and self._metadata.member in self._disks.complaints:
             return
-        if move := await self._choose_leader(self.complaints()):
+        if move := await self._choose_leader(self.complaints(), _CALL_S):
             leader, chosen = move
             self._alert_until_s = trio.current_time() + _ALERT_S  # if it fails, try again soon
             await self._move_leader(leader, chosen)
@@ -199,14 +201,14 @@ class EtcdHealth:
         """If this managed member leads, try to have a sound one lead instead."""
         try:
             if self._member is not None and (
-                move := await self._choose_leader({endpoint, *self.complaints()})
+                move := await self._choose_leader({endpoint, *self.complaints()}, _STEP_DOWN_S)
             ):
                 await self._move_leader(*move)
         except WormError as error:
             log.warning("the etcd member %s did not hand over its leadership: %s", endpoint, error.message)
 
-    async def _choose_leader(self, shunned: Collection[str]) -> tuple[str, EtcdStatus] | None:
-        statuses = await self._client.status(timeout_s=_CALL_S)
+    async def _choose_leader(self, shunned: Collection[str], limit_s: float) -> tuple[str, EtcdStatus] | None:
+        statuses = await self._client.status(timeout_s=limit_s)
         shuns_own = self.mastership is not None and not self._metadata.local_leader
         return relief(statuses, shunned, self._metadata.member, prefers_own=not shuns_own)
 
