@@ -5,7 +5,7 @@ from collections import Counter
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -13,6 +13,7 @@ import trio
 from tests.unit.node.space_world import OPTIONS, World, space_world
 from tests.waiting import until
 from wormfs.client.content import shared_packs
+from wormfs.client.content.pack_builder import WrittenPack
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.client.user_filesystem import UserFileSystem
@@ -149,6 +150,39 @@ async def test_writers_of_many_kinds_that_fill_no_pack_seldom_wait_for_one(nurse
                 writers.start_soon(write, number % 8)
     assert counts.keys() == {None}
     assert counts[None] > 0.9 * 48 * 5 / 0.005
+
+
+async def test_a_short_pack_behind_a_slow_one_keeps_no_later_object_out(nursery, autojump_clock):
+    stored = await stored_in_waves(nursery, [(0, 31, 4096), (0, 16, 4096), (0.01, 4, 4096), (0.1, 16, 4096)])
+    assert stored == [0, 16, 0, 16]
+
+
+async def test_long_uploads_share_packs_although_short_ones_have_filled_none(nursery, autojump_clock):
+    stored = await stored_in_waves(nursery, [(0, 31, 4096), (0, 4, 4096), (0.1, 4, 4096), (0, 4, 70_000)])
+    assert stored == [0, 0, 0, 4]
+
+
+async def stored_in_waves(nursery, waves):
+    """How many uploads of each wave (pause before it, count, size) get into packs, on slow disks."""
+
+    async def write(kind, inode, contents):
+        await trio.sleep(0.2)
+        return WrittenPack(None, [0] * len(contents))
+
+    packs, packed = shared_packs.SharedPacks(Mock(write=write), nursery), [0] * len(waves)
+    find_kind = AsyncMock(return_value=pack_files.PackKind(1, 0, 2, 1 << 21, False, True))
+
+    async def commit(wave, place):
+        packed[wave] += place is not None
+        await trio.sleep(1)
+
+    async with trio.open_nursery() as uploads:
+        for wave, (pause_s, count, size_bytes) in enumerate(waves):
+            await trio.sleep(pause_s + 0.001)
+            for _ in range(count):
+                store = partial(packs.store, only_shared=True)
+                uploads.start_soon(store, bytes(size_bytes), 1, find_kind, partial(commit, wave))
+    return packed
 
 
 async def test_a_pack_that_no_object_takes_is_given_up(tmp_path, monkeypatch):

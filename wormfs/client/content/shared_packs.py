@@ -6,6 +6,7 @@ buffer, whose drain makes full packs.
 """
 
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -46,7 +47,7 @@ CROWD_BYTES = 2 * WORTH_BYTES
 ENOUGH_BYTES = 1 << 20
 """A pack of this length does not wait for the one before."""
 RARE_S = 1.0
-"""If the crowd has not filled a pack of one kind, small files of that kind do not wait for so long."""
+"""If a crowd has too few files of one kind for a pack, short files of that kind do not wait for so long."""
 PAUSE_S = 30.0
 """After a pack has failed, small files go into the metadata for so long."""
 _RARE_KINDS_MAX = 1024
@@ -91,6 +92,7 @@ class SharedPacks:
         self._expected: dict[int, float] = {}  # when uploads began, by inode; the oldest first
         self._arriving = 0  # files that are finding out their kind
         self._writing = 0
+        self._packing = Counter[PackKind]()  # files between joining a pack and their commit
         self._rare_until_s = LruDict[PackKind, float](_RARE_KINDS_MAX)
         self._crowded_until_s = self._paused_until_s = -inf
 
@@ -132,11 +134,11 @@ class SharedPacks:
         try:
             is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
             kind = await self._kind(find_kind) if is_crowded or is_long else None
-            # A pack without parity is less safe than the metadata.
-            may_pack = kind is not None and (is_long or (kind.has_parity and not self._is_rare(kind)))
-            batch = self._join(kind, data, inode, alone=alone) if kind and may_pack else None
-            if batch is None or not await self._pack(batch, commit, is_long=is_long):
-                await commit(None)
+            if kind is not None and (is_long or self._may_pack(kind, len(data))):
+                batch = self._join(kind, data, inode, alone=alone)
+                if await self._pack(kind, batch, commit, is_long=is_long):
+                    return
+            await commit(None)
         finally:
             self._count(-is_small, len(data))
 
@@ -148,8 +150,9 @@ class SharedPacks:
         self._small += added
         self._small_bytes += added * size_bytes
 
-    def _is_rare(self, kind: PackKind) -> bool:
-        return trio.current_time() < self._rare_until_s.get(kind, -inf)
+    def _may_pack(self, kind: PackKind, size_bytes: int) -> bool:
+        is_rare = size_bytes < WORTH_BYTES and trio.current_time() < self._rare_until_s.get(kind, -inf)
+        return kind.has_parity and not is_rare  # a pack without parity is less safe than the metadata
 
     async def _kind(self, find_kind: Callable[[], Awaitable[PackKind | None]]) -> PackKind | None:
         self._arriving += 1
@@ -160,10 +163,11 @@ class SharedPacks:
             self._changed.unpark_all()
 
     async def _pack(
-        self, batch: _Batch, commit: Callable[[PackPlace], Awaitable[None]], *, is_long: bool
+        self, kind: PackKind, batch: _Batch, commit: Callable[[PackPlace], Awaitable[None]], *, is_long: bool
     ) -> bool:
         """Wait for the pack of the batch's last file, and commit that file. False: it has no place."""
         position = len(batch.contents) - 1
+        self._packing[kind] += 1
         try:
             with trio.move_on_after(inf if is_long else PACK_WAIT_S):
                 await batch.is_written.wait()
@@ -185,6 +189,9 @@ class SharedPacks:
             if not batch.is_written.is_set():  # the caller may reuse its buffer for other files
                 batch.contents[position] = bytes(len(batch.contents[position]))
             batch.users -= 1
+            self._packing[kind] -= 1
+            if not self._packing[kind]:
+                del self._packing[kind]
             self._give_up_unused(batch)
 
     def _join(self, kind: PackKind, data: Buffer, inode: int, *, alone: bool) -> _Batch:
@@ -217,7 +224,7 @@ class SharedPacks:
                 batch.pack = await self._builder.write(kind, inode, batch.contents)
             elif self._small <= len(batch.contents):
                 self._crowded_until_s = -inf
-            else:
+            elif self._packing[kind] <= len(batch.contents):
                 self._rare_until_s.put(kind, trio.current_time() + RARE_S)
         except WormError as error:
             log.info("a pack cannot be written: %s", error.message)
