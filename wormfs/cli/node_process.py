@@ -109,6 +109,11 @@ def _check(config: NodeConfig) -> None:
     may_be_hosted = found.identity.kind is Kind.HOST if found else bool(config.join_token)
     if not may_be_hosted:
         config.check_advertised()
+    for folder in config.metadata.fast_folders:
+        if not os.path.isdir(folder):  # Path.is_dir raises without permission
+            # Only a warning: a file is often checked before the disks are mounted, or on another machine.
+            warning = f"metadata.fast_disks: {folder} is not a folder here: make it, or mount its disk"
+            print(f"wormfs-node: warning: {warning}", file=sys.stderr)
 
 
 def _replace_ca(config: NodeConfig) -> None:

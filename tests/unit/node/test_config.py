@@ -197,6 +197,14 @@ def test_check_reads_the_files_that_the_etcd_client_needs(
         assert shown.count("\n") == 1
 
 
+def test_check_warns_of_a_fast_disk_that_is_not_there(tmp_path, capsys):
+    file, missing = tmp_path / "node.yaml", tmp_path / "ssd"
+    file.write_text(f"disks: /srv/a\nmetadata: {{fast_disks: [{tmp_path}, {missing}]}}\n", encoding="utf-8")
+    assert cli.main(["--config", str(file), "--check"]) == 0
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith(f"wormfs-node: warning: metadata.fast_disks: {missing} is not a folder")
+
+
 def test_check_refuses_an_unknown_muted_alert_but_a_node_starts(tmp_path, capsys, caplog, monkeypatch):
     file, served = tmp_path / "node.yaml", []
     file.write_text("disks: /srv/a\nalerts: {mute: [SpaceLoww, BackupOld, Xyz]}\n", encoding="utf-8")
