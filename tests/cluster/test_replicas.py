@@ -193,7 +193,8 @@ def test_verify_names_the_replica_that_differs(cluster: ClusterFactory) -> None:
 
 
 @pytest.mark.unsampled
-def test_a_node_stands_still_at_an_event_of_a_newer_program(cluster: ClusterFactory) -> None:
+def test_a_node_stands_still_at_an_event_of_a_newer_program(cluster, request):
+    request.addfinalizer(lambda: use(None))
     three = cluster(nodes=3, policy="2+1", engine="etcd")
     older = next(node for node in (1, 2, 3) if node != three.master())
     three.stop(older)
