@@ -33,6 +33,7 @@ nodeSelector: {kubernetes.io/os: linux}
 # The nodes that may run the controller. Root there can read its Secret.
 controllerNodeSelector: {kubernetes.io/os: linux}
 # For all mounts of a node together. Request 128Mi, and 384Mi for each volume that is busy at the same time: this is for five.
+# Count 480Mi if the data disks spin.
 # Set no memory limit: reaching it would kill them all.
 mounterResources:
   requests: {cpu: 250m, memory: 2Gi}
