@@ -128,4 +128,5 @@ def test_one_server_resumes_after_a_kill_and_reports_what_it_cannot_deliver(shor
         with refused("NotImplemented"):
             subscribe(boto, BUCKET, rule("hook", prefix="new"))
         subscribe(boto, BUCKET)
-        assert "Traceback" not in s3.log()
+        _, traceback, rest = s3.log().partition("Traceback")
+        assert not traceback, rest[:4000]

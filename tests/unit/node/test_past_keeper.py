@@ -1,5 +1,7 @@
 """The history of changes is kept and searched by a process of its own, which other replicas can help."""
 
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +19,13 @@ from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.rpc.v1 import audit_pb2
 
 pytestmark = [pytest.mark.timeout(60), pytest.mark.process]
+
+
+@pytest.mark.parametrize("sent", [b"", b'{"fol'])
+def test_the_process_ends_quietly_if_its_node_dies_before_the_task_is_sent(sent):
+    command = [sys.executable, "-m", "wormfs.metadata.history"]
+    done = subprocess.run(command, input=sent, capture_output=True, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (1, b"", b"")
 
 
 async def test_segments_are_condensed_and_missing_parts_fetched(

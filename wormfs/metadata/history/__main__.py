@@ -20,8 +20,10 @@ def main() -> int:
     with suppress(OSError):  # users come first
         os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         os.nice(10)
+    if not (line := sys.stdin.readline()).endswith("\n"):  # the node was killed just after it started this
+        return 1
     try:
-        task = Task(**json.loads(sys.stdin.readline()))
+        task = Task(**json.loads(line))
         if task.idle:
             with suppress(OSError):
                 os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
