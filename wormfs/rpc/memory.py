@@ -2,10 +2,15 @@
 
 import ctypes
 import gc
+import threading
+import time
 
 _M_TRIM_THRESHOLD = -1
 _M_MMAP_THRESHOLD = -3
 _THRESHOLD_BYTES = 32 << 20  # glibc's HEAP_MAX / 2: the largest that mallopt takes on 64 bits
+FULL_PAUSE_S = 60.0
+_FULL_REST_FACTOR = 1000
+"""A full collection stops the process. With a large heap it waits so many times as long as it took."""
 
 
 def raise_mmap_threshold(threshold_bytes: int = _THRESHOLD_BYTES) -> bool:
@@ -33,3 +38,14 @@ def collect_rarely() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(20_000, 20, 50)
+    threading.Thread(target=_collect_old, name="collector", daemon=True).start()
+
+
+def _collect_old() -> None:
+    """Python's thresholds count objects, not bytes: closed clients would keep their buffers for hours."""
+    took_s = 0.0
+    while True:
+        time.sleep(max(FULL_PAUSE_S, _FULL_REST_FACTOR * took_s))
+        began_s = time.thread_time()
+        gc.collect()
+        took_s = time.thread_time() - began_s
