@@ -112,8 +112,11 @@ def _check(config: NodeConfig) -> None:
     for folder in config.metadata.fast_folders:
         if not os.path.isdir(folder):  # Path.is_dir raises without permission
             # Only a warning: a file is often checked before the disks are mounted, or on another machine.
-            warning = f"metadata.fast_disks: {folder} is not a folder here: make it, or mount its disk"
-            print(f"wormfs-node: warning: {warning}", file=sys.stderr)
+            print(
+                f"wormfs-node: warning: metadata.fast_disks: {folder} is not a folder that the node can "
+                "reach: make it, mount its disk, or check the permissions above it",
+                file=sys.stderr,
+            )
 
 
 def _replace_ca(config: NodeConfig) -> None:
