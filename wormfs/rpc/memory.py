@@ -42,7 +42,7 @@ def collect_rarely() -> None:
 
 
 def _collect_old() -> None:
-    """Python's thresholds count objects, not bytes: closed clients would keep their buffers for hours."""
+    """Python's thresholds count objects, not bytes: the buffers of closed clients would pile up."""
     took_s = 0.0
     while True:
         time.sleep(max(FULL_PAUSE_S, _FULL_REST_FACTOR * took_s))
