@@ -3,6 +3,7 @@
 import json
 import socket
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -26,7 +27,7 @@ def _note(trail: FileTrail, *numbers: int) -> None:
 def _trail(folder: Path, address: str) -> FileTrail:
     sender = Sender(folder, address, "server 1", retry_s=0.05)
     trio.run(until, (folder / "sent").exists, "the sender begins with what comes now")
-    return FileTrail(folder, "server 1", keep_bytes=1 << 20, sender=sender)
+    return FileTrail(folder, "server 1", keep_bytes=1 << 30, sender=sender)
 
 
 @pytest.fixture
@@ -97,8 +98,14 @@ def test_a_receiver_that_reads_nothing_delays_nobody(tmp_path, server, monkeypat
     trail = _trail(tmp_path, f"127.0.0.1:{server.getsockname()[1]}")
     _note(trail, 0)
     connection, _ = server.accept()
-    for _ in range(9_000):
-        trail.note(Record(NOW_NS, RecordKind.ADMIN, "client/laptop", "x" * 900))
-    trio.run(until, lambda: sum(b"x" * 900 in line for line in lines(tmp_path)) == 9_000, "all are written")
-    trail.close()
-    connection.close()
+    server.close()  # the sender cannot connect again, so its thread ends with the trail
+    filler = "x" * 900
+
+    def written() -> int:
+        return sum(filler.encode() in line for line in lines(tmp_path))
+
+    with closing(trail), connection:
+        for count in (3_000, 6_000, 9_000):  # far more than the sockets' buffers hold
+            for _ in range(3_000):
+                trail.note(Record(NOW_NS, RecordKind.ADMIN, "client/laptop", filler))
+            trio.run(until, lambda count=count: written() == count, f"{count} records are written")
