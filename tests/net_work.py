@@ -12,6 +12,7 @@ from pathlib import Path
 from types import TracebackType
 
 from tests import history_client
+from tests.harness import wait_until
 from tests.history import OK, UNKNOWN, Found, Operation, violations
 from tests.history_client import write_synced
 
@@ -40,7 +41,22 @@ class RecordedWork:
             self._clients[name] = subprocess.Popen(
                 [sys.executable, history_client.__file__, folder, name, self._file(name), self._stop, *others]
             )
+        # Until all have begun, the first mount may hold the folder alone. If it is cut off then, it answers
+        # by itself, and these changes are lost if they conflict with the other mount's.
+        try:
+            wait_until(lambda: all(map(self._has_begun, names)), "every client works")
+        except AssertionError:
+            self._kill_clients()
+            raise
         return self
+
+    def _has_begun(self, name: str) -> bool:
+        return self._file(name).exists() and self._file(name).stat().st_size > 0
+
+    def _kill_clients(self) -> None:
+        for process in self._clients.values():
+            process.kill()
+            process.wait(_END_S)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -50,9 +66,7 @@ class RecordedWork:
             for name, process in self._clients.items():
                 assert process.wait(_END_S) == 0, f"client {name} failed"
         finally:
-            for process in self._clients.values():
-                process.kill()
-                process.wait(_END_S)
+            self._kill_clients()
         for name in self._clients:
             for line in self._file(name).read_text(encoding="utf-8").splitlines():
                 *fields, problem = json.loads(line)
