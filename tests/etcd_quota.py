@@ -60,6 +60,11 @@ class OtherProgram:
 
         return self._run(work)
 
+    def stored_bytes(self) -> int:
+        """What its values take."""
+        found = self._run(lambda client: client.range(_PREFIX, prefix_end(_PREFIX), keys_only=True))
+        return len(found.kvs) * len(_VALUE)
+
     def remove_all(self) -> None:
         """Delete its keys. It neither compacts nor defragments, and leaves the alarm raised."""
         self._run(lambda client: client.delete_range(_PREFIX, prefix_end(_PREFIX), timeout_s=60))

@@ -56,6 +56,12 @@ def alerts(cluster):
     return {each["alert"] for each in json.loads(done.stdout)["problems"]} if done.stdout else {"NoMaster"}
 
 
+def equal_replicas(cluster):
+    """`verify` leaves out the replicas that do not follow the master yet."""
+    done = run("metadata", "verify", "--json", "--cluster", cluster.addresses)
+    return len(json.loads(done.stdout)["replicas"]) if done.returncode == 0 else 0
+
+
 def had_alarm(cluster):
     return any(b"NOSPACE" in log.read_bytes() for log in cluster.folder.glob("node-*/etcd/etcd.log"))
 
@@ -143,8 +149,7 @@ def shared(cluster, tmp_path):
     (tmp_path / "etcd").mkdir()
     with EtcdMembers(tmp_path / "etcd", 3, arguments=(f"--quota-backend-bytes={QUOTA_BYTES}",)) as members:
         made = cluster(nodes=3, policy="2+1", engine="etcd")
-        verify = ("metadata", "verify", "--cluster", made.addresses)
-        wait_until(lambda: run(*verify).returncode == 0, "node 1 has a replica, even if it is not the master")
+        wait_until(lambda: equal_replicas(made) == len(NODES), "node 1 has all entries, even as a follower")
         with stopped(made):
             for node in NODES:
                 file = made.folder / f"node-{node}" / "node.yaml"
@@ -165,17 +170,16 @@ def test_an_alert_comes_first_then_enospc_and_all_else_goes_on(shared):
     assert [write(mount / name) for name in ("kept", "removed")] == [0, 0]
     cluster.wormfs("snapshot create", "monday")
 
-    def fill_to(share):  # by etcd's own figure: the master measures only every 2 s
-        while max(each.db_size_in_use_bytes for each in other.status()) < share * QUOTA_BYTES:
+    def fill_to(share):  # by the values: etcd's own figure counts pages that its next commit frees
+        while other.stored_bytes() < share * QUOTA_BYTES:
             assert other.store(400_000)
 
-    fill_to(0.6)
+    fill_to(0.56)
     wait_until(lambda: "EtcdSpaceLow" in alerts(cluster), "the alert comes")
     assert write(mount / "early") == 0
-    fill_to(0.77)
+    fill_to(0.76)
     wait_until(lambda: "CannotWrite" in alerts(cluster), "the status says that writers are stopped")
     wait_until(lambda: write(mount / "late") == errno.ENOSPC, "writers get ENOSPC")
-    assert other.store(1 << 20)  # a new master measures anew: stay clear of the threshold
     with stopped(cluster):
         pass
     mount = cluster.mount()
