@@ -203,9 +203,12 @@ class Nodes:
         node = request.node
         if request.cluster_id:
             self.check_cluster(request.cluster_id, f"node {node.name}")
-        restored_sequence = self._machine.cluster.restored.sequence
         forgotten = check_registration(
-            request, self._make_map(), restored_sequence=restored_sequence, is_master=own
+            request,
+            self._make_map(),
+            restored_sequence=self._machine.cluster.restored.sequence,
+            is_master=own,
+            next_disk=self._machine.cluster.next_disk,
         )
         number = self._machine.cluster.register_node(node)
         answer = cluster_pb2.RegisterNodeReply(cluster_id=self._machine.cluster.id, node=number)

@@ -6,13 +6,18 @@ from wormfs.rpc.v1 import cluster_pb2 as pb
 
 
 def check_registration(
-    request: pb.RegisterNodeRequest, known: pb.ClusterMap, *, restored_sequence: int, is_master: bool
+    request: pb.RegisterNodeRequest,
+    known: pb.ClusterMap,
+    *,
+    restored_sequence: int,
+    is_master: bool,
+    next_disk: int = 0,
 ) -> dict[str, str]:
     """By uuid, the disks that the cluster does not know any more, and why. The node joins without them.
 
     `restored_sequence`: the last event of the backup that the metadata came from, or 0. `is_master`: the node
-    is the master itself. Raises InvalidError; UnavailableError while a node with this name or these disks is
-    online.
+    is the master itself. `next_disk`: the lowest number that no disk has had, or 0. Raises InvalidError;
+    UnavailableError while a node with this name or these disks is online.
     """
     who = f"node {request.node.name}"
     if not request.node.name or not request.node.addresses or not request.disks:
@@ -22,7 +27,7 @@ def check_registration(
         raise InvalidError(f"{who}: every disk has a uuid of its own; one folder was copied from another")
     known_uuids = {disk.uuid for disk in known.disks}
     forgotten = {
-        disk.uuid: _why_unknown(disk, restored_sequence)
+        disk.uuid: _why_unknown(disk, known, restored_sequence, next_disk)
         for disk in request.disks
         if disk.number and disk.uuid not in known_uuids
     }
@@ -35,13 +40,19 @@ def check_registration(
     return forgotten
 
 
-def _why_unknown(disk: pb.DiskInfo, restored_sequence: int) -> str:
+def _why_unknown(disk: pb.DiskInfo, known: pb.ClusterMap, restored_sequence: int, next_disk: int) -> str:
     """Why a disk is refused that has a number unknown to the master, and what to do."""
+    keep = "take it out of the configuration, and keep it as long as its chunks may be wanted"
     if restored_sequence:
         return (
             f"{disk.path} was disk {disk.number}, which is not in the backup that the metadata was "
-            f"restored from (event {restored_sequence}): it was added later, or forgotten; take it out of "
-            "the configuration, and keep it as long as its chunks may be wanted"
+            f"restored from (event {restored_sequence}): it was added later, or forgotten; {keep}"
+        )
+    # Numbers are given out once, so this metadata has never known the disk.
+    if 0 < next_disk <= disk.number or any(each.number == disk.number for each in known.disks):
+        return (
+            f"{disk.path} was disk {disk.number}, but the metadata is older: it may come from a replica "
+            f"that was behind; {keep}"
         )
     return (
         f"{disk.path} was disk {disk.number} and has been forgotten; nothing on it is needed: empty the "

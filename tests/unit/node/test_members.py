@@ -75,8 +75,20 @@ def lost_disk(number: int) -> cluster_pb2.RegisterNodeRequest:
 
 
 def test_a_disk_that_was_forgotten_may_be_emptied(nodes: Nodes) -> None:
-    with pytest.raises(InvalidError, match=r"/u9 was disk 9 and has been forgotten; .* empty the folder"):
-        nodes.register(lost_disk(9))
+    beat(nodes, join(nodes, "a", ["u1", "u9"]), 2, online=False)
+    nodes.forget_disk(2)
+    with pytest.raises(InvalidError, match=r"/u9 was disk 2 and has been forgotten; .* empty the folder"):
+        nodes.register(lost_disk(2))
+
+
+@pytest.mark.parametrize("number", [1, 2], ids=["its number was given out again", "not yet"])
+def test_a_disk_that_is_newer_than_the_metadata_is_to_be_kept(nodes: Nodes, number: int) -> None:
+    """`metadata migrate` may have been run on a replica that was behind."""
+    join(nodes, "a", ["u1"])
+    with pytest.raises(InvalidError, match=f"/u9 was disk {number}, but the metadata is older") as caught:
+        nodes.register(lost_disk(number))
+    assert "keep it as long as its chunks may be wanted" in caught.value.message
+    assert "empty" not in caught.value.message
 
 
 async def test_a_disk_added_since_the_backup_is_to_be_kept(

@@ -73,6 +73,11 @@ class ClusterRegistry:
         """The backup that the metadata came back from last."""
         return self._keeper.identity.head.restored
 
+    @property
+    def next_disk(self) -> int:
+        """The number that the next new disk gets."""
+        return self._keeper.state.cluster.next_disk
+
     def form(self, cluster_id: str, name: str, policy: Policy, *, enforced: bool = False) -> None:
         """Give the cluster its identity, its root directory and all features. ExistsError when it has one.
 
@@ -146,7 +151,7 @@ class ClusterRegistry:
         """Register a disk of a node, known by its uuid; returns its number."""
         known = {row.uuid: row for row in self._read(lambda state: state.cluster.disks())}
         before = known.get(disk.uuid)
-        number = before.number if before else self._keeper.state.cluster.next_disk
+        number = before.number if before else self.next_disk
         row = DiskRecord(number, disk.uuid, disk.node, disk.path)
         if before != row:
             self._change(lambda _: Decision((ev.DiskRegistered(*row),)))
