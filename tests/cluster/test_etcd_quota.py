@@ -149,7 +149,7 @@ def shared(cluster, tmp_path):
     (tmp_path / "etcd").mkdir()
     with EtcdMembers(tmp_path / "etcd", 3, arguments=(f"--quota-backend-bytes={QUOTA_BYTES}",)) as members:
         made = cluster(nodes=3, policy="2+1", engine="etcd")
-        wait_until(lambda: equal_replicas(made) == len(NODES), "node 1 has all entries, even as a follower")
+        wait_until(lambda: equal_replicas(made) == len(NODES), "all replicas are equal, node 1's too")
         with stopped(made):
             for node in NODES:
                 file = made.folder / f"node-{node}" / "node.yaml"

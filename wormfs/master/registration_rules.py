@@ -48,11 +48,11 @@ def _why_unknown(disk: pb.DiskInfo, known: pb.ClusterMap, restored_sequence: int
             f"{disk.path} was disk {disk.number}, which is not in the backup that the metadata was "
             f"restored from (event {restored_sequence}): it was added later, or forgotten; {keep}"
         )
-    # Numbers are given out once, so this metadata has never known the disk.
+    # One log never reuses a number, so a forgotten disk's is below `next_disk`, and no other disk has it.
     if 0 < next_disk <= disk.number or any(each.number == disk.number for each in known.disks):
         return (
-            f"{disk.path} was disk {disk.number}, but the metadata is older: it may come from a replica "
-            f"that was behind; {keep}"
+            f"{disk.path} was disk {disk.number}, which this metadata has never known (it was added after "
+            f"the last entry of a migrated replica); {keep}"
         )
     return (
         f"{disk.path} was disk {disk.number} and has been forgotten; nothing on it is needed: empty the "

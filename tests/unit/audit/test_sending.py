@@ -109,3 +109,4 @@ def test_a_receiver_that_reads_nothing_delays_nobody(tmp_path, server, monkeypat
             for _ in range(3_000):
                 trail.note(Record(NOW_NS, RecordKind.ADMIN, "client/laptop", filler))
             trio.run(until, lambda count=count: written() == count, f"{count} records are written")
+        trail.close()  # nor does this wait for the receiver

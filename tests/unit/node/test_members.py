@@ -85,7 +85,7 @@ def test_a_disk_that_was_forgotten_may_be_emptied(nodes: Nodes) -> None:
 def test_a_disk_that_is_newer_than_the_metadata_is_to_be_kept(nodes: Nodes, number: int) -> None:
     """`metadata migrate` may have been run on a replica that was behind."""
     join(nodes, "a", ["u1"])
-    with pytest.raises(InvalidError, match=f"/u9 was disk {number}, but the metadata is older") as caught:
+    with pytest.raises(InvalidError, match=f"/u9 was disk {number}, which .* has never known") as caught:
         nodes.register(lost_disk(number))
     assert "keep it as long as its chunks may be wanted" in caught.value.message
     assert "empty" not in caught.value.message
