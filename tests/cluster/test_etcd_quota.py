@@ -109,7 +109,7 @@ def test_a_cluster_starts_although_its_own_log_is_longer_than_the_quota(managed,
     assert had_alarm(three)
     assert [number for number in range(200) if (mount / str(number)).read_bytes() != DATA] == []
     wait_until(lambda: write(mount / "new") == 0, "a file is written", 60)
-    wait_until(lambda: run("metadata", "verify", "--cluster", three.addresses).returncode == 0, "equal", 60)
+    wait_until(lambda: equal_replicas(three) == len(NODES), "all replicas are equal", 60)
     assert all(map(three.running, NODES))
 
 
