@@ -72,7 +72,7 @@ GROUPS = (
             "pack": ("dedup", "move small files out of the metadata, into stripes that they share"),
             "dedup": ("dedup", "store equal stripes only once"),
             "disk": ("disk", "show the health of disks; drain, replace and forget disks"),
-            "node": ("jobs", "drain a node before it is removed; wait until a node is ready"),
+            "node": ("node_actions", "drain a node before it is removed; wait until a node is ready"),
             "upgrade": ("upgrade", "enable the features of a new release, once all nodes run it"),
             "members": ("members", "list, add, remove and recover etcd's members"),
             "hosts": ("hosts", "show whether hosted nodes keep their chunks, and their reputation"),

@@ -1,4 +1,4 @@
-"""`wormfs rebalance`, `scrub` and `node drain`, and what all commands that start jobs share."""
+"""`wormfs rebalance` and `scrub`, and what all commands that start jobs share."""
 
 import argparse
 import os
@@ -7,9 +7,8 @@ import time
 
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.job_text import job_name, job_text
-from wormfs.cli.node_ready import add_ready_parser
 from wormfs.cli.output import print_json
-from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.client.calls import Target, call_master
@@ -26,7 +25,7 @@ MASTER_S = 60.0
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `rebalance`, `scrub` and `node`."""
+    """Add `rebalance` and `scrub`."""
     rebalance = command(
         subparsers,
         "rebalance",
@@ -49,17 +48,6 @@ def add_parsers(subparsers: Subparsers) -> None:
     scrub.add_argument("--deep", action="store_true", help="read every byte, not only headers")
     scrub.add_argument("--parity", action="store_true", help="read every byte, and check the parity")
     add_job_options(scrub)
-    actions = command_with_actions(subparsers, "node")
-    drain = command(
-        actions,
-        "drain",
-        _drain,
-        "move everything off a node's disks, so that the node can be removed",
-        examples=["wormfs node drain server-3 --watch", "wormfs node drain server-3 --cancel"],
-    )
-    drain.add_argument("node", metavar="NAME", help="as `wormfs status` shows it")
-    add_job_options(drain)
-    add_ready_parser(actions)
 
 
 def add_job_options(parser: argparse.ArgumentParser) -> None:
@@ -84,11 +72,6 @@ def _scrub(arguments: argparse.Namespace) -> int:
     deep = arguments.deep and not arguments.parity
     request = cluster_pb2.StartJobRequest(kind=kind, path=os.fsencode(path), deep=deep)
     return run_job(target, arguments, request)
-
-
-def _drain(arguments: argparse.Namespace) -> int:
-    request = cluster_pb2.StartJobRequest(kind=job_pb2.JOB_KIND_DRAIN, node=arguments.node)
-    return run_job(target_of(arguments), arguments, request)
 
 
 def run_job(target: Target, arguments: argparse.Namespace, request: cluster_pb2.StartJobRequest) -> int:

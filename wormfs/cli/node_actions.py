@@ -1,0 +1,33 @@
+"""`wormfs node`: the list of its actions, and `node drain`. (node.py has the options of `wormfs-node`.)"""
+
+import argparse
+
+from wormfs.cli.connection import target_of
+from wormfs.cli.jobs import add_job_options, run_job
+from wormfs.cli.node_ready import add_ready_parser
+from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.rpc.v1 import cluster_pb2, job_pb2
+
+
+def add_parsers(subparsers: Subparsers) -> None:
+    """Add `node`, with one line for each action."""
+    actions = command_with_actions(subparsers, "node")
+    _add_drain_parser(actions)
+    add_ready_parser(actions)
+
+
+def _add_drain_parser(actions: Subparsers) -> None:
+    drain = command(
+        actions,
+        "drain",
+        _drain,
+        "move everything off a node's disks, so that the node can be removed",
+        examples=["wormfs node drain server-3 --watch", "wormfs node drain server-3 --cancel"],
+    )
+    drain.add_argument("node", metavar="NAME", help="as `wormfs status` shows it")
+    add_job_options(drain)
+
+
+def _drain(arguments: argparse.Namespace) -> int:
+    request = cluster_pb2.StartJobRequest(kind=job_pb2.JOB_KIND_DRAIN, node=arguments.node)
+    return run_job(target_of(arguments), arguments, request)
