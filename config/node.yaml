@@ -49,6 +49,9 @@ listen: 127.0.0.1:7400
 # Read when the first node forms the cluster.
 cluster:
   name: wormfs
+  # How long deleted files stay in the trash, up to 365 days; 0: there is no trash. `wormfs init` writes 24h.
+  # `wormfs trash set` changes it later, not this file.
+  trash: 0
 
 # How file data is spread: stripes of k data and m parity chunks on k+m different disks, any m of
 # which may be lost. Read when the cluster is formed; the gRPC call Cluster.SetPolicy changes it later,

@@ -85,3 +85,6 @@ ALLOCATE_MAX = 64
 ROOT_INODE = 1
 NEW_FILE_RESERVATION_BYTES = INLINE_MAX_BYTES
 """The credit of a file that a delegated operation makes below a quota."""
+
+TRASH_KEEP_MAX_S = 365 * 86400
+"""The longest time for which the trash keeps a deleted file."""

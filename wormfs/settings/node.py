@@ -17,6 +17,7 @@ from wormfs.core.limits import (
     INLINE_BUFFER_DEFAULT_BYTES,
     STRIPE_SIZE_MAX_BYTES,
     STRIPE_WIDTH_MAX,
+    TRASH_KEEP_MAX_S,
 )
 from wormfs.core.proxies import Network
 from wormfs.core.types import Codec, Policy
@@ -71,6 +72,7 @@ class ClusterConfig:
     """`cluster:`, read when the first node forms the cluster."""
 
     name: str = setting(FULL_TEXT, default="wormfs")
+    trash_s: float = setting(duration(0, TRASH_KEEP_MAX_S), default=0.0)
 
 
 @dataclass(frozen=True, slots=True)
