@@ -8,11 +8,22 @@
 # The node's name in the cluster, for people. Unique. Default: the host's name.
 name: node-1
 
+# The rack or room of this server. With three zones, the cluster survives the loss of a whole one.
+# zone: rack-1
+
+# Nodes that name the same server fail together, such as virtual machines on one host. Nodes on one kernel
+# are found without it, unless the whole cluster runs there.
+# server: host-1
+
 # The storage directories, one for each physical disk: a disk is the unit of failure.
 # They must be empty, or disks of this cluster. New ones may be added at any time. A disk that is not
 # mounted when the node starts is used as soon as it is mounted.
 disks:
   - /srv/wormfs/disk-1
+
+# A disk has the class ssd if the kernel says that it does not rotate, else hdd. This names other classes, for a
+# disk or for all disks below a folder.
+# disk_classes: [/srv/wormfs/disk-1=nvme]
 
 # true: only a mount point can become a new disk. So when a disk is not mounted at boot, the node does not
 # write into the empty folder instead. false: plain folders work, too, to try WormFS or for one big file system.

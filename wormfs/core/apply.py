@@ -135,6 +135,16 @@ def _disk_registered(state: State, event: ev.DiskRegistered, _at: At) -> None:
     state.cluster.put_disk(DiskRecord(event.number, event.uuid, event.node, event.path))
 
 
+@_applies(ev.NodeLabelled)
+def _node_labelled(state: State, event: ev.NodeLabelled, _at: At) -> None:
+    state.cluster.label_node(event.number, event.zone, event.server, event.machine)
+
+
+@_applies(ev.DiskLabelled)
+def _disk_labelled(state: State, event: ev.DiskLabelled, _at: At) -> None:
+    state.cluster.label_disk(event.number, event.disk_class)
+
+
 @_applies(ev.SessionOpened)
 def _session_opened(state: State, event: ev.SessionOpened, _at: At) -> None:
     if state.sessions.has(event.session_id):

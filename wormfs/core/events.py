@@ -109,6 +109,24 @@ class DiskRegistered(Independent):
 
 
 @dataclass(frozen=True, slots=True)
+class NodeLabelled(Independent):
+    """A node is in another zone, or on another server: see placement/topology.py."""
+
+    number: int
+    zone: str
+    server: str
+    machine: int
+
+
+@dataclass(frozen=True, slots=True)
+class DiskLabelled(Independent):
+    """A disk has another class."""
+
+    number: int
+    disk_class: str
+
+
+@dataclass(frozen=True, slots=True)
 class SessionOpened(Independent):
     """A session began. Of a session that lives: its client has this identity now, and had none before."""
 

@@ -73,6 +73,7 @@ class Feature(StrEnum):
     INHERITED_KEYS = "inherited-keys", (0, 6), Needs.FINALIZE, "new shares for the files of encrypted ones"
     S3_RIGHTS = "s3-rights", (0, 6), Needs.FINALIZE, "rights to buckets, key policies and imported keys"
     NOTIFICATIONS = "notifications", (0, 6), Needs.FINALIZE, "bucket notifications"
+    TOPOLOGY = "topology", (0, 6), Needs.FINALIZE, "zones and disk classes"
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
     RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
     STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"

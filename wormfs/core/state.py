@@ -623,6 +623,12 @@ class ClusterTable(ClusterView, Protocol):
     def put_node(self, node: NodeRecord) -> None:
         """Make or replace."""
 
+    def label_node(self, node: int, zone: str, server: str, machine: int) -> None:
+        """Set what placement/topology.py needs to know of a node."""
+
+    def label_disk(self, disk: int, disk_class: str) -> None:
+        """Set a disk's class."""
+
     def delete_node(self, node: int) -> None:
         """Remove a node's row."""
 

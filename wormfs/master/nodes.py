@@ -23,6 +23,7 @@ from wormfs.core.placement.new_stripes import DiskView, avoiding_slow, writable
 from wormfs.core.placement.slow_disks import BUSY_LOAD, is_slow
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
+from wormfs.master.labels import check_labels, has_new_labels, log_labels
 from wormfs.master.registration_rules import check_registration
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import policy_message
@@ -203,6 +204,7 @@ class Nodes:
         node = request.node
         if request.cluster_id:
             self.check_cluster(request.cluster_id, f"node {node.name}")
+        check_labels(request)
         forgotten = check_registration(
             request,
             self._make_map(),
@@ -223,6 +225,7 @@ class Nodes:
             answer.disks.append(named)
         self._learn_nodes()
         self._hear(number, answer.disks, node.version, request.features, node.load)
+        log_labels(self._machine, node, answer, self.is_up)
         self._miss(number, {disk.number for disk in answer.disks})
         self.touch(by_host=bool(owner_of(node.name)))
         log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
@@ -285,7 +288,7 @@ class Nodes:
         version = request.version or life.version  # older programs do not send it
         if self._hear(request.node, request.disks, version, request.features, request.load):
             self.touch(by_host=self._is_hosted(request.node))
-        return True
+        return not has_new_labels(self._machine, request)
 
     def _hear(
         self,

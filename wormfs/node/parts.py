@@ -160,6 +160,8 @@ def node_info(config: NodeConfig, disks: Sequence[Disk]) -> cluster_pb2.NodeInfo
         addresses=_advertised(config),
         grpc_address=config.grpc_advertise or config.grpc_listen,
         version=package_version(),
+        zone=config.zone,
+        server=config.server,
         machine_id=machine_id(config.unix_socket and config.unix_socket.absolute()),
     )
 

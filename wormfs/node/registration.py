@@ -89,6 +89,7 @@ def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
         slow=disk.is_slow or disk.holds_up_metadata(),
         slowness=disk.slowness,
         spins=disk.spins,
+        disk_class=disk.disk_class,
         file_system=f"{kernel_id()}:{status.device}" if kernel_id() else "",
     )
 
@@ -113,6 +114,8 @@ def heartbeat_message(
         features=list(Feature),
         s3=s3,
         metadata_place=place,
+        zone=own.zone,
+        server=own.server,
     )
     if access is not None:
         request.knows_identities = True

@@ -12,7 +12,18 @@ from math import inf
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
-from wormfs.settings.kinds import ADDRESS, BOOLEAN, PATH, TEXT, duration, integer, list_of, optional, size
+from wormfs.settings.kinds import (
+    ADDRESS,
+    BOOLEAN,
+    LABEL,
+    PATH,
+    TEXT,
+    duration,
+    integer,
+    list_of,
+    optional,
+    size,
+)
 from wormfs.settings.loader import Override, load, section, setting
 from wormfs.settings.metrics import MetricsConfig
 
@@ -82,6 +93,8 @@ class ClientOptions:
     """Whole packs, while programs read many of their files."""
     hard: bool = setting(BOOLEAN, default=False)
     """A mount's calls wait for the cluster without limit, instead of `deadline_s` and `no_master_s`."""
+    zone: str = setting(optional(LABEL), default="")
+    """Reads prefer copies in this zone. Empty: the zone of a node on this machine, if there is one."""
 
     @property
     def patience_s(self) -> float:

@@ -14,6 +14,7 @@ from typing import Any
 
 from wormfs.core.values.addresses import NODE_PORT, complete_address, split_address
 from wormfs.core.values.amounts import parse_duration_s, parse_policy, parse_rate_bytes, parse_size_bytes
+from wormfs.core.values.labels import parse_label
 from wormfs.core.values.lists import expand_braces, split_commas
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -133,6 +134,7 @@ FULL_TEXT = ValueKind("text that is not empty", _full_text)
 BOOLEAN = ValueKind("true or false", _boolean)
 PATH = ValueKind("a path", _path)
 ADDRESS = address(NODE_PORT)
+LABEL = ValueKind("a name such as rack-1", parse_label)
 POLICY = ValueKind("K+M, such as 4+2", parse_policy)
 
 
@@ -223,5 +225,13 @@ def list_of(kind: ValueKind, split: Callable[[str], list[str]] = split_commas) -
     return ValueKind(f"a list of {kind.expected}", parse, many=True)
 
 
+def _folder_class(value: object) -> tuple[Path, str]:
+    folder, equals, name = _text(value).rpartition("=")
+    if not equals or not _path(folder).is_absolute():
+        raise ValueError
+    return _path(folder), parse_label(name)
+
+
 FOLDERS = list_of(PATH, _folders)
+FOLDER_CLASSES = list_of(ValueKind("FOLDER=CLASS, such as /srv/wormfs/disk-1=ssd", _folder_class), _folders)
 LOG_LEVEL = choice(*LOG_LEVELS, aliases={"warn": "warning", "err": "error"})

@@ -34,8 +34,10 @@ from wormfs.settings.hosting import HostingConfig
 from wormfs.settings.kinds import (
     ADDRESS,
     BOOLEAN,
+    FOLDER_CLASSES,
     FOLDERS,
     FULL_TEXT,
+    LABEL,
     LOG_LEVEL,
     PATH,
     POLICY,
@@ -340,6 +342,9 @@ class NodeConfig:
     pack_inline_after_s: float = setting(duration(0, 3650 * 86400), default=300.0)
     inline_buffer_bytes: int = setting(size(1 << 20, 1 << 40), default=INLINE_BUFFER_DEFAULT_BYTES)
     link_threads: int = setting(integer(0, 256), default=_LINK_THREADS)
+    zone: str = setting(optional(LABEL), default="")
+    server: str = setting(optional(LABEL), default="")
+    disk_classes: tuple[tuple[Path, str], ...] = setting(FOLDER_CLASSES, default=())
 
     def __post_init__(self) -> None:
         if not self.name:
@@ -439,6 +444,11 @@ class NodeConfig:
             own = self.advertise or self.listen
             host = socket.gethostname() if is_loopback(own) else own.rpartition(":")[0]
         return f"{'https' if self.s3.uses_tls else 'http'}://{host}:{port}"
+
+    def class_of(self, disk: Path) -> str:
+        """The class that `disk_classes` names for a disk, or for the nearest folder above it; else empty."""
+        named = dict(self.disk_classes)
+        return next((named[each] for each in (disk, *disk.parents) if each in named), "")
 
     def stream_addresses(self) -> list[str]:
         """Where the stream server listens."""

@@ -105,6 +105,8 @@ class Disk:
         self.lapses = 0  # how often it went offline or a sync failed: unflushed chunks may be lost
         self.layout = layout.Layout.BY_FILE  # of new chunks
         self.spins = False  # seeks are slow here
+        self.named_class = ""  # from the node's setting `disk_classes`
+        self._drive_kind = ""
         self.probes_s: deque[float] = deque(maxlen=8)  # how long test writes took; the node takes them out
         self.reads, self.writes = IoMeter(), IoMeter()
         self.slowness = 0.0  # speed_watch.py sets this and the next
@@ -389,6 +391,11 @@ class Disk:
         self.node = identity["node"]
         self.number = identity["number"]
 
+    @property
+    def disk_class(self) -> str:
+        """The class that its node names, or else "ssd" if the kernel says so, or else "hdd"."""
+        return self.named_class or self._drive_kind or "hdd"
+
     def _prepare(self) -> None:
         os.makedirs(self.chunks_path, mode=0o700, exist_ok=True)
         os.makedirs(self.temporary_path, mode=0o700, exist_ok=True)
@@ -398,6 +405,7 @@ class Disk:
             with suppress(FileNotFoundError):  # a write that hung may be ending just now
                 os.unlink(f"{self.temporary_path}/{name}")
         drive = block_devices.drive_of(self.path)
+        self._drive_kind = drive.kind
         self.spins = drive.kind == "hdd" and not drive.device.startswith("/dev/vd")  # virtio always says so
         try:
             self._probe()  # a disk that cannot be written is not opened, unless it is only full

@@ -14,6 +14,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import DiskRecord, NodeRecord, Restored
 from wormfs.core.namespace.changes import directory, existing_inode
 from wormfs.core.placement.policies import decide_set_policy, file_policy
+from wormfs.core.placement.topology import Topology
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.metadata.keeper import StateKeeper
@@ -30,6 +31,7 @@ class ClusterRegistry:
         self._change = sequencer.change
         self._nodes: list[NodeRecord] = []  # as they were read last
         self._disks: list[DiskRecord] = []
+        self._topology = Topology()
 
     @property
     def id(self) -> str:
@@ -104,6 +106,12 @@ class ClusterRegistry:
         """
         self._change(lambda state: decide_set_policy(state, directory(state, inode), policy))
 
+    def topology(self) -> Topology:
+        """Zones, servers and classes. While there is no state: as they were read last."""
+        with suppress(UnavailableError):
+            self._topology = self._read(lambda state: state.cluster.topology())
+        return self._topology
+
     def nodes(self) -> list[cluster_pb2.NodeInfo]:
         """Every node as it registered, by number; the caller knows which of them are online.
 
@@ -111,6 +119,7 @@ class ClusterRegistry:
         """
         with suppress(UnavailableError):
             self._nodes = self._read(lambda state: state.cluster.nodes())
+        labels = self.topology().node
         return [
             cluster_pb2.NodeInfo(
                 number=row.number,
@@ -119,6 +128,9 @@ class ClusterRegistry:
                 grpc_address=row.grpc_address,
                 machine_id=row.machine_id,
                 owner=owner_of(row.name),
+                zone=labels(row.number).zone,
+                server=labels(row.number).server,
+                machine=labels(row.number).machine,
             )
             for row in self._nodes
         ]
@@ -127,8 +139,15 @@ class ClusterRegistry:
         """Every disk as it registered, by number. While there is no state: as they were read last."""
         with suppress(UnavailableError):
             self._disks = self._read(lambda state: state.cluster.disks())
+        classes = {disk: place.disk_class for disk, place in self.topology().places.items()}
         return [
-            cluster_pb2.DiskInfo(number=row.number, uuid=row.uuid, node=row.node, path=row.path)
+            cluster_pb2.DiskInfo(
+                number=row.number,
+                uuid=row.uuid,
+                node=row.node,
+                path=row.path,
+                disk_class=classes.get(row.number),
+            )
             for row in self._disks
         ]
 

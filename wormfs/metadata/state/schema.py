@@ -532,6 +532,17 @@ CREATE TABLE IF NOT EXISTS unchecked_stripes (
 );
 """
 
+SCHEMA_TOPOLOGY = """
+-- These run at each start, and are empty without the feature topology. See core/placement/topology.py.
+CREATE TABLE IF NOT EXISTS node_labels (
+    number  INTEGER PRIMARY KEY,
+    zone    TEXT NOT NULL,                 -- the node's settings; '': none
+    server  TEXT NOT NULL,
+    machine INTEGER NOT NULL               -- equal for nodes that were found on one machine; 0: with no other
+);
+CREATE TABLE IF NOT EXISTS disk_labels (number INTEGER PRIMARY KEY, disk_class TEXT NOT NULL);
+"""
+
 SCHEMA_RETENTION = """
 -- core/model/retention.py explains the columns of rules and locks.
 CREATE TABLE IF NOT EXISTS retention_rules (
@@ -692,6 +703,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM space_settings ORDER BY inode"),
     ("", "SELECT * FROM compressed_stripes ORDER BY stripe_id"),
     ("", "SELECT * FROM unchecked_stripes ORDER BY stripe_id"),
+    ("", "SELECT * FROM node_labels ORDER BY number"),
+    ("", "SELECT * FROM disk_labels ORDER BY number"),
 )
 """The queries for the digest, with names: all tables but head.
 
@@ -718,5 +731,5 @@ def migrate(connection: sqlite3.Connection) -> None:
         connection.executescript(
             f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
         )
-    scripts = (*NEW_FORMAT, *DERIVED, SCHEMA_RETENTION, SCHEMA_S3_RIGHTS, SCHEMA_UNCHECKED)
+    scripts = (*NEW_FORMAT, *DERIVED, SCHEMA_RETENTION, SCHEMA_S3_RIGHTS, SCHEMA_TOPOLOGY, SCHEMA_UNCHECKED)
     connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

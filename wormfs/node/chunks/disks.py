@@ -81,7 +81,9 @@ class NodeDisks:
     ) -> None:
         for path in found:
             try:
-                self.disks.append(Disk.open(path, cluster_id=cluster_id))
+                disk = Disk.open(path, cluster_id=cluster_id)
+                disk.named_class = self._config.class_of(path)
+                self.disks.append(disk)
             except WormError as error:
                 problems[path] = error.message
         for path, problem in problems.items():

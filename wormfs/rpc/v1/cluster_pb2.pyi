@@ -26,7 +26,7 @@ DISK_STATE_ONLINE: DiskState
 DISK_STATE_OFFLINE: DiskState
 
 class DiskInfo(_message.Message):
-    __slots__ = ("number", "uuid", "node", "path", "state", "total_bytes", "free_bytes", "problem", "file_system", "slow", "spins", "slowness")
+    __slots__ = ("number", "uuid", "node", "path", "state", "total_bytes", "free_bytes", "problem", "file_system", "slow", "spins", "slowness", "disk_class")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class DiskInfo(_message.Message):
     SLOW_FIELD_NUMBER: _ClassVar[int]
     SPINS_FIELD_NUMBER: _ClassVar[int]
     SLOWNESS_FIELD_NUMBER: _ClassVar[int]
+    DISK_CLASS_FIELD_NUMBER: _ClassVar[int]
     number: int
     uuid: str
     node: int
@@ -51,10 +52,11 @@ class DiskInfo(_message.Message):
     slow: bool
     spins: bool
     slowness: float
-    def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., spins: _Optional[bool] = ..., slowness: _Optional[float] = ...) -> None: ...
+    disk_class: str
+    def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., spins: _Optional[bool] = ..., slowness: _Optional[float] = ..., disk_class: _Optional[str] = ...) -> None: ...
 
 class NodeInfo(_message.Message):
-    __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load", "owner", "silent_s")
+    __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load", "owner", "silent_s", "zone", "server", "machine")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +69,9 @@ class NodeInfo(_message.Message):
     LOAD_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     SILENT_S_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
+    MACHINE_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     addresses: _containers.RepeatedScalarFieldContainer[str]
@@ -79,7 +84,10 @@ class NodeInfo(_message.Message):
     load: float
     owner: str
     silent_s: float
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., grpc_address: _Optional[str] = ..., online: _Optional[bool] = ..., master: _Optional[bool] = ..., version: _Optional[str] = ..., machine_id: _Optional[str] = ..., suspected: _Optional[bool] = ..., load: _Optional[float] = ..., owner: _Optional[str] = ..., silent_s: _Optional[float] = ...) -> None: ...
+    zone: str
+    server: str
+    machine: int
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., grpc_address: _Optional[str] = ..., online: _Optional[bool] = ..., master: _Optional[bool] = ..., version: _Optional[str] = ..., machine_id: _Optional[str] = ..., suspected: _Optional[bool] = ..., load: _Optional[float] = ..., owner: _Optional[str] = ..., silent_s: _Optional[float] = ..., zone: _Optional[str] = ..., server: _Optional[str] = ..., machine: _Optional[int] = ...) -> None: ...
 
 class GetClusterMapRequest(_message.Message):
     __slots__ = ()
@@ -130,7 +138,7 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers", "metadata_place")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers", "metadata_place", "zone", "server")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
@@ -151,6 +159,8 @@ class HeartbeatRequest(_message.Message):
     S3_FIELD_NUMBER: _ClassVar[int]
     FAILING_WORKERS_FIELD_NUMBER: _ClassVar[int]
     METADATA_PLACE_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: int
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
@@ -171,7 +181,9 @@ class HeartbeatRequest(_message.Message):
     s3: _s3_gateways_pb2.S3Gateway
     failing_workers: _containers.RepeatedCompositeFieldContainer[FailingWorker]
     metadata_place: MetadataPlace
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ..., metadata_place: _Optional[_Union[MetadataPlace, _Mapping]] = ...) -> None: ...
+    zone: str
+    server: str
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ..., metadata_place: _Optional[_Union[MetadataPlace, _Mapping]] = ..., zone: _Optional[str] = ..., server: _Optional[str] = ...) -> None: ...
 
 class MetadataPlace(_message.Message):
     __slots__ = ("node", "folders", "state_folder", "is_fast", "problem", "remedy", "has_failed", "is_full")

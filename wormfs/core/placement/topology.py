@@ -1,0 +1,178 @@
+"""What fails together: zones, servers, nodes and disks. Pure, and the one place that works it out.
+
+- A *server* is a machine. It runs one node, or several that name the same `server` or were found on one
+  machine (machines.py). It has the lowest number among its nodes.
+- A *zone* is a rack or a room. Zones count once the servers name two different ones; a server that names
+  none is then a zone of its own. A zone has the lowest number among its servers.
+- A hosted node has an *owner*, and no zone: all disks of an owner fail together.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple, Protocol
+
+
+class NodeFacts(Protocol):
+    """A node as it registered. NodeInfo of the cluster map is one."""
+
+    @property
+    def number(self) -> int:
+        """Its number in the cluster."""
+
+    @property
+    def name(self) -> str:
+        """Its name."""
+
+    @property
+    def owner(self) -> str:
+        """Empty for a trusted node."""
+
+    @property
+    def zone(self) -> str:
+        """Its setting `zone`, or empty."""
+
+    @property
+    def server(self) -> str:
+        """Its setting `server`, or empty."""
+
+    @property
+    def machine(self) -> int:
+        """Equal for the nodes that were found on one machine; 0 if it was found with no other."""
+
+
+class DiskFacts(Protocol):
+    """A disk as it registered. DiskInfo of the cluster map is one."""
+
+    @property
+    def number(self) -> int:
+        """Its number in the cluster."""
+
+    @property
+    def node(self) -> int:
+        """The number of its node."""
+
+    @property
+    def disk_class(self) -> str:
+        """Such as "ssd" or "hdd"; empty if it is unknown."""
+
+
+class Inventory(Protocol):
+    """Nodes and disks. The cluster map is one."""
+
+    @property
+    def nodes(self) -> Iterable[NodeFacts]:
+        """All that are registered."""
+
+    @property
+    def disks(self) -> Iterable[DiskFacts]:
+        """All that are registered."""
+
+
+class KnownNode(NamedTuple):
+    """NodeFacts without a cluster map."""
+
+    number: int
+    name: str = ""
+    owner: str = ""
+    zone: str = ""
+    server: str = ""
+    machine: int = 0
+
+
+class KnownDisk(NamedTuple):
+    """DiskFacts without a cluster map."""
+
+    number: int
+    node: int
+    disk_class: str = ""
+
+
+class Place(NamedTuple):
+    """Where a disk is. `zone` is 0 while zones do not count, and for hosted disks."""
+
+    node: int
+    server: int
+    zone: int = 0
+    disk_class: str = ""
+    owner: str = ""
+
+
+class Topology:
+    """The zones and servers of a cluster's nodes and disks, whether they are online or not."""
+
+    def __init__(self, nodes: Iterable[NodeFacts] = (), disks: Iterable[DiskFacts] = ()) -> None:
+        self._nodes = {node.number: node for node in sorted(nodes, key=lambda node: node.number)}
+        self._servers = _servers(self._nodes.values())
+        self._zone_names: dict[int, str] = {}  # by server; a machine cannot be in two zones
+        for number, node in self._nodes.items():
+            if node.zone and not node.owner:
+                self._zone_names.setdefault(self._servers[number], node.zone)
+        self.has_zones = len(set(self._zone_names.values())) > 1
+        """Whether zones count."""
+        self._zones: dict[int, int] = {}  # by server
+        first: dict[str | int, int] = {}
+        for number, server in self._servers.items():
+            if self.has_zones and not self._nodes[number].owner:
+                self._zones[server] = first.setdefault(self._zone_names.get(server, server), server)
+        self.places: Mapping[int, Place] = {disk.number: self._place(disk) for disk in disks}
+        """By disk."""
+        self.disk_servers: Mapping[int, int] = {disk: each.server for disk, each in self.places.items()}
+        """The server of each disk."""
+        self.disk_zones: Mapping[int, int] = {
+            disk: each.zone for disk, each in self.places.items() if each.zone
+        }
+        """The zone of each trusted disk; empty while zones do not count."""
+
+    @classmethod
+    def of(cls, cluster: Inventory) -> "Topology":
+        """The topology of a cluster map."""
+        return cls(cluster.nodes, cluster.disks)
+
+    def _place(self, disk: DiskFacts) -> Place:
+        owner = self.node(disk.node).owner
+        return Place(disk.node, self.server_of(disk.node), self.zone_of(disk.node), disk.disk_class, owner)
+
+    def node(self, number: int) -> NodeFacts:
+        """A node as it registered."""
+        return self._nodes.get(number) or KnownNode(number)
+
+    def server_of(self, node: int) -> int:
+        """The number of a node's server. An unknown node is a server of its own."""
+        return self._servers.get(node, node)
+
+    def zone_of(self, node: int) -> int:
+        """The number of a node's zone; 0 while zones do not count, and for a hosted node."""
+        return self._zones.get(self.server_of(node), 0)
+
+    def zone_name(self, node: int) -> str:
+        """The zone that a node's server names; empty if it names none."""
+        return self._zone_names.get(self.server_of(node), "")
+
+    def server_name(self, node: int) -> str:
+        """What people call a node's server: its setting `server`, or the names of its nodes."""
+        nodes = [self._nodes[each] for each in self.nodes_on(self.server_of(node))]
+        names = [each.server for each in nodes if each.server] or [" + ".join(each.name for each in nodes)]
+        return names[0] or f"node number {node}"
+
+    def nodes_on(self, server: int) -> list[int]:
+        """The nodes of a server."""
+        return [node for node, each in self._servers.items() if each == server]
+
+    def servers(self) -> list[int]:
+        """The trusted servers."""
+        return sorted({server for node, server in self._servers.items() if not self._nodes[node].owner})
+
+    def zones(self) -> list[int]:
+        """The zones; none while they do not count."""
+        return sorted(set(self._zones.values()))
+
+
+def _servers(nodes: Iterable[NodeFacts]) -> dict[int, int]:
+    """By node, its server. The setting `server` wins over what was found."""
+    first: dict[tuple[str, str | int], int] = {}
+    found = {}
+    for node in nodes:
+        key: tuple[str, str | int] = "node", node.number
+        if not node.owner and (node.server or node.machine):
+            key = ("named", node.server) if node.server else ("found", node.machine)
+        found[node.number] = first.setdefault(key, node.number)
+    return found
