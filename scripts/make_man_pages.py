@@ -15,6 +15,7 @@ from pathlib import Path
 from wormfs.cli import main as wormfs
 from wormfs.cli import mount_helper, node
 from wormfs.cli.commands import GROUPS, summary_of
+from wormfs.cli.parsing import parsers_below
 
 CONFIG = Path(__file__).resolve().parent.parent / "config"
 _ESCAPES = str.maketrans({"\\": r"\e", "-": r"\-", "'": r"\(aq", "`": r"\(ga", "~": r"\(ti", "^": r"\(ha"})
@@ -33,14 +34,9 @@ def _entry(name: str, meaning: str) -> list[str]:
     return [".TP", rf"\fB{_text(name)}\fR", _text(meaning) or r"\&"]
 
 
-def _below(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
-    found = [action for action in parser._actions if isinstance(action, argparse._SubParsersAction)]
-    return dict(found[0].choices) if found else {}
-
-
 def _leaves(parser: argparse.ArgumentParser) -> list[argparse.ArgumentParser]:
     """The parsers of a command's actions; the command's own parser if it has no actions."""
-    return [leaf for each in _below(parser).values() for leaf in _leaves(each)] or [parser]
+    return [leaf for each in parsers_below(parser).values() for leaf in _leaves(each)] or [parser]
 
 
 def _usage(parser: argparse.ArgumentParser) -> list[str]:
@@ -67,7 +63,7 @@ def _command(parser: argparse.ArgumentParser) -> Iterator[str]:
         yield from _usage(leaf)
     yield ".SH DESCRIPTION"
     yield from _details(parser)
-    for leaf in _leaves(parser) if _below(parser) else ():
+    for leaf in _leaves(parser) if parsers_below(parser) else ():
         yield f".SS {_text(leaf.prog)}"
         yield from _details(leaf)
 
@@ -106,7 +102,7 @@ def pages() -> Iterator[tuple[str, str]]:
     """The file name and the content of each page."""
     top = wormfs.build_parser()
     yield _page("wormfs.1", "use and run a distributed, erasure-coded file system", _overview(top))
-    for name, parser in _below(top).items():
+    for name, parser in parsers_below(top).items():
         yield _page(f"wormfs-{name}.1", summary_of(name), _command(parser))
     yield _page("wormfs-node.8", "the server of WormFS", _command(node.build_parser()))
     yield _page("mount.wormfs.8", "mount WormFS", _command(mount_helper.mount_parser()))

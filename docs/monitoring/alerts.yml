@@ -50,7 +50,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Disk {{ $labels.disk }} of {{ $labels.name }} is offline"
-          description: "`wormfs status` says why. Bring the disk back, or `wormfs disk forget` it after the repair."
+          description: "`wormfs status` says why. Bring the disk back, or `wormfs disk remove` it after the repair."
 
       - alert: WormFSEtcdMemberDown
         expr: max by (job, member) (wormfs_etcd_member_healthy) == 0

@@ -191,7 +191,7 @@ def test_backup_and_restore_refuse_where_something_would_be_lost(
     taken = backup(made, file)
     backup(other, foreign)
     again = run("metadata", "backup", file, "--cluster", made.addresses)
-    refused(again, f"{file} exists already; --force replaces it")
+    refused(again, f"{file} exists already; --yes replaces it")
     assert backup(made, tmp_path / "b2")["cluster_id"] == taken["cluster_id"]
     forced = run_well("metadata", "backup", file, "--force", "--json", "--cluster", made.addresses)
     taken = json.loads(forced)

@@ -62,7 +62,7 @@ def test_a_lost_node_is_rebuilt_and_then_two_more_may_go(impatient: ClusterFacto
     status = status_of(eight)
     assert status.health == "healthy", list(status.warnings)
     assert status.repair.rebuilt_stripes > 0
-    assert any("wormfs disk forget" in line for line in status.warnings)
+    assert any("wormfs disk remove" in line for line in status.warnings)
     known.check()  # with the maps this mount had before
     eight.fsck()
     for node in (6, 7):  # at once: this is what m = 2 is for

@@ -6,6 +6,7 @@ import time
 
 from wormfs.cli.acting_as import ROLES
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report, report_each
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.client.calls import call_master
@@ -51,17 +52,18 @@ def add_parsers(subparsers: Subparsers) -> None:
     listed = command(
         actions, "list", _list, "show all API keys, without their secrets", examples=["wormfs api-key list"]
     )
-    listed.add_argument("--json", action="store_true", help="for programs")
-    revoke = command(
+    remove = command(
         actions,
-        "revoke",
-        _revoke,
+        "remove",
+        _remove,
         "let nobody use an API key any more, at once",
-        examples=["wormfs api-key revoke anna/backup"],
+        examples=["wormfs api-key remove anna/backup"],
+        alias="revoke",
     )
-    revoke.add_argument("name", metavar="USER/NAME", help=_NAME)
-    for parser in (create, listed, revoke):
+    remove.add_argument("names", nargs="+", metavar="USER/NAME", help=_NAME)
+    for parser in (create, listed, remove):
         add_cluster_options(parser)
+        add_json(parser)
 
 
 def _create(arguments: argparse.Namespace) -> int:
@@ -73,7 +75,7 @@ def _create(arguments: argparse.Namespace) -> int:
         share=arguments.share,
     )
     reply = call_master(target_of(arguments), methods.ACCOUNTS_CREATE_KEY, request)
-    print(reply.text)
+    report(arguments, to_plain(reply.api_key) | {"key": reply.text}, reply.text)
     until = time_text(reply.api_key.until_ns)
     print(f"\nkeep it secret; good until {until}; limits: {_limits(reply.api_key)}", file=sys.stderr)
     return 0
@@ -106,8 +108,11 @@ def expiry_text(until_ns: int) -> str:
     return f"{until} (expired)" if time.time_ns() >= until_ns else until
 
 
-def _revoke(arguments: argparse.Namespace) -> int:
-    request = pb.RevokeKeyRequest(name=arguments.name)
-    call_master(target_of(arguments), methods.ACCOUNTS_REVOKE_KEY, request)
-    print(f"the API key {arguments.name} is revoked")
-    return 0
+def _remove(arguments: argparse.Namespace) -> int:
+    target = target_of(arguments)
+
+    def remove(name: str) -> str:
+        call_master(target, methods.ACCOUNTS_REVOKE_KEY, pb.RevokeKeyRequest(name=name))
+        return f"the API key {name} is revoked"
+
+    return report_each(arguments, arguments.names, remove)

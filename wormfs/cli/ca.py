@@ -4,6 +4,7 @@ import argparse
 import time
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.client.calls import call_master
@@ -25,7 +26,6 @@ def add_actions(actions: Subparsers) -> None:
         "show the cluster's CA, and until when its machines have certificates",
         examples=["wormfs security status"],
     )
-    status.add_argument("--json", action="store_true", help="for programs")
     add_cluster_options(status)
     rotate = command(
         actions,
@@ -40,6 +40,7 @@ def add_actions(actions: Subparsers) -> None:
         help="make no new CA, but trust the old one no more; who still needs it must join again",
     )
     add_cluster_options(rotate)
+    add_json(status, rotate)
 
 
 def _status(arguments: argparse.Namespace) -> int:
@@ -47,23 +48,7 @@ def _status(arguments: argparse.Namespace) -> int:
     found = call_master(target_of(arguments), methods.ENROLLMENT_GET_IDENTITIES, request)
     behind = _behind(found)
     if arguments.json:
-        print_json(
-            {
-                "authorities": [
-                    {"sha256": fingerprint(each), "made_s": made_at(each), "until_s": expires_at(each)}
-                    for each in found.authorities
-                ],
-                "machines": [
-                    {
-                        "identity": each.identity,
-                        "made_ns": each.made_ns,
-                        "until_ns": each.until_ns,
-                        "of_old_authority": each.identity in behind,
-                    }
-                    for each in found.certificates
-                ],
-            }
-        )
+        print_json(_plain(found))
         return 0
     if not found.authorities:
         print("the cluster has no CA: it is open")
@@ -78,9 +63,31 @@ def _status(arguments: argparse.Namespace) -> int:
     return 0
 
 
+def _plain(found: pb.IdentitiesReply) -> dict[str, object]:
+    behind = _behind(found)
+    return {
+        "authorities": [
+            {"sha256": fingerprint(each), "made_s": made_at(each), "until_s": expires_at(each)}
+            for each in found.authorities
+        ],
+        "machines": [
+            {
+                "identity": each.identity,
+                "made_ns": each.made_ns,
+                "until_ns": each.until_ns,
+                "of_old_authority": each.identity in behind,
+            }
+            for each in found.certificates
+        ],
+    }
+
+
 def _rotate(arguments: argparse.Namespace) -> int:
     request = pb.RotateRequest(drop_old=arguments.drop_old)
     found = call_master(target_of(arguments), methods.ENROLLMENT_ROTATE, request)
+    if arguments.json:
+        print_json(_plain(found))
+        return 0
     behind = _behind(found)
     _print_cas(found, behind)
     if arguments.drop_old and behind:

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from wormfs.cli.parsing import Subparsers, command
+from wormfs.cli.parsing import Subparsers, command, parsers_below
 
 _INSTALL = (
     "wormfs completion bash > /etc/bash_completion.d/wormfs",
@@ -50,13 +50,15 @@ def levels(parser: argparse.ArgumentParser, at: str = "") -> Iterator[Level]:
     level = Level(at)
     below: dict[str, argparse.ArgumentParser] = {}
     for action in parser._actions:
+        if action.help == argparse.SUPPRESS:
+            continue
         text = (action.help or "").replace("%%", "%")
         choices = tuple(map(str, action.choices or ()))
         if action.option_strings:
             takes_value = action.nargs != 0
             level.options.append(Option(tuple(action.option_strings), text, takes_value, choices))
         elif isinstance(action, argparse._SubParsersAction):
-            below = dict(action.choices)
+            below = parsers_below(parser)
             level.words.update({name: found.description or "" for name, found in below.items()})
         else:
             level.words.update(dict.fromkeys(choices, ""))

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.export_source import find_source, has_noacl, warn_of_acls
+from wormfs.cli.habits import for_each
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.core.values.lists import split_commas
@@ -40,7 +41,13 @@ def add_parsers(subparsers: Subparsers) -> None:
         action="store_true",
         help="serve a mount without --flag noacl: a file's group gets the rights of its ACL's mask",
     )
-    listing = command(actions, "list", _list, "list this machine's exports, and whether their servers run")
+    listing = command(
+        actions,
+        "list",
+        _list,
+        "list this machine's exports, and whether their servers run",
+        examples=["wormfs export list"],
+    )
     remove = command(
         actions,
         "remove",
@@ -49,7 +56,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs export remove smb office"],
     )
     remove.add_argument("protocol", metavar="PROTOCOL", choices=list(map(str, Protocol)), help="smb or nfs")
-    remove.add_argument("share", metavar="SHARE", help="as `wormfs export list` shows it")
+    remove.add_argument("shares", nargs="+", metavar="SHARE", help="as `wormfs export list` shows it")
     for parser in (smb, nfs, listing, remove):
         parser.add_argument(
             "--dir",
@@ -151,12 +158,15 @@ def _first_steps(protocol: Protocol, file: Path) -> list[str]:
 
 def _remove(arguments: argparse.Namespace) -> int:
     protocol = Protocol(arguments.protocol)
-    change = partial(folder.without_export, protocol=protocol, share=arguments.share)
-    folder.change_exports(arguments.dir, protocol, change)
-    if arguments.json:
-        return _list(arguments)
-    print(f"removed {arguments.share}; clients keep their access until you run: {_RESTART[protocol]}")
-    return 0
+
+    def remove(share: str) -> None:
+        change = partial(folder.without_export, protocol=protocol, share=share)
+        folder.change_exports(arguments.dir, protocol, change)
+        if not arguments.json:
+            print(f"removed {share}; clients keep their access until you run: {_RESTART[protocol]}")
+
+    for_each(arguments.shares, remove)
+    return _list(arguments) if arguments.json else 0
 
 
 def _list(arguments: argparse.Namespace) -> int:

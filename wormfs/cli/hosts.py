@@ -4,6 +4,7 @@ import argparse
 
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.disk import disk_number
+from wormfs.cli.habits import add_json, report_each
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import call_master
@@ -41,11 +42,10 @@ def add_parsers(subparsers: Subparsers) -> None:
         "forget the history of a hosted disk: it gets chunks and full pay again",
         examples=["wormfs hosts pardon 7"],
     )
-    pardon.add_argument("disk", type=disk_number, metavar="DISK", help="its number")
+    pardon.add_argument("disks", type=disk_number, nargs="+", metavar="DISK", help="its number")
     for parser in (listed, history, pardon):
         add_cluster_options(parser)
-    for parser in (listed, history):
-        parser.add_argument("--json", action="store_true", help="for programs")
+        add_json(parser)
 
 
 def _ask(arguments: argparse.Namespace) -> pb.ListHostsReply:
@@ -106,6 +106,10 @@ def _history(arguments: argparse.Namespace) -> int:
 
 
 def _pardon(arguments: argparse.Namespace) -> int:
-    call_master(target_of(arguments), methods.HOSTS_PARDON, pb.PardonRequest(disk=arguments.disk))
-    print(f"the history of disk {arguments.disk} is forgotten")
-    return 0
+    target = target_of(arguments)
+
+    def pardon(disk: int) -> str:
+        call_master(target, methods.HOSTS_PARDON, pb.PardonRequest(disk=disk))
+        return f"the history of disk {disk} is forgotten"
+
+    return report_each(arguments, arguments.disks, pardon, "pardoned")

@@ -6,13 +6,14 @@ import sys
 import time
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import for_each
 from wormfs.cli.job_text import job_name, job_text
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
 from wormfs.cli.progress import Progress
 from wormfs.client.calls import Target, call_master
-from wormfs.core.errors import UnavailableError
+from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.escaping import escaped
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
@@ -74,27 +75,43 @@ def _scrub(arguments: argparse.Namespace) -> int:
     return run_job(target, arguments, request)
 
 
-def run_job(target: Target, arguments: argparse.Namespace, request: cluster_pb2.StartJobRequest) -> int:
-    """Start the job, or with --cancel end it; with --watch wait until it is done.
+def run_job(target: Target, arguments: argparse.Namespace, *requests: cluster_pb2.StartJobRequest) -> int:
+    """Start the jobs, or with --cancel end them; with --watch wait until they are done.
 
     The exit code is 1 when a scrub found something.
     """
-    if arguments.cancel:
-        cancel = cluster_pb2.CancelJobsRequest(
-            kind=request.kind, disks=request.disks, node=request.node, path=request.path
-        )
-        reports = list(call_master(target, methods.CLUSTER_CANCEL_JOBS, cancel).jobs)
-    else:
-        report = call_master(target, methods.CLUSTER_START_JOB, request)
-        reports = [watch(target, report.job.number) if arguments.watch else report]
+    reports: list[job_pb2.JobReport] = []
+
+    def ask(index: int) -> None:
+        request = requests[index]
+        if arguments.cancel:
+            cancel = cluster_pb2.CancelJobsRequest(
+                kind=request.kind, disks=request.disks, node=request.node, path=request.path
+            )
+            reports.extend(call_master(target, methods.CLUSTER_CANCEL_JOBS, cancel).jobs)
+        else:
+            reports.append(call_master(target, methods.CLUSTER_START_JOB, request))
+
+    try:
+        for_each(range(len(requests)), ask)
+    except WormError:
+        if reports:
+            _print_jobs(arguments, reports)
+        raise
+    if arguments.watch:
+        reports = [watch(target, report.job.number) for report in reports]
+    _print_jobs(arguments, reports)
+    return int(any(report.job.found for report in reports if report.job.kind != job_pb2.JOB_KIND_DRAIN))
+
+
+def _print_jobs(arguments: argparse.Namespace, reports: list[job_pb2.JobReport]) -> None:
     if arguments.json:
         print_json([to_plain(report) for report in reports])
-    else:
-        for report in reports:
-            print("\n".join([*map(escaped, report.job.found), job_text(report)]))
-        if not arguments.cancel and not arguments.watch:
-            print("`wormfs status` says how far it is")
-    return int(any(report.job.found for report in reports if report.job.kind != job_pb2.JOB_KIND_DRAIN))
+        return
+    for report in reports:
+        print("\n".join([*map(escaped, report.job.found), job_text(report)]))
+    if not arguments.cancel and not arguments.watch:
+        print("`wormfs status` says how far it is")
 
 
 def watch(target: Target, number: int) -> job_pb2.JobReport:

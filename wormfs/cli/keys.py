@@ -4,6 +4,7 @@ import argparse
 import sys
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report
 from wormfs.cli.node_config import add_node_config
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import call_master
@@ -47,6 +48,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     rotate.add_argument("--share", default="", metavar="SHARE", help="as `wormfs share list` shows it")
     add_cluster_options(rotate)
+    add_json(shown, taken, rotate)
 
 
 def _keys(arguments: argparse.Namespace) -> ClusterKeys:
@@ -59,23 +61,25 @@ def _print(arguments: argparse.Namespace) -> int:
     lines = _keys(arguments).printed()
     if not lines:
         raise NotFoundError("this server has no cluster keys: the first encrypted share or S3 key makes one")
-    print("\n".join(lines))
-    return 0
+    return report(arguments, {"keys": list(lines)}, *lines)
 
 
 def _import(arguments: argparse.Namespace) -> int:
     lines = [line for line in sys.stdin.read().splitlines() if line.strip()]
     _keys(arguments).add(lines)
-    print(f"{counted(len(lines), 'cluster key')} kept")
-    return 0
+    return report(arguments, {"kept": len(lines)}, f"{counted(len(lines), 'cluster key')} kept")
 
 
 def _rotate(arguments: argparse.Namespace) -> int:
     request = pb.RotateKeyRequest(share=arguments.share)
     call_master(target_of(arguments), methods.CLUSTER_ROTATE_KEY, request)
     if arguments.share:
-        print(f"what is written to {arguments.share} gets a new key within a minute; older files keep theirs")
+        text = f"what is written to {arguments.share} gets a new key within a minute; older files keep theirs"
     else:
-        print("a new cluster key protects all shares: print it for the safe with `wormfs keys print`")
-        print("keep the old one as long as you keep backups of the metadata from before")
-    return 0
+        text = (
+            "a new cluster key protects all shares: print it for the safe with `wormfs keys print`\n"
+            "keep the old one as long as you keep backups of the metadata from before"
+        )
+    return report(
+        arguments, {"rotated": "share" if arguments.share else "cluster", "share": arguments.share}, text
+    )

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import trio
 
+from wormfs.cli.habits import add_json, add_yes, report, report_each
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
@@ -33,7 +34,6 @@ def add_parsers(subparsers: Subparsers) -> None:
         "show etcd's members: addresses, health, leader, size",
         examples=["wormfs members list"],
     )
-    listed.add_argument("--json", action="store_true", help="for programs")
     removed = command(
         actions,
         "remove",
@@ -41,7 +41,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         "take a lost etcd member out for good; refused when that would cost the quorum",
         examples=["wormfs members remove 10.0.0.2:2379"],
     )
-    removed.add_argument("name", metavar="NAME", help="as `wormfs members list` shows it")
+    removed.add_argument("names", nargs="+", metavar="NAME", help="as `wormfs members list` shows it")
     added = command(
         actions,
         "add",
@@ -60,9 +60,9 @@ def add_parsers(subparsers: Subparsers) -> None:
             "systemctl start wormfs-node",
         ],
     )
-    recovered.add_argument(
-        "--confirm", metavar="NAME", help="the cluster's name, instead of typing it when asked"
-    )
+    add_yes(recovered, "go on without the question for the cluster's name")
+    recovered.add_argument("--confirm", help=argparse.SUPPRESS)  # the answer to that question
+    add_json(listed, removed, added, recovered)
     for each in (listed, removed, added, recovered):
         add_node_config(each, "etcd's addresses, TLS files and user")
 
@@ -85,42 +85,48 @@ def _list(arguments: argparse.Namespace) -> int:
 
 
 def _remove(arguments: argparse.Namespace) -> int:
-    gone = trio.run(remove_member, _metadata(arguments), arguments.name)
-    print(f"etcd member {gone.name} is taken out; it cannot come back under its old identity")
-    return 0
+    metadata = _metadata(arguments)
+
+    def remove(name: str) -> str:
+        gone = trio.run(remove_member, metadata, name)
+        return f"etcd member {gone.name} is taken out; it cannot come back under its old identity"
+
+    return report_each(arguments, arguments.names, remove)
 
 
 def _add(arguments: argparse.Namespace) -> int:
     metadata = _metadata(arguments)
-    if trio.run(add_member, metadata):
-        print(
-            f"etcd member {metadata.member} is added: start wormfs-node on its server; it gets its vote "
-            "when it has caught up"
-        )
+    if is_new := trio.run(add_member, metadata):
+        text = "is added: start wormfs-node on its server; it gets its vote when it has caught up"
     else:
-        print(f"etcd member {metadata.member} was added before: start wormfs-node on its server")
-    return 0
+        text = "was added before: start wormfs-node on its server"
+    plain = {"member": metadata.member, "is_new": is_new}
+    return report(arguments, plain, f"etcd member {metadata.member} {text}")
 
 
 def _recover(arguments: argparse.Namespace) -> int:
     config = load_own_config(arguments)
     _metadata(arguments)
     loss = trio.run(find_loss, config)
+    asked = sys.stderr if arguments.json else sys.stdout
     print(
         f"These etcd members do not answer: {', '.join(loss.members)}.\n"
         "If their servers can be started again, do that instead: then nothing is lost.\n"
         f"Else cluster {loss.cluster_name} can go on from what is here: entry {loss.sequence} or newer.\n"
         "What was written in the last second before the loss may be missing, and the members above are\n"
         "taken out for good: their servers may come back only as new, empty ones.",
+        file=asked,
         flush=True,
     )
-    name = arguments.confirm
+    name = loss.cluster_name if arguments.yes and arguments.confirm is None else arguments.confirm
     if name is None:
-        print(f"To go on, type the cluster's name ({loss.cluster_name}): ", end="", flush=True)
+        print(f"To go on, type the cluster's name ({loss.cluster_name}): ", end="", file=asked, flush=True)
         name = sys.stdin.readline().strip()
     if name != loss.cluster_name:
         raise InvalidError(f"that is not the cluster's name, {loss.cluster_name}: nothing was changed")
     done = trio.run(recover, config)
+    if arguments.json:
+        return report(arguments, {"sequence": done.sequence, "lacking": done.lacking})
     if done.lacking:
         print(f"entries {done.sequence + 1} to {done.lacking} are lost: this server had not got them yet")
     print(

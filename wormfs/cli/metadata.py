@@ -7,6 +7,7 @@ from dataclasses import replace
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report
 from wormfs.cli.metadata_backup import add_backup_parsers
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json, table
@@ -32,7 +33,6 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs metadata verify", "wormfs metadata verify --json"],
     )
     add_cluster_options(verify)
-    verify.add_argument("--json", action="store_true", help="for programs")
 
     migrate = command(
         actions,
@@ -46,6 +46,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         ],
     )
     add_node_config(migrate, "etcd")
+    add_json(verify, migrate)
     add_backup_parsers(actions)
 
 
@@ -54,8 +55,8 @@ def _migrate(arguments: argparse.Namespace) -> int:
     if config.metadata.engine != "etcd":
         raise ConfigError(f"{arguments.node_config}: metadata.engine is not etcd: there is nowhere to go")
     sequence = trio.run(migrate_metadata, config)
-    print(f"the metadata is in etcd, up to entry {sequence}: start the node")
-    return 0
+    text = f"the metadata is in etcd, up to entry {sequence}: start the node"
+    return report(arguments, {"sequence": sequence}, text)
 
 
 def _verify(arguments: argparse.Namespace) -> int:

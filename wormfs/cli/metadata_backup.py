@@ -11,6 +11,7 @@ from typing import IO, NamedTuple
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, add_yes, report
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
@@ -58,8 +59,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
     )
     add_cluster_options(backup)
     backup.add_argument("file", metavar="FILE", help="made whole or not at all; `-`: standard output")
-    backup.add_argument("--force", action="store_true", help="replace FILE if it is there")
-    backup.add_argument("--json", action="store_true", help="for programs")
+    add_yes(backup, "replace FILE if it is there", alias="--force")
 
     check = command(
         actions,
@@ -69,7 +69,6 @@ def add_backup_parsers(actions: Subparsers) -> None:
         examples=["wormfs metadata check /backup/wormfs-2026-01-31"],
     )
     check.add_argument("file", type=Path, metavar="FILE")
-    check.add_argument("--json", action="store_true", help="for programs")
 
     restore = command(
         actions,
@@ -95,6 +94,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
         examples=["wormfs metadata start-etcd"],
     )
     add_node_config(start, "its disks and etcd")
+    add_json(backup, check, restore, start)
 
 
 # --- restore and check --------------------------------------------------------------------------------
@@ -103,14 +103,17 @@ def add_backup_parsers(actions: Subparsers) -> None:
 def _restore(arguments: argparse.Namespace) -> int:
     config = load_own_config(arguments)
     backup = trio.run(restore_metadata, config, arguments.file)
-    print(
+    report(
+        arguments,
+        _plain(backup),
         f"the metadata of cluster {backup.cluster_id} is back as of entry {backup.sequence}: start this "
-        "node, then the others; `wormfs fsck` shows what is missing"
+        "node, then the others; `wormfs fsck` shows what is missing",
     )
     if arguments.file.name != RESCUED_BACKUP and any((disk / CATALOG_NAME).is_dir() for disk in config.disks):
         print(
             "the disks have a catalog, which may be newer than this backup, and which the master will "
-            "replace: save it before the start, by `wormfs rescue --metadata-only`"
+            "replace: save it before the start, by `wormfs rescue --metadata-only`",
+            file=sys.stderr if arguments.json else sys.stdout,
         )
     return 0
 
@@ -118,8 +121,8 @@ def _restore(arguments: argparse.Namespace) -> int:
 def _start_etcd(arguments: argparse.Namespace) -> int:
     config = load_own_config(arguments)
     trio.run(start_member, config)
-    print(f"the etcd member {config.metadata.member} runs; start the others, too")
-    return 0
+    member = config.metadata.member
+    return report(arguments, {"member": member}, f"the etcd member {member} runs; start the others, too")
 
 
 def _check(arguments: argparse.Namespace) -> int:
@@ -160,7 +163,7 @@ class Source(NamedTuple):
 
 def _backup(arguments: argparse.Namespace) -> int:
     if arguments.file != STDOUT:
-        _refuse_existing(Path(arguments.file), force=arguments.force)
+        _refuse_existing(Path(arguments.file), force=arguments.yes)
     elif arguments.json:
         raise InvalidError("the backup goes to standard output: --json has no place there")
     target = target_of(arguments)
@@ -175,7 +178,7 @@ def _backup(arguments: argparse.Namespace) -> int:
         print(f"entry {found.sequence}, {found.file_bytes} bytes", file=sys.stderr)
         return 0
     path = Path(arguments.file).absolute()
-    info = write_backup(path, source, force=arguments.force)
+    info = write_backup(path, source, force=arguments.yes)
     _note_backup(target, info.sequence)
     file_bytes = path.stat().st_size
     if arguments.json:
@@ -225,7 +228,7 @@ def _refuse_existing(path: Path, *, force: bool) -> None:
     if path.is_dir():
         raise ExistsError(f"{path} is a folder; name a file")
     if not force and path.exists():
-        raise ExistsError(f"{path} exists already; --force replaces it")
+        raise ExistsError(f"{path} exists already; --yes replaces it")
 
 
 def write_backup(path: Path, source: Source, *, force: bool) -> CheckpointInfo:
@@ -249,7 +252,7 @@ def write_backup(path: Path, source: Source, *, force: bool) -> CheckpointInfo:
             fsync_folder(path.parent)
             return info
     except FileExistsError:
-        raise ExistsError(f"{path} exists already; --force replaces it") from None
+        raise ExistsError(f"{path} exists already; --yes replaces it") from None
     except OSError as error:
         raise DiskError(f"{path}: the backup cannot be written: {error.strerror}") from error
 

@@ -6,12 +6,14 @@ from wormfs.cli.connection import target_of
 from wormfs.cli.jobs import add_job_options, run_job
 from wormfs.cli.node_ready import add_ready_parser
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.status import add_node_list_parser
 from wormfs.rpc.v1 import cluster_pb2, job_pb2
 
 
 def add_parsers(subparsers: Subparsers) -> None:
     """Add `node`, with one line for each action."""
     actions = command_with_actions(subparsers, "node")
+    add_node_list_parser(actions)
     _add_drain_parser(actions)
     add_ready_parser(actions)
 
@@ -24,10 +26,11 @@ def _add_drain_parser(actions: Subparsers) -> None:
         "move everything off a node's disks, so that the node can be removed",
         examples=["wormfs node drain server-3 --watch", "wormfs node drain server-3 --cancel"],
     )
-    drain.add_argument("node", metavar="NAME", help="as `wormfs status` shows it")
+    drain.add_argument("nodes", nargs="+", metavar="NAME", help="as `wormfs node list` shows it")
     add_job_options(drain)
 
 
 def _drain(arguments: argparse.Namespace) -> int:
-    request = cluster_pb2.StartJobRequest(kind=job_pb2.JOB_KIND_DRAIN, node=arguments.node)
-    return run_job(target_of(arguments), arguments, request)
+    names = dict.fromkeys(arguments.nodes)
+    requests = [cluster_pb2.StartJobRequest(kind=job_pb2.JOB_KIND_DRAIN, node=name) for name in names]
+    return run_job(target_of(arguments), arguments, *requests)

@@ -29,6 +29,8 @@ class Parser(argparse.ArgumentParser):
         choices = [str(choice) for choice in action.choices or ()]
         if not choices or value in (action.choices or ()):
             return
+        if isinstance(action, argparse._SubParsersAction):
+            choices = list(parsers_below(self))
         near = difflib.get_close_matches(str(value), choices, n=1)
         meant = f"did you mean {near[0]}?" if near else f"there are {', '.join(choices)}"
         what = (action.metavar if isinstance(action.metavar, str) else "choice").lower()
@@ -54,11 +56,13 @@ def command(
     *,
     examples: Sequence[str] = (),
     own_h: bool = False,
+    alias: str = "",
 ) -> argparse.ArgumentParser:
     """Add one command; `run` gets the parsed arguments and returns the exit code.
 
     `own_h`: the command uses -h for itself, so only --help shows the help. `summary`: for an action of a
-    command; the summaries of commands are in commands.py.
+    command; the summaries of commands are in commands.py. `alias`: a released name of the same action. It
+    works, but help and completion do not show it.
     """
     summary = summary or summary_of(name)
     epilog = "examples:\n" + "\n".join(f"  {example}" for example in examples) if examples else None
@@ -71,7 +75,19 @@ def command(
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.set_defaults(run=run)
+    if alias:
+        subparsers.choices[alias] = parser
     return parser
+
+
+def parsers_below(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
+    """The commands or actions of a parser by name, without aliases."""
+    found = [action for action in parser._actions if isinstance(action, argparse._SubParsersAction)]
+    return {name: each for name, each in found[0].choices.items() if _is_own(name, each)} if found else {}
+
+
+def _is_own(name: str, parser: argparse.ArgumentParser) -> bool:
+    return parser.prog.endswith(f" {name}")
 
 
 def command_with_actions(subparsers: Subparsers, name: str) -> Subparsers:

@@ -4,6 +4,7 @@ import argparse
 import os
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import for_each
 from wormfs.cli.job_text import job_text
 from wormfs.cli.jobs import run_job
 from wormfs.cli.output import print_json, printable, table
@@ -28,7 +29,7 @@ _CODEC_NAMES = {number: name for name, number in _CODECS.items()}
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `policy set`, `get`, `list` and `unset`."""
+    """Add `policy set`, `get`, `list` and `remove`."""
     actions = command_with_actions(subparsers, "policy")
     setting = command(
         actions,
@@ -72,16 +73,23 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs policy get /photos/2026", "wormfs policy get /mnt/wormfs/photos/a.jpg"],
     )
     _add_path(get)
-    shown = command(actions, "list", _list, "list the directories that have a policy of their own")
-    unset = command(
+    shown = command(
         actions,
-        "unset",
-        _unset,
-        "let the directory above choose again",
-        examples=["wormfs policy unset /photos"],
+        "list",
+        _list,
+        "list the directories that have a policy of their own",
+        examples=["wormfs policy list"],
     )
-    _add_path(unset)
-    for parser in (setting, get, shown, unset):
+    remove = command(
+        actions,
+        "remove",
+        _remove,
+        "let the directory above choose again",
+        examples=["wormfs policy remove /photos"],
+        alias="unset",
+    )
+    remove.add_argument("paths", nargs="+", metavar="PATH", help="as `wormfs policy list` shows it")
+    for parser in (setting, get, shown, remove):
         add_cluster_options(parser)
         parser.add_argument(
             "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
@@ -106,10 +114,14 @@ def _set(arguments: argparse.Namespace) -> int:
     return _show(target, path, as_json=arguments.json, changed=True)
 
 
-def _unset(arguments: argparse.Namespace) -> int:
-    target, (path,) = places_of(arguments, [arguments.path])
-    call_master(target, methods.CLUSTER_SET_POLICY, pb.SetPolicyRequest(path=os.fsencode(path)))
-    return _show(target, path, as_json=arguments.json, changed=True)
+def _remove(arguments: argparse.Namespace) -> int:
+    target, paths = places_of(arguments, arguments.paths)
+
+    def remove(path: str) -> None:
+        call_master(target, methods.CLUSTER_SET_POLICY, pb.SetPolicyRequest(path=os.fsencode(path)))
+        _show(target, path, as_json=arguments.json, changed=True)
+
+    return for_each(paths, remove)
 
 
 def _get(arguments: argparse.Namespace) -> int:

@@ -5,12 +5,14 @@ import os
 import pwd
 import sys
 from collections.abc import Iterable
+from functools import partial
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import for_each
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
-from wormfs.client.calls import call_master
+from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.values.amounts import parse_size_bytes
@@ -24,7 +26,7 @@ _NO_LIMIT = "none"
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `quota set`, `unset` and `list`."""
+    """Add `quota set`, `remove` and `list`."""
     actions = command_with_actions(subparsers, "quota")
     setting = command(
         actions,
@@ -39,17 +41,26 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
     setting.add_argument("--bytes", type=_limit, metavar="SIZE", help="sum of the files' sizes, or none")
     setting.add_argument("--files", type=_limit, metavar="COUNT", help="files and directories, or none")
-    unset = command(
-        actions, "unset", _change, "remove a quota", examples=["wormfs quota unset /projects/film"]
+    remove = command(
+        actions,
+        "remove",
+        _change,
+        "remove quotas",
+        examples=["wormfs quota remove /projects/film"],
+        alias="unset",
     )
-    unset.set_defaults(bytes=0, files=0)
-    for parser in (setting, unset):
+    remove.set_defaults(bytes=0, files=0)
+    for parser in (setting, remove):
         whose = parser.add_mutually_exclusive_group(required=True)
-        whose.add_argument("path", nargs="?", metavar="PATH", help="a directory, with all below it")
+        whose.add_argument(
+            "paths", nargs="*", default=[], metavar="PATH", help="a directory, with all below it"
+        )
         whose.add_argument("--share", metavar="NAME", help="a share")
         whose.add_argument("--user", type=_uid, help="an owner of files: a uid, or a user of this machine")
-    shown = command(actions, "list", _list, "list all quotas, and what is used of them")
-    for parser in (setting, unset, shown):
+    shown = command(
+        actions, "list", _list, "list all quotas, and what is used of them", examples=["wormfs quota list"]
+    )
+    for parser in (setting, remove, shown):
         add_cluster_options(parser)
         parser.add_argument("--json", action="store_true", help="for programs; see docs/use/quotas.md")
 
@@ -82,9 +93,13 @@ def _set(arguments: argparse.Namespace) -> int:
 
 
 def _change(arguments: argparse.Namespace) -> int:
-    target, paths = places_of(arguments, [arguments.path] if arguments.path else [])
+    target, paths = places_of(arguments, [path for path in arguments.paths if path])
+    return for_each(paths or [""], partial(_change_one, arguments, target))
+
+
+def _change_one(arguments: argparse.Namespace, target: Target, path: str) -> None:
     request = pb.SetQuotaRequest(
-        path=os.fsencode(paths[0]) if paths else b"",
+        path=os.fsencode(path),
         share=arguments.share,
         uid=arguments.user,
         bytes_max=arguments.bytes,
@@ -97,7 +112,6 @@ def _change(arguments: argparse.Namespace) -> int:
         print(_table([report]))
     if 0 < report.bytes_max < report.used_bytes or 0 < report.files_max < report.used_files:
         print("More is used already: nothing can be added until enough is removed.", file=sys.stderr)
-    return 0
 
 
 def _list(arguments: argparse.Namespace) -> int:

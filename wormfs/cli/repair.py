@@ -3,6 +3,7 @@
 import argparse
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import call_master
 from wormfs.rpc import methods
@@ -20,6 +21,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs repair now", "wormfs status    # how far it is"],
     )
     add_cluster_options(now)
+    add_json(now)
 
 
 def _now(arguments: argparse.Namespace) -> int:
@@ -27,9 +29,9 @@ def _now(arguments: argparse.Namespace) -> int:
     disks = call_master(target_of(arguments), methods.CLUSTER_REPAIR_NOW, request).disks
     if disks:
         word = "disk" if len(disks) == 1 else "disks"
-        print(
+        text = (
             f"rebuilding what lay on {word} {', '.join(map(str, disks))}; `wormfs status` says how far it is"
         )
     else:
-        print("no offline disk is waited for: there is nothing to start")
-    return 0
+        text = "no offline disk is waited for: there is nothing to start"
+    return report(arguments, {"disks": list(disks)}, text)

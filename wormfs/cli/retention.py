@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 
 from wormfs.cli.connection import add_cluster_options
+from wormfs.cli.habits import for_each
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
@@ -76,8 +77,16 @@ def add_parsers(subparsers: Subparsers) -> None:
         metavar="TIME",
         help="also seal files that nobody has written for so long",
     )
+    parsers["remove"] = command(
+        actions,
+        "remove",
+        _remove,
+        "remove the rules of directories; sealed files keep their locks",
+        examples=["wormfs retention remove /records"],
+        alias="unset",
+    )
+    parsers["remove"].add_argument("paths", nargs="+", metavar="PATH")
     for name, run, summary in (
-        ("unset", _unset, "remove a directory's rule; sealed files keep their locks"),
         ("show", _show, "show the lock and the rule that hold at a path"),
         ("list", _list, "list all rules, or the sealed files below a directory"),
     ):
@@ -181,9 +190,14 @@ def _set_rule(arguments: argparse.Namespace, target: Target, path: bytes) -> int
     return _print(arguments, call_master(target, methods.RETENTION_SET_RULE, request))
 
 
-def _unset(arguments: argparse.Namespace) -> int:
-    target, path = _place(arguments)
-    return _print(arguments, call_master(target, methods.RETENTION_SET_RULE, pb.SetRuleRequest(path=path)))
+def _remove(arguments: argparse.Namespace) -> int:
+    target, paths = places_of(arguments, [path for path in arguments.paths if path])
+
+    def remove(path: str) -> None:
+        request = pb.SetRuleRequest(path=os.fsencode(path))
+        _print(arguments, call_master(target, methods.RETENTION_SET_RULE, request))
+
+    return for_each(paths or [""], remove)
 
 
 def _show(arguments: argparse.Namespace) -> int:

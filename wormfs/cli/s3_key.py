@@ -4,15 +4,17 @@ import argparse
 import shlex
 import sys
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from wormfs.cli.acting_as import ROLES
 from wormfs.cli.api_key import expiry_text
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report_each
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.cli.passwords import read_password
-from wormfs.client.calls import call_master
+from wormfs.client.calls import Target, call_master
 from wormfs.core.auth.rights import Role
 from wormfs.core.auth.s3_keys import check_imported, is_access_key
 from wormfs.core.errors import ExistsError, InvalidError
@@ -32,7 +34,7 @@ _DEFAULT_USER = "s3"
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `s3-key create|import|list|revoke`."""
+    """Add `s3-key create|import|list|remove`."""
     actions = command_with_actions(subparsers, "s3-key")
     create = command(
         actions,
@@ -60,16 +62,19 @@ def add_parsers(subparsers: Subparsers) -> None:
     listed = command(
         actions, "list", _list, "show all S3 keys, without their secrets", examples=["wormfs s3-key list"]
     )
-    listed.add_argument("--json", action="store_true", help="for programs")
-    revoke = command(
+    remove = command(
         actions,
-        "revoke",
-        _revoke,
+        "remove",
+        _remove,
         "let nobody use an S3 key any more, nor the URLs that it has signed",
-        examples=["wormfs s3-key revoke anna/backup", "wormfs s3-key revoke WORMEXAMPLEEXAMPLE22"],
+        examples=["wormfs s3-key remove anna/backup", "wormfs s3-key remove WORMEXAMPLEEXAMPLE22"],
+        alias="revoke",
     )
-    revoke.add_argument("name", metavar="KEY", help="its name, such as anna/backup, or its access key")
-    for parser in (create, _add_import(actions), listed, revoke):
+    remove.add_argument(
+        "names", nargs="+", metavar="KEY", help="its name, such as anna/backup, or its access key"
+    )
+    add_json(listed, remove)
+    for parser in (create, _add_import(actions), listed, remove):
         add_cluster_options(parser)
 
 
@@ -228,8 +233,11 @@ def _rights(key: pb.S3Key) -> str:
     return "; ".join(text for text, holds in notes.items() if holds)
 
 
-def _revoke(arguments: argparse.Namespace) -> int:
-    target, name = target_of(arguments), arguments.name
+def _remove(arguments: argparse.Namespace) -> int:
+    return report_each(arguments, arguments.names, partial(_revoke, target_of(arguments)))
+
+
+def _revoke(target: Target, name: str) -> str:
     if "/" not in name and not is_access_key(name):  # a secret must not be audited
         keys = call_master(target, methods.S3KEYS_LIST_S3_KEYS, Empty()).keys
         if name not in [key.access_key for key in keys]:
@@ -237,5 +245,4 @@ def _revoke(arguments: argparse.Namespace) -> int:
                 "give the key's name (USER/NAME) or its access key: `wormfs s3-key list` has both"
             )
     call_master(target, methods.S3KEYS_REVOKE_S3_KEY, pb.RevokeS3KeyRequest(name=name))
-    print(f"the S3 key {arguments.name} is revoked")
-    return 0
+    return f"the S3 key {name} is revoked"

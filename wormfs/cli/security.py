@@ -7,6 +7,7 @@ import time
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
 from wormfs.cli.ca import add_actions
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, add_yes, for_each, report, report_each
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import Target, call_master
@@ -37,7 +38,6 @@ def add_parsers(subparsers: Subparsers) -> None:
         "show the identities that have other rights than usual",
         examples=["wormfs security rights"],
     )
-    rights.add_argument("--json", action="store_true", help="for programs")
     add_cluster_options(rights)
     grant = command(
         actions,
@@ -51,7 +51,7 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs security grant user/anna --create-buckets",
         ],
     )
-    grant.add_argument("identity", metavar="IDENTITY", help=_ANYBODY)
+    grant.add_argument("identities", nargs="+", metavar="IDENTITY", help=_ANYBODY)
     grant.add_argument(
         "--role",
         choices=ROLES,
@@ -72,15 +72,16 @@ def add_parsers(subparsers: Subparsers) -> None:
         help="whether a user may create S3 buckets, and delete those, without being admin",
     )
     add_cluster_options(grant)
-    revoke = command(
+    remove = command(
         actions,
-        "revoke",
-        _revoke,
-        "shut a machine out at once, with all that it has open",
-        examples=["wormfs security revoke client/laptop"],
+        "remove",
+        _remove,
+        "shut machines out at once, with all that they have open; they need a new token to join again",
+        examples=["wormfs security remove client/laptop"],
+        alias="revoke",
     )
-    revoke.add_argument("identity", metavar="IDENTITY", help=_IDENTITY)
-    add_cluster_options(revoke)
+    remove.add_argument("identities", nargs="+", metavar="IDENTITY", help=_IDENTITY)
+    add_cluster_options(remove)
     enforce = command(
         actions,
         "enforce",
@@ -88,8 +89,10 @@ def add_parsers(subparsers: Subparsers) -> None:
         "close an open cluster: nodes and mounts get identities, and nobody gets in without one any more",
         examples=["wormfs security enforce"],
     )
-    enforce.add_argument("--anyway", action="store_true", help="shut out the machines that have no identity")
+    add_yes(enforce, f"shut out the machines that still have no identity after {_PATIENCE_S:.0f} s")
+    enforce.add_argument("--anyway", action="store_true", help=argparse.SUPPRESS)  # --yes without the wait
     add_cluster_options(enforce)
+    add_json(rights, grant, remove, enforce)
 
 
 def _enforce(arguments: argparse.Namespace) -> int:
@@ -102,18 +105,19 @@ def _enforce(arguments: argparse.Namespace) -> int:
         if shown != list(reply.left):
             shown = list(reply.left)
             print(f"waiting for {'; '.join(shown)}", file=sys.stderr)
-        if time.monotonic() > until_s:
+        if time.monotonic() > until_s and arguments.yes and not request.anyway:
+            request.anyway, until_s = True, time.monotonic() + _PATIENCE_S
+        elif time.monotonic() > until_s:
             raise NotPermittedError(
                 f"the cluster stays open, because {counted(len(reply.left), 'machine')} would be shut out: "
-                f"{'; '.join(reply.left)}. Mount anew what runs an older program, or use --anyway"
+                f"{'; '.join(reply.left)}. Mount anew what runs an older program, or confirm with --yes"
             )
         time.sleep(1)
-    print("closed: nobody gets in over the network without an identity")
-    for each in reply.left:
-        print(f"shut out: {each}")
+    lines = ["closed: nobody gets in over the network without an identity"]
+    lines += [f"shut out: {each}" for each in reply.left]
     if own() is None and not any(address.startswith("unix:") for address in target.addresses):
-        print("this machine has no identity: run commands on a server, which can make a token for it")
-    return 0
+        lines.append("this machine has no identity: run commands on a server, which can make a token for it")
+    return report(arguments, to_plain(reply), *lines)
 
 
 def _close(target: Target, request: pb.EnforceRequest) -> pb.EnforceReply:
@@ -148,7 +152,7 @@ def _row(message: pb.Rights) -> list[str]:
 
 
 def _grant(arguments: argparse.Namespace) -> int:
-    request = pb.SetRightsRequest(identity=arguments.identity, creates_buckets=arguments.create_buckets)
+    request = pb.SetRightsRequest(creates_buckets=arguments.create_buckets)
     if arguments.role:
         request.role = int(Role[arguments.role.upper()])  # type: ignore[assignment]
     if arguments.files:
@@ -157,18 +161,31 @@ def _grant(arguments: argparse.Namespace) -> int:
         request.all_users = True
     elif arguments.user:
         request.user.CopyFrom(user_message(arguments.user))
-    changed = call_master(target_of(arguments), methods.ACCESS_SET_RIGHTS, request)
-    print(table(["IDENTITY", "ROLE", "FILES", "ACTS AS"], [_row(changed)]))
-    return 0
+    target, changed = target_of(arguments), list[pb.Rights]()
+
+    def grant(identity: str) -> None:
+        request.identity = identity
+        changed.append(call_master(target, methods.ACCESS_SET_RIGHTS, request))
+
+    try:
+        return for_each(arguments.identities, grant)
+    finally:
+        if changed:
+            text = table(["IDENTITY", "ROLE", "FILES", "ACTS AS"], [_row(each) for each in changed])
+            report(arguments, [rights_plain(each) for each in changed], text)
 
 
-def _revoke(arguments: argparse.Namespace) -> int:
-    request = pb.RevokeRequest(identity=arguments.identity)
-    revoked = call_master(target_of(arguments), methods.ACCESS_REVOKE, request)
-    print(f"{revoked.identity} is shut out; it can join again with a new token")
-    if revoked.identity.startswith(f"{Kind.NODE}/"):
-        print(
-            "it has the key of the cluster's CA: if it was stolen, keep it off your network, and run "
-            "`wormfs security rotate`, a minute later `wormfs security rotate --drop-old`"
-        )
-    return 0
+def _remove(arguments: argparse.Namespace) -> int:
+    target = target_of(arguments)
+
+    def remove(identity: str) -> str:
+        revoked = call_master(target, methods.ACCESS_REVOKE, pb.RevokeRequest(identity=identity))
+        text = f"{revoked.identity} is shut out; it can join again with a new token"
+        if revoked.identity.startswith(f"{Kind.NODE}/"):
+            text += (
+                "\nit has the key of the cluster's CA: if it was stolen, keep it off your network, and run "
+                "`wormfs security rotate`, a minute later `wormfs security rotate --drop-old`"
+            )
+        return text
+
+    return report_each(arguments, arguments.identities, remove)

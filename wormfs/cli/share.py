@@ -5,8 +5,10 @@ import os
 import re
 import sys
 import time
+from collections.abc import Callable
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import for_each, report_each
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
@@ -48,7 +50,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         metavar="USER",
         help="who pays storage credits for it (docs/hosting/credits.md)",
     )
-    listing = command(actions, "list", _list, "list all shares, and who may use them")
+    listing = command(
+        actions, "list", _list, "list all shares, and who may use them", examples=["wormfs share list"]
+    )
     grant = command(
         actions,
         "grant",
@@ -93,10 +97,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         "make a share an ordinary directory again; its files stay",
         examples=["wormfs share remove photos"],
     )
-    remove.add_argument("name", metavar="SHARE", help="as `wormfs share list` shows it")
+    remove.add_argument("names", nargs="+", metavar="SHARE", help="as `wormfs share list` shows it")
     for parser in (create, listing, grant, revoke, remove):
         add_cluster_options(parser)
-    for parser in (create, listing, grant, revoke):
         parser.add_argument(
             "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
         )
@@ -104,7 +107,9 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _add_names(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("name", metavar="SHARE", help="as `wormfs share list` shows it")
-    parser.add_argument("identity", metavar="MACHINE", help="the name that it joined with, such as laptop")
+    parser.add_argument(
+        "identities", nargs="+", metavar="MACHINE", help="the name that it joined with, such as laptop"
+    )
 
 
 def _owner(text: str) -> tuple[int, int]:
@@ -141,26 +146,54 @@ def _named(target: Target, name: str) -> pb.Share:
 
 
 def _grant(arguments: argparse.Namespace) -> int:
-    uid, gid = arguments.owner
-    user = pb.ShareUser(
-        identity=arguments.identity, read_only=arguments.read_only, uid=uid, gid=gid, manage=arguments.manage
-    )
-    request = pb.GrantShareRequest(name=arguments.name, user=user, only=arguments.only)
-    share = call_master(target_of(arguments), methods.CLUSTER_GRANT_SHARE, request)
-    return _show(share, as_json=arguments.json)
+    target, (uid, gid) = target_of(arguments), arguments.owner
+
+    def grant(identity: str) -> pb.Share:
+        user = pb.ShareUser(
+            identity=identity, read_only=arguments.read_only, uid=uid, gid=gid, manage=arguments.manage
+        )
+        request = pb.GrantShareRequest(name=arguments.name, user=user, only=arguments.only)
+        return call_master(target, methods.CLUSTER_GRANT_SHARE, request)
+
+    return _change_users(arguments, grant)
 
 
 def _revoke(arguments: argparse.Namespace) -> int:
-    request = pb.RevokeShareRequest(name=arguments.name, identity=arguments.identity)
-    share = call_master(target_of(arguments), methods.CLUSTER_REVOKE_SHARE, request)
-    return _show(share, as_json=arguments.json)
+    target = target_of(arguments)
+
+    def revoke(identity: str) -> pb.Share:
+        request = pb.RevokeShareRequest(name=arguments.name, identity=identity)
+        return call_master(target, methods.CLUSTER_REVOKE_SHARE, request)
+
+    return _change_users(arguments, revoke)
+
+
+def _change_users(arguments: argparse.Namespace, change: Callable[[str], pb.Share]) -> int:
+    """Change the share for each machine, and show it as the last change left it."""
+    shares: list[pb.Share] = []
+    try:
+        return for_each(arguments.identities, lambda identity: shares.append(change(identity)))
+    finally:
+        if shares:
+            _show(shares[-1], as_json=arguments.json)
 
 
 def _remove(arguments: argparse.Namespace) -> int:
-    request = pb.RemoveShareRequest(name=arguments.name)
-    call_master(target_of(arguments), methods.CLUSTER_REMOVE_SHARE, request)
-    print(f"{arguments.name} is no share any more; its files stay")
-    return 0
+    target, names = target_of(arguments), arguments.names
+    if len(names) > 1:  # `share remove photos laptop` may mean `share revoke`
+        shares = call_master(target, methods.CLUSTER_LIST_SHARES, pb.ListSharesRequest()).shares
+        known = {share.name for share in shares}
+        if names[0] in known and (unknown := [name for name in names if name not in known]):
+            raise NotFoundError(
+                f"there is no share {unknown[0]}, so nothing was removed; to end a machine's access, run "
+                f"`wormfs share revoke {names[0]} {unknown[0]}`"
+            )
+
+    def remove(name: str) -> str:
+        call_master(target, methods.CLUSTER_REMOVE_SHARE, pb.RemoveShareRequest(name=name))
+        return f"{name} is no share any more; its files stay"
+
+    return report_each(arguments, names, remove)
 
 
 def _show(share: pb.Share, *, as_json: bool) -> int:

@@ -6,6 +6,7 @@ import os
 from wormfs.cli import snapshot_receive, snapshot_send
 from wormfs.cli.clone import follow_copy
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import report_each
 from wormfs.cli.output import print_json, printable, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.paths import places_of
@@ -33,9 +34,18 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs snapshot create before-upgrade", "ls /mnt/wormfs/photos/.snapshots/before-upgrade"],
     )
     create.add_argument("name", nargs="?", default="", metavar="NAME", help="(made from the time)")
-    listing = command(actions, "list", _list, "list all snapshots, and the schedule")
-    delete = command(actions, "delete", _delete, "delete snapshots; their space is freed in the background")
-    delete.add_argument("names", nargs="+", metavar="NAME")
+    listing = command(
+        actions, "list", _list, "list all snapshots, and the schedule", examples=["wormfs snapshot list"]
+    )
+    remove = command(
+        actions,
+        "remove",
+        _remove,
+        "remove snapshots; their space is freed in the background",
+        examples=["wormfs snapshot remove monday tuesday"],
+        alias="delete",
+    )
+    remove.add_argument("names", nargs="+", metavar="NAME")
     schedule = command(
         actions,
         "schedule",
@@ -52,9 +62,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         metavar="PERIOD=COUNT,...",
         help="periods: hourly, daily, weekly, monthly, or a time such as 15m; or off",
     )
-    for parser in (create, listing, delete, schedule):
+    for parser in (create, listing, remove, schedule):
         add_cluster_options(parser)
-    for parser in (create, listing, schedule, *_add_tree_parsers(actions)):
+    for parser in (create, listing, remove, schedule, *_add_tree_parsers(actions)):
         parser.add_argument(
             "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"
         )
@@ -102,12 +112,14 @@ def _text(argument: str) -> str:
     return os.fsencode(argument).decode(errors="replace")
 
 
-def _delete(arguments: argparse.Namespace) -> int:
+def _remove(arguments: argparse.Namespace) -> int:
     target = target_of(arguments)
-    for name in arguments.names:
-        call_master(target, methods.SNAPSHOTS_DELETE_SNAPSHOT, pb.DeleteSnapshotRequest(name=_text(name)))
-        print(f"deleted {name}")
-    return 0
+
+    def remove(name: str) -> str:
+        call_master(target, methods.SNAPSHOTS_DELETE_SNAPSHOT, pb.DeleteSnapshotRequest(name=name))
+        return f"removed {name}"
+
+    return report_each(arguments, map(_text, arguments.names), remove)
 
 
 def _list(arguments: argparse.Namespace) -> int:

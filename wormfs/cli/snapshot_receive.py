@@ -1,12 +1,14 @@
 """`wormfs snapshot receive`: makes a directory equal to a snapshot of another cluster, and snapshots it."""
 
 import argparse
+import os
 import sys
 from functools import partial
 
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report
 from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
 from wormfs.cli.paths import places_of
@@ -50,6 +52,7 @@ def add_parser(actions: Subparsers) -> None:
     parser.add_argument("--token", action="store_true", help="only print where an interrupted receive stands")
     parser.add_argument("--yes", action="store_true", help="confirm the stream's locks in compliance mode")
     add_cluster_options(parser)
+    add_json(parser)
 
 
 def _receive(arguments: argparse.Namespace) -> int:
@@ -59,8 +62,7 @@ def _receive(arguments: argparse.Namespace) -> int:
             last = receipt_of(tree, clean_path(paths[0] if paths else "/"))
             if last is None or not last.is_cut_off(snapshot_names(gateway)):
                 raise NotFoundError(f"no receive into {arguments.path or '/'} is interrupted")
-            print(last.token)
-            return 0
+            return report(arguments, {"token": last.token}, last.token)
         if sys.stdin.isatty():
             raise InvalidError("pipe the output of `wormfs snapshot send` into this command")
         reader = StreamReader(sys.stdin.buffer)
@@ -82,5 +84,8 @@ def _receive(arguments: argparse.Namespace) -> int:
                 f"{error.message}; go on with `snapshot send --resume {receipt.token}`"
             ) from error
         finish(gateway, tree, path, receipt, lock_to_take(head), confirmed=arguments.yes)
-    print(f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it")
-    return 0
+    return report(
+        arguments,
+        {"received": head.snapshot.name, "path": os.fsdecode(path), "snapshot": receipt.name},
+        f"received {head.snapshot.name} into {printable(path)}; the snapshot {receipt.name} keeps it",
+    )

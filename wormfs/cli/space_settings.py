@@ -17,7 +17,7 @@ _PAIRS = [f"{name}={value}" for name, values in CHOICES.items() for value in val
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `settings set`, `unset`, `get` and `list`."""
+    """Add `settings set`, `remove`, `get` and `list`."""
     actions = command_with_actions(subparsers, "settings")
     setting = command(
         actions,
@@ -26,12 +26,13 @@ def add_parsers(subparsers: Subparsers) -> None:
         "choose for the files that are made in a directory from now on, or for the next writes to a file",
         examples=["wormfs settings set /logs compression=zstd", "wormfs settings set /images dedup=on"],
     )
-    unset = command(
+    remove = command(
         actions,
-        "unset",
-        _unset,
+        "remove",
+        _remove,
         "let the directory above choose again",
-        examples=["wormfs settings unset /logs compression"],
+        examples=["wormfs settings remove /logs compression"],
+        alias="unset",
     )
     get = command(
         actions,
@@ -40,12 +41,18 @@ def add_parsers(subparsers: Subparsers) -> None:
         "show the settings of a file, or of what is made in a directory",
         examples=["wormfs settings get /logs/2026"],
     )
-    shown = command(actions, "list", _list, "list the directories that have settings of their own")
-    for parser in (setting, unset, get):
+    shown = command(
+        actions,
+        "list",
+        _list,
+        "list the directories that have settings of their own",
+        examples=["wormfs settings list"],
+    )
+    for parser in (setting, remove, get):
         parser.add_argument("path", metavar="PATH", help="from the cluster's root, or below a mount point")
     setting.add_argument("pairs", nargs="+", choices=_PAIRS, metavar="NAME=VALUE", help=", ".join(_PAIRS))
-    unset.add_argument("names", nargs="+", choices=CHOICES, metavar="NAME", help=", ".join(CHOICES))
-    for parser in (setting, unset, get, shown):
+    remove.add_argument("names", nargs="+", choices=CHOICES, metavar="NAME", help=", ".join(CHOICES))
+    for parser in (setting, remove, get, shown):
         add_cluster_options(parser)
         parser.add_argument(
             "--json", action="store_true", help="for programs; the fields are in docs/use/space.md"
@@ -56,7 +63,7 @@ def _set(arguments: argparse.Namespace) -> int:
     return _change(arguments, dict(pair.split("=") for pair in arguments.pairs))
 
 
-def _unset(arguments: argparse.Namespace) -> int:
+def _remove(arguments: argparse.Namespace) -> int:
     return _change(arguments, dict.fromkeys(arguments.names, ""))
 
 

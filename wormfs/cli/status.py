@@ -1,15 +1,20 @@
-"""`wormfs status`: asks the master, or else any node that answers. status_text.py formats the reply."""
+"""`wormfs status`, `node list` and `disk list`: they ask the master, or else any node that answers.
+
+status_text.py formats the reply.
+"""
 
 import argparse
 import sys
+from collections.abc import Callable
 from typing import Any
 
 import trio
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command
-from wormfs.cli.status_text import status_text
+from wormfs.cli.status_text import disk_table, node_table, status_text
 from wormfs.cli.terminal import paint_for, width_of
 from wormfs.client.status import ask_status, raw_space
 from wormfs.core.errors import UnavailableError
@@ -41,9 +46,37 @@ def add_parsers(subparsers: Subparsers) -> None:
     )
 
 
-def _status(arguments: argparse.Namespace) -> int:
+def add_node_list_parser(actions: Subparsers) -> None:
+    """Add `node list`."""
+    _add_list_parser(actions, "node", "show all nodes, with their state, addresses and version", node_table)
+
+
+def add_disk_list_parser(actions: Subparsers) -> None:
+    """Add `disk list`."""
+    _add_list_parser(actions, "disk", "show all disks, with their node, state and free space", disk_table)
+
+
+def _add_list_parser(actions: Subparsers, noun: str, summary: str, table_of: Callable[..., str]) -> None:
+    def run(arguments: argparse.Namespace) -> int:
+        reply = _ask(arguments)
+        report(arguments, status_json(reply)[f"{noun}s"], table_of(reply, old=not reply.master))
+        if not reply.master:
+            raise UnavailableError(f"No master: these are the {noun}s as last known; see `wormfs status`")
+        return 0
+
+    examples = [f"wormfs {noun} list", f"wormfs {noun} list --json   # the {noun}s of `wormfs status --json`"]
+    parser = command(actions, "list", run, summary, examples=examples)
+    add_cluster_options(parser)
+    add_json(parser)
+
+
+def _ask(arguments: argparse.Namespace) -> cluster_pb2.StatusReply:
     target = target_of(arguments)
-    reply = trio.run(ask_status, target.addresses, min(target.deadline_s, STATUS_LIMIT_S))
+    return trio.run(ask_status, target.addresses, min(target.deadline_s, STATUS_LIMIT_S))
+
+
+def _status(arguments: argparse.Namespace) -> int:
+    reply = _ask(arguments)
     if arguments.json:
         print_json(status_json(reply))
     else:

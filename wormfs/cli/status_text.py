@@ -43,7 +43,7 @@ def status_text(reply: cluster_pb2.StatusReply, *, paint: Paint = PLAIN, width: 
     old = not reply.master
     if old:
         lines += ["", wrapped("", f"Nodes and disks as they last were known{_begun(found)}:", width)]
-    lines += ["", _node_table(reply, old=old), "", _disk_table(reply, old=old)]
+    lines += ["", node_table(reply, old=old), "", disk_table(reply, old=old)]
     return "\n".join(lines)
 
 
@@ -169,7 +169,8 @@ def _online(disk: cluster_pb2.DiskInfo) -> bool:
     return disk.state == cluster_pb2.DISK_STATE_ONLINE
 
 
-def _node_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
+def node_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
+    """All nodes. `old`: there is no master, so they are as they last were known."""
     copies = {
         replica.name: "behind" if replica.lags else "copy" if replica.online else "silent"
         for replica in reply.replicas
@@ -194,7 +195,8 @@ def _state(old: bool) -> str:
     return "WAS" if old else "STATE"
 
 
-def _disk_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
+def disk_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
+    """All disks; `old` as for `node_table`."""
     found = reply.map
     drains = {
         disk: "drained" if report.job.state == job_pb2.JOB_STATE_DONE else "draining"

@@ -1,10 +1,11 @@
-"""`wormfs token create|list|revoke`: what lets machines into the cluster."""
+"""`wormfs token create|list|remove`: what lets machines into the cluster."""
 
 import argparse
 import sys
 import time
 
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, report, report_each
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.client.calls import call_any_node
@@ -60,16 +61,17 @@ def add_parsers(subparsers: Subparsers) -> None:
         actions, "list", _list, "show tokens, and who joined with them", examples=["wormfs token list"]
     )
     add_cluster_options(listed)
-    listed.add_argument("--json", action="store_true", help="for programs")
-    revoke = command(
+    remove = command(
         actions,
-        "revoke",
-        _revoke,
+        "remove",
+        _remove,
         "let nobody use a token any more; who joined with it before stays in the cluster",
-        examples=["wormfs token list", "wormfs token revoke 4f0c2a91be"],
+        examples=["wormfs token list", "wormfs token remove 4f0c2a91be"],
+        alias="revoke",
     )
-    add_cluster_options(revoke)
-    revoke.add_argument("number", metavar="NUMBER", help="as `wormfs token list` shows it")
+    add_cluster_options(remove)
+    remove.add_argument("numbers", nargs="+", metavar="NUMBER", help="as `wormfs token list` shows it")
+    add_json(create, listed, remove)
 
 
 def _create(arguments: argparse.Namespace) -> int:
@@ -83,7 +85,7 @@ def _create(arguments: argparse.Namespace) -> int:
         owner=arguments.owner.removeprefix(f"{Kind.USER}/"),
     )
     reply = call_any_node(target_of(arguments), methods.ENROLLMENT_CREATE_TOKEN, request)
-    print(reply.text)
+    report(arguments, to_plain(reply.token) | {"token": reply.text}, reply.text)
     print(f"\nfor one {kind}, until {time_text(reply.token.until_ns)}; {_USE[kind]}", file=sys.stderr)
     if kind is Kind.HOST and not arguments.owner:
         print(_NO_OWNER, file=sys.stderr)
@@ -112,10 +114,16 @@ def _state(token: pb.Token, now_ns: int) -> str:
     return f"expired {until}" if now_ns > token.until_ns else f"can be used until {until}"
 
 
-def _revoke(arguments: argparse.Namespace) -> int:
-    request = pb.RevokeTokenRequest(number=arguments.number)
-    token = call_any_node(target_of(arguments), methods.ENROLLMENT_REVOKE_TOKEN, request)
-    print(f"join token {token.number} is revoked")
-    if token.used_by:
-        print(f"{token.used_by} has joined with it: `wormfs security revoke {token.used_by}` shuts it out")
-    return 0
+def _remove(arguments: argparse.Namespace) -> int:
+    target = target_of(arguments)
+
+    def remove(number: str) -> str:
+        token = call_any_node(target, methods.ENROLLMENT_REVOKE_TOKEN, pb.RevokeTokenRequest(number=number))
+        text = f"join token {token.number} is revoked"
+        if token.used_by:
+            text += (
+                f"\n{token.used_by} has joined with it: `wormfs security remove {token.used_by}` shuts it out"
+            )
+        return text
+
+    return report_each(arguments, arguments.numbers, remove)

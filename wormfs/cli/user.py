@@ -4,6 +4,7 @@ import argparse
 
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
 from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, for_each, report, report_each
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.passwords import read_password
@@ -83,19 +84,19 @@ def add_parsers(subparsers: Subparsers) -> None:
         "end a user's logins at once",
         examples=["wormfs user logout anna", "wormfs user logout anna 4f0c2a91be"],
     )
-    for parser in (add, passwd, remove, logout):
+    for parser in (add, passwd, logout):
         parser.add_argument("name", metavar="NAME", help="the user's name in the cluster")
-    logout.add_argument("number", nargs="?", default="", metavar="NUMBER", help="only this login")
+    remove.add_argument("names", nargs="+", metavar="NAME", help="as `wormfs user list` shows it")
+    logout.add_argument("numbers", nargs="*", metavar="NUMBER", help="only these logins")
     for parser in (add, passwd):
         parser.add_argument(
             "--password-file",
             metavar="FILE",
             help="read the password from a file; -: from the standard input",
         )
-    for parser in (listed, logins):
-        parser.add_argument("--json", action="store_true", help="for programs")
     for parser in (add, passwd, listed, remove, logins, logout):
         add_cluster_options(parser)
+        add_json(parser)
 
 
 def _new_password(file: str | None, name: str) -> str:
@@ -115,8 +116,8 @@ def _add(arguments: argparse.Namespace) -> int:
     if not arguments.no_password:
         request.password_hash = hash_password(_new_password(arguments.password_file, arguments.name))
     added = call_master(target, methods.ACCOUNTS_ADD_ACCOUNT, request)
-    print(f"{added.name} {'can use API keys' if arguments.no_password else 'can log in'}")
-    return 0
+    can = "use API keys" if arguments.no_password else "log in"
+    return report(arguments, {"name": added.name}, f"{added.name} can {can}")
 
 
 def _passwd(arguments: argparse.Namespace) -> int:
@@ -124,8 +125,7 @@ def _passwd(arguments: argparse.Namespace) -> int:
     password_hash = hash_password(_new_password(arguments.password_file, arguments.name))
     request = pb.SetPasswordRequest(name=arguments.name, password_hash=password_hash)
     call_master(target, methods.ACCOUNTS_SET_PASSWORD, request)
-    print(f"{arguments.name} has a new password")
-    return 0
+    return report(arguments, {"name": arguments.name}, f"{arguments.name} has a new password")
 
 
 def _list(arguments: argparse.Namespace) -> int:
@@ -149,10 +149,13 @@ def _row(rights: Rights) -> list[str]:
 
 
 def _remove(arguments: argparse.Namespace) -> int:
-    request = pb.RemoveAccountRequest(name=arguments.name)
-    call_master(target_of(arguments), methods.ACCOUNTS_REMOVE_ACCOUNT, request)
-    print(f"{arguments.name} is removed")
-    return 0
+    target = target_of(arguments)
+
+    def remove(name: str) -> str:
+        call_master(target, methods.ACCOUNTS_REMOVE_ACCOUNT, pb.RemoveAccountRequest(name=name))
+        return f"{name} is removed"
+
+    return report_each(arguments, arguments.names, remove)
 
 
 def _logins(arguments: argparse.Namespace) -> int:
@@ -170,7 +173,11 @@ def _logins(arguments: argparse.Namespace) -> int:
 
 
 def _logout(arguments: argparse.Namespace) -> int:
-    request = pb.EndLoginsRequest(account=arguments.name, number=arguments.number)
-    ended = call_master(target_of(arguments), methods.ACCOUNTS_END_LOGINS, request).logins
-    print(f"{counted(len(ended), 'login')} of {arguments.name} ended")
-    return 0
+    target, ended = target_of(arguments), list[object]()
+
+    def end(number: str) -> None:
+        request = pb.EndLoginsRequest(account=arguments.name, number=number)
+        ended.extend(map(to_plain, call_master(target, methods.ACCOUNTS_END_LOGINS, request).logins))
+
+    for_each(arguments.numbers or [""], end)
+    return report(arguments, ended, f"{counted(len(ended), 'login')} of {arguments.name} ended")

@@ -51,7 +51,7 @@ def believed_registration(
     """`name`: the node's identity. `known_uuids`: of its registered disks. Raises InvalidError."""
     uuids = {disk.uuid for disk in request.disks}
     if len(request.disks) > DISKS_MAX or len(uuids.union(known_uuids)) > DISKS_MAX:
-        raise InvalidError(f"{name} may have {DISKS_MAX} disks: `wormfs disk forget` removes old ones")
+        raise InvalidError(f"{name} may have {DISKS_MAX} disks: `wormfs disk remove` removes old ones")
     if not all(map(_UUID.fullmatch, uuids)):
         raise InvalidError(f"{name} has a disk without a proper uuid: empty its folder")
     node = pb.NodeInfo(

@@ -170,7 +170,7 @@ class Comparison:
         left, online = self._disks() - self._compared, self._online()
         if offline := left - online:
             return (
-                f"disks that are offline ({_listed(offline)}): bring them back, or `wormfs disk forget` them"
+                f"disks that are offline ({_listed(offline)}): bring them back, or `wormfs disk remove` them"
             )
         return f"disks that are not read yet ({_listed(left)}): the master's log says if one fails"
 

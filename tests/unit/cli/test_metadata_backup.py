@@ -112,7 +112,7 @@ async def test_a_file_that_came_meanwhile_is_not_replaced(
 ) -> None:
     async with served(short_folder()) as (_, source):
         (tmp_path / "b").write_bytes(b"theirs")
-        with pytest.raises(er.ExistsError, match="--force replaces it"):
+        with pytest.raises(er.ExistsError, match="--yes replaces it"):
             await backed_up(tmp_path / "b", source)
         assert (tmp_path / "b").read_bytes() == b"theirs"
         await backed_up(tmp_path / "b", source, force=True)

@@ -116,7 +116,7 @@ def opened(reply: pb.StatusReply) -> None:
             lost_disk_without_use,
             "healthy",
             "disk 5 is lost, and nothing on it is needed any more",
-            "if it will not come back, `wormfs disk forget 5`",
+            "if it will not come back, `wormfs disk remove 5`",
         ),
         (
             dead_member,

@@ -81,5 +81,5 @@ def host_problems(cluster: Cluster, watch: HostWatch) -> Iterator[Problem]:
                 Grade.DEGRADED, text, "if this lasts, add disks of other owners", "DiskFailing", subject
             )
         else:
-            remedy = f"`wormfs security revoke {each.node}`, or `wormfs hosts pardon {each.disk}`"
+            remedy = f"`wormfs security remove {each.node}`, or `wormfs hosts pardon {each.disk}`"
             yield Problem(Grade.NOTE, f"{text}, so it gets no chunks", remedy)

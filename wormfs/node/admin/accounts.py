@@ -110,7 +110,7 @@ def _check_no_hosted_nodes(state: SqliteState, name: str) -> None:
         rights = state.access.table.rights.get(each.identity)
         is_revoked = rights is not None and each.made_ns // 10**9 <= rights.revoked_s
         if owner_of(each.identity) == f"{Kind.USER}/{name}" and not is_revoked:
-            raise BusyError(f"{name} has a hosted node: run `wormfs security revoke {each.identity}` first")
+            raise BusyError(f"{name} has a hosted node: run `wormfs security remove {each.identity}` first")
 
 
 @operation(m.ACCOUNTS_CREATE_KEY, Permission.ADMINISTER)

@@ -79,5 +79,5 @@ def disk_problems(reply: pb.StatusReply) -> Iterator[Problem]:
                 subject,
             )
         else:
-            remedy = f"remove it, then `wormfs disk forget {disk.number}`; {undo}"
+            remedy = f"remove it, then `wormfs disk remove {disk.number}`; {undo}"
             yield Problem(Grade.NOTE, f"{text}; it is empty now", remedy, "DiskFailing", subject)

@@ -213,7 +213,7 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
             text = f"disk {disk.number} is lost, and nothing on it is needed any more"
             node = nodes[disk.node]
             subject = f"disk {disk.number}" if node.online else node.name
-            remedy = f"if it will not come back, `wormfs disk forget {disk.number}`"
+            remedy = f"if it will not come back, `wormfs disk remove {disk.number}`"
             yield Problem(Grade.NOTE, text, remedy, "DiskOffline" if node.online else "NodeOffline", subject)
         elif nodes[disk.node].online:
             text = f"disk {disk.number} ({disk.path} of {nodes[disk.node].name}) is offline: {disk.problem}"

@@ -1,0 +1,75 @@
+"""What all commands do alike: `--json`, `--yes`, and several ids.
+
+tests/unit/cli/test_habits.py holds every command to these habits.
+"""
+
+import argparse
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+from wormfs.cli.output import print_json
+from wormfs.core.errors import UnavailableError, WormError
+
+Id = TypeVar("Id", str, int)
+
+
+def add_json(*parsers: argparse.ArgumentParser) -> None:
+    """Give commands `--json`."""
+    for parser in parsers:
+        parser.add_argument("--json", action="store_true", help="for programs")
+
+
+def add_yes(parser: argparse.ArgumentParser, text: str, *, alias: str = "") -> None:
+    """Give a command `--yes`. `alias`: a released flag of the same meaning, which the help does not show."""
+    parser.add_argument("--yes", action="store_true", help=text)
+    if alias:
+        parser.add_argument(alias, dest="yes", action="store_true", help=argparse.SUPPRESS)
+
+
+def report(arguments: argparse.Namespace, plain: object, *lines: str) -> int:
+    """Print a command's result: `plain` with --json, else the lines. Returns the exit code 0."""
+    if arguments.json:
+        print_json(plain)
+    elif lines:
+        print(*lines, sep="\n")
+    return 0
+
+
+def for_each(ids: Iterable[Id], act: Callable[[Id], object]) -> int:
+    """Call `act` once for each id. Returns the exit code 0, or raises the errors of all ids as one.
+
+    As with rm(1), a refused id does not stop the others, so an interrupted command can be run again.
+    """
+    errors: list[WormError] = []
+    for each in dict.fromkeys(ids):
+        try:
+            act(each)
+        except WormError as error:
+            errors.append(error)
+            if isinstance(error, UnavailableError):  # each further id would wait for the cluster, too
+                break
+    if len(errors) > 1:
+        joined = WormError("\n".join(dict.fromkeys(error.message for error in errors)))
+        raise UnavailableError(joined.message) if isinstance(errors[-1], UnavailableError) else joined
+    if errors:
+        raise errors[0]
+    return 0
+
+
+def report_each(
+    arguments: argparse.Namespace, ids: Iterable[Id], act: Callable[[Id], str], key: str = "removed"
+) -> int:
+    """As `for_each`, and print the text that `act` returns. With --json: `{key: [the ids that worked]}`."""
+    done: list[Id] = []
+
+    def act_and_tell(each: Id) -> None:
+        text = act(each)
+        done.append(each)
+        if not arguments.json:
+            print(text, flush=True)
+
+    try:
+        return for_each(ids, act_and_tell)
+    finally:
+        if arguments.json:
+            print_json({key: done})
