@@ -16,8 +16,8 @@ name: node-1
 # server: host-1
 
 # The storage directories, one for each physical disk: a disk is the unit of failure.
-# They must be empty, or disks of this cluster. New ones may be added at any time. A disk that is not
-# mounted when the node starts is used as soon as it is mounted.
+# They must be empty, or disks of this cluster. `wormfs disk add` and `detach` change this list while the
+# node runs. A disk that is not mounted when the node starts is used as soon as it is mounted.
 disks:
   - /srv/wormfs/disk-1
 

@@ -77,6 +77,28 @@ def test_the_node_gives_up_root_and_owns_all_its_files(server: Path, node: "subp
     assert of_others(server) == ["lost+found"]
 
 
+def test_root_adds_disks_that_the_node_could_not_write(server: Path, node: "subprocess.Popen[bytes]") -> None:
+    """A new one, and one whose files have the uid of another server's user."""
+    new, secret = server / "new", server / "secret"
+    new.mkdir(mode=0o700)
+    secret.touch()
+
+    def disk(action: str, *more: str) -> str:
+        command = with_user(server, WORMFS, "disk", action, new, "--node-config", server / "node.yaml", *more)
+        return subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
+
+    assert disk("add") == f"{new} is disk 2\n"
+    disk("detach", "--yes")
+    for path in (new, *new.rglob("*")):
+        os.chown(path, UID + 1, UID + 1)
+    (new / "chunks/link").symlink_to(secret)
+    (new / "chunks/name").hardlink_to(secret)
+    assert disk("add") == f"{new} is disk 2, with its chunks\n"
+    assert [path.name for path in (new, *new.glob("chunks/*")) if path.lstat().st_uid != UID] == ["name"]
+    assert secret.stat().st_uid == 0
+    assert node.poll() is None
+
+
 def test_folders_with_content_and_targets_of_the_users_links_stay_roots(server: Path) -> None:
     (server / "disk/letter").touch()
     (server / "cron.d").mkdir()

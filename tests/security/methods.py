@@ -49,6 +49,7 @@ FOR_OTHERS = {
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
     "SilenceAlert TestAlert GetWorkers",
     "Oidc": "BeginLogin CheckToken FinishLogin",
+    "OwnDisks": "AddDisk DetachDisk",
     "People": "Admit CallFor LogOut",
     "Buckets": "CreateBucket DeleteBucket EncryptBucket GetBucket GetEventSource ListBuckets ReadEvents",
     "S3Gateways": "AddS3Counts NoteS3Refusal",

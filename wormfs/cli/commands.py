@@ -71,7 +71,7 @@ GROUPS = (
             "scrub": ("jobs", "find and rebuild damaged chunks before they are needed"),
             "pack": ("dedup", "move small files out of the metadata, into stripes that they share"),
             "dedup": ("dedup", "store equal stripes only once"),
-            "disk": ("disk", "list disks and their health; drain, replace and remove disks"),
+            "disk": ("disk", "list disks and their health; add, drain, move and remove disks"),
             "node": ("node_actions", "list and drain nodes; wait until a node is ready"),
             "upgrade": ("upgrade", "enable the features of a new release, once all nodes run it"),
             "members": ("members", "list, add, remove and recover etcd's members"),

@@ -1,4 +1,4 @@
-"""`wormfs disk`: list, watch, drain, replace and remove disks."""
+"""`wormfs disk`: list, add, watch, drain, replace, detach and remove disks."""
 
 import argparse
 
@@ -6,6 +6,7 @@ from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.disk_health import add_health_parser
 from wormfs.cli.habits import add_json, report_each
 from wormfs.cli.jobs import add_job_options, run_job
+from wormfs.cli.own_disks import add_own_disk_parsers
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
 from wormfs.cli.status import add_disk_list_parser
 from wormfs.client.calls import call_master
@@ -20,6 +21,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     """Add the actions of `disk`."""
     actions = command_with_actions(subparsers, "disk")
     add_disk_list_parser(actions)
+    add_own_disk_parsers(actions)
     add_health_parser(actions)
     drain = command(
         actions,

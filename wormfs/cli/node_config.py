@@ -28,9 +28,14 @@ def load_own_config(arguments: argparse.Namespace) -> NodeConfig:
     """The configuration that the option names; the command acts with that node's user and identity."""
     config = load_node_config(arguments.node_config)
     write_as_node_user(config)
+    use_own_identity(config)
+    return config
+
+
+def use_own_identity(config: NodeConfig) -> None:
+    """Let this process show the node's identity, if the node has one."""
     if config.security_folder is not None and has_identity(config.security_folder):
         use(Credentials(config.security_folder))
-    return config
 
 
 def find_node_config(system_file: Path = SYSTEM_FILE, processes: Path = Path("/proc")) -> Path:

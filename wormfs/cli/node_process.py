@@ -6,7 +6,8 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from functools import partial
 
 import trio
 
@@ -16,7 +17,7 @@ from wormfs.core.auth.tokens import is_token
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.etcd.client import check_options
 from wormfs.hosting.extension import HostingExtension
-from wormfs.node.chunks.disks import NodeDisks
+from wormfs.node.chunks.disks import DiskList, NodeDisks
 from wormfs.node.logging import set_up_logging
 from wormfs.node.node import run_node
 from wormfs.node.replica_role import etcd_options
@@ -38,7 +39,8 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
     `flags`: options that each set one setting, and the setting's path.
     """
     try:
-        config = _load(parsed, flags)
+        load = _loader(parsed, flags)
+        config = load()
         become_node_user(config, take_folders=not parsed.check)
         if parsed.check:
             _check(config)
@@ -57,13 +59,13 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
             log.warning("%s; the node ignores that", problem)
         _make_socket_folder(config)
         with as_node([f"unix:{config.unix_socket.absolute()}"] if config.unix_socket else []):
-            trio.run(_serve, config)
+            trio.run(_serve, config, DiskList(config, load))
     except BaseException as error:  # users never see a traceback
         return _report(error)
     return 0
 
 
-def _load(parsed: argparse.Namespace, flags: Mapping[str, str]) -> NodeConfig:
+def _loader(parsed: argparse.Namespace, flags: Mapping[str, str]) -> Callable[[], NodeConfig]:
     token = _take_token(parsed)
     overrides = [
         Override(tuple(path.split(".")), value, flag)
@@ -85,7 +87,7 @@ def _load(parsed: argparse.Namespace, flags: Mapping[str, str]) -> NodeConfig:
     anything = parsed.config or overrides or any(name.startswith(ENVIRONMENT_PREFIX) for name in os.environ)
     if not anything:
         raise ConfigError("nothing says what to serve: give --config FILE or --disk DIR (see --help)")
-    return load_node_config(parsed.config, overrides=overrides)
+    return partial(load_node_config, parsed.config, overrides=overrides)
 
 
 def _take_token(parsed: argparse.Namespace) -> str:
@@ -109,9 +111,11 @@ def _check(config: NodeConfig) -> None:
     may_be_hosted = found.identity.kind is Kind.HOST if found else bool(config.join_token)
     if not may_be_hosted:
         config.check_advertised()
+    # Only warnings: a file is often checked before the disks are mounted, or on another machine.
+    for problem in NodeDisks(config).check():
+        print(f"wormfs-node: warning: disks: {problem}", file=sys.stderr)
     for folder in config.metadata.fast_folders:
         if not os.path.isdir(folder):  # Path.is_dir raises without permission
-            # Only a warning: a file is often checked before the disks are mounted, or on another machine.
             print(
                 f"wormfs-node: warning: metadata.fast_disks: {folder} is not a folder that the node can "
                 "reach: make it, mount its disk, or check the permissions above it",
@@ -145,14 +149,14 @@ def _make_socket_folder(config: NodeConfig) -> None:
         raise ConfigError(f"unix_socket: cannot make {config.unix_socket.parent}: {error.strerror}") from None
 
 
-async def _serve(config: NodeConfig) -> None:
+async def _serve(config: NodeConfig, listed: DiskList) -> None:
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
             stop = trio.CancelScope()
             nursery.start_soon(_stop_on_signal, signals, stop)
             nursery.start_soon(announce_server, config)  # not in run_node, which the simulator runs, too
             with stop:
-                await run_node(config, HostingExtension())
+                await run_node(config, HostingExtension(), listed)
             nursery.cancel_scope.cancel()
 
 

@@ -24,7 +24,7 @@ from wormfs.core.placement.slow_disks import BUSY_LOAD, is_slow
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.master.labels import check_labels, has_new_labels, log_labels
-from wormfs.master.registration_rules import check_registration
+from wormfs.master.registration_rules import check_registration, kept_elsewhere, node_number
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import policy_message
 from wormfs.rpc.relay_choice import name_relays
@@ -205,24 +205,33 @@ class Nodes:
         if request.cluster_id:
             self.check_cluster(request.cluster_id, f"node {node.name}")
         check_labels(request)
-        forgotten = check_registration(
+        known = self._make_map()
+        refused = check_registration(
             request,
-            self._make_map(),
+            known,
             restored_sequence=self._machine.cluster.restored.sequence,
             is_master=own,
             next_disk=self._machine.cluster.next_disk,
+            is_needed=self._may_be_needed,
         )
-        number = self._machine.cluster.register_node(node)
+        elsewhere = kept_elsewhere(request, known, is_master=own)
+        numbered = cluster_pb2.NodeInfo()
+        numbered.CopyFrom(node)
+        numbered.number = node_number(node, known)
+        number = self._machine.cluster.register_node(numbered)
         answer = cluster_pb2.RegisterNodeReply(cluster_id=self._machine.cluster.id, node=number)
         for disk in request.disks:
             named = cluster_pb2.DiskInfo()
             named.CopyFrom(disk)
             named.node = number
-            if disk.uuid in forgotten:
-                named.number, named.problem = 0, forgotten[disk.uuid]
+            if disk.uuid in refused:
+                named.number, named.problem = 0, refused[disk.uuid]
+            elif disk.uuid in elsewhere:
+                named = elsewhere[disk.uuid]
             else:
                 named.number = self._machine.cluster.register_disk(named)
             answer.disks.append(named)
+        self._forget_nodes_left(known, {disk.uuid for disk in request.disks}, number)
         self._learn_nodes()
         self._hear(number, answer.disks, node.version, request.features, node.load)
         log_labels(self._machine, node, answer, self.is_up)
@@ -230,6 +239,18 @@ class Nodes:
         self.touch(by_host=bool(owner_of(node.name)))
         log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
         return answer
+
+    def _may_be_needed(self, disk: int) -> bool:
+        counts = self._machine.content.stripe_counts()
+        return counts is None or counts.stripes()[disk] > 0
+
+    def _forget_nodes_left(self, before: cluster_pb2.ClusterMap, uuids: set[str], heir: int) -> None:
+        """An offline node leaves the cluster with its last disk, as it does when that disk is forgotten."""
+        left = {disk.node for disk in before.disks if disk.uuid in uuids and not self.is_up(disk.node)}
+        for node in left - {heir} - {disk.node for disk in self._machine.cluster.disks()}:
+            log.warning("%s is forgotten: all its disks have moved", self._called(node))
+            self._machine.cluster.forget_node(node)
+            self._nodes.pop(node, None)
 
     def _miss(self, node: int, served: set[int]) -> None:
         """Mark disks offline that the node no longer serves: a folder was emptied, or a setting removed."""
@@ -285,6 +306,11 @@ class Nodes:
         self.map()  # renews `_uuids` if need be
         if any(disk.number and disk.uuid and disk.uuid != self._uuids.get(disk.number) for disk in there):
             return False  # forgotten while it was cut off; an older master may have reused its number
+        moved = [
+            disk.number for disk in there if disk.uuid and self._node_of.get(disk.number) != request.node
+        ]
+        if any(number and not self.is_online(number) for number in moved):
+            return False  # the node that it has left misses it by now
         version = request.version or life.version  # older programs do not send it
         if self._hear(request.node, request.disks, version, request.features, request.load):
             self.touch(by_host=self._is_hosted(request.node))

@@ -1,8 +1,28 @@
-"""Which nodes and disks may register, judged by the cluster map. Pure."""
+"""Which nodes and disks may register, judged by the cluster map. Pure.
+
+A node is known by its name, and a disk by its uuid. The node number that a request claims comes from the
+node's disks, and a disk may have come from another server. So that number only shows that a node was renamed.
+"""
+
+from collections.abc import Callable
 
 from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.rpc.v1 import cluster_pb2 as pb
+
+
+def node_number(node: pb.NodeInfo, known: pb.ClusterMap) -> int:
+    """The number that a registering node has in the cluster; 0: it is a new node."""
+    namesake = next((each for each in known.nodes if each.name == node.name), None)
+    before = namesake or _before_renaming(node, known)
+    return before.number if before is not None else 0
+
+
+def _before_renaming(node: pb.NodeInfo, known: pb.ClusterMap) -> pb.NodeInfo | None:
+    for each in known.nodes:
+        if each.number == node.number and list(each.addresses) == list(node.addresses):
+            return None if each.owner or owner_of(node.name) else each
+    return None
 
 
 def check_registration(
@@ -12,12 +32,14 @@ def check_registration(
     restored_sequence: int,
     is_master: bool,
     next_disk: int = 0,
+    is_needed: Callable[[int], bool] = lambda _: False,
 ) -> dict[str, str]:
-    """By uuid, the disks that the cluster does not know any more, and why. The node joins without them.
+    """By uuid, the disks that the cluster refuses, and why. The node joins without them.
 
     `restored_sequence`: the last event of the backup that the metadata came from, or 0. `is_master`: the node
-    is the master itself. `next_disk`: the lowest number that no disk has had, or 0. Raises InvalidError;
-    UnavailableError while a node with this name or these disks is online.
+    is the master itself. `next_disk`: the lowest number that no disk has had, or 0. `is_needed`: whether
+    files may have chunks on the forgotten disk with this number; it then returns under that number.
+    Raises InvalidError; UnavailableError while a node with this name or these disks is online.
     """
     who = f"node {request.node.name}"
     if not request.node.name or not request.node.addresses or not request.disks:
@@ -25,89 +47,115 @@ def check_registration(
     uuids = [disk.uuid for disk in request.disks]
     if "" in uuids or len(set(uuids)) < len(uuids):
         raise InvalidError(f"{who}: every disk has a uuid of its own; one folder was copied from another")
-    known_uuids = {disk.uuid for disk in known.disks}
-    forgotten = {
-        disk.uuid: _why_unknown(disk, known, restored_sequence, next_disk)
-        for disk in request.disks
-        if disk.number and disk.uuid not in known_uuids
-    }
-    if len(forgotten) == len(uuids):
-        raise InvalidError(f"{who}: {forgotten[uuids[0]]}")
-    _refuse_other_owners(request, known)
-    _refuse_namesake(request.node, known)
-    if not is_master:  # the master's records of its own node may be old
-        _refuse_copies(request, known)
-    return forgotten
+    refused = _of_other_owners(request, known)
+    known_uuids, taken = {disk.uuid for disk in known.disks}, {disk.number for disk in known.disks}
+    for disk in request.disks:
+        if not disk.number or disk.uuid in known_uuids:
+            continue
+        # One log never reuses a number, so a forgotten disk's is below `next_disk`, and no other disk has it.
+        is_forgotten = disk.number not in taken and not 0 < next_disk <= disk.number
+        # A host could claim any number, and then be asked for chunks that no seal protects.
+        may_return = disk.state == pb.DISK_STATE_ONLINE and not owner_of(request.node.name)
+        if is_forgotten and may_return and is_needed(disk.number):
+            taken.add(disk.number)
+        else:
+            refused[disk.uuid] = _why_unknown(disk, restored_sequence, is_forgotten=is_forgotten)
+    if len(refused) == len(uuids):
+        raise InvalidError(f"{who}: {refused[uuids[0]]}")
+    _refuse_namesake(request.node, known, is_master=is_master)
+    elsewhere = kept_elsewhere(request, known, is_master=is_master)
+    copies = [each.problem for each in elsewhere.values() if each.state == pb.DISK_STATE_ONLINE]
+    if len(refused) + len(copies) >= len(uuids):
+        raise UnavailableError(copies[0])
+    return refused
 
 
-def _why_unknown(disk: pb.DiskInfo, known: pb.ClusterMap, restored_sequence: int, next_disk: int) -> str:
+def kept_elsewhere(
+    request: pb.RegisterNodeRequest, known: pb.ClusterMap, *, is_master: bool
+) -> dict[str, pb.DiskInfo]:
+    """By uuid, the request's disks that stay with another node: each with that node, and the reason.
+
+    A disk changes its node when it is online at the new one and offline at the old one. So neither a copy of
+    a disk takes its place, nor the node that it has left, which may still report it as offline.
+    """
+    number = node_number(request.node, known)
+    names = {node.number: node.name for node in known.nodes}
+    if is_master and not number:  # it was renamed, and the map of the master before shows its old self
+        return {}
+    others = {disk.uuid: disk for disk in known.disks if disk.node != number}
+    kept = {}
+    for disk in request.disks:
+        there = others.get(disk.uuid)
+        if there is None or (disk.state == pb.DISK_STATE_ONLINE and there.state != pb.DISK_STATE_ONLINE):
+            continue
+        problem = f"{disk.path} is disk {there.number}, which {names[there.node]} serves at {there.path}"
+        kept[disk.uuid] = pb.DiskInfo(
+            number=there.number,
+            uuid=disk.uuid,
+            node=there.node,
+            path=disk.path,
+            state=disk.state,
+            problem=f"{problem}: if it was copied from there, take it away here; if it is to move, run "
+            f"`wormfs disk detach {there.path}` there",
+        )
+    return kept
+
+
+def _why_unknown(disk: pb.DiskInfo, restored_sequence: int, *, is_forgotten: bool) -> str:
     """Why a disk is refused that has a number unknown to the master, and what to do."""
-    keep = "take it out of the configuration, and keep it as long as its chunks may be wanted"
+    detach = f"take it off the server with `wormfs disk detach {disk.path}`"
+    keep = f"{detach}, and keep it as long as its chunks may be wanted"
     if restored_sequence:
         return (
             f"{disk.path} was disk {disk.number}, which is not in the backup that the metadata was "
             f"restored from (event {restored_sequence}): it was added later, or forgotten; {keep}"
         )
-    # One log never reuses a number, so a forgotten disk's is below `next_disk`, and no other disk has it.
-    if 0 < next_disk <= disk.number or any(each.number == disk.number for each in known.disks):
+    if not is_forgotten:
         return (
-            f"{disk.path} was disk {disk.number}, which this metadata has never known (it was added after "
-            f"the last entry of a migrated replica); {keep}"
+            f"{disk.path} was disk {disk.number}, which this metadata has never known (the metadata is older "
+            "than the disk: a `metadata` folder was copied back, or a replica that was behind was migrated "
+            f"or recovered); {keep}"
         )
     return (
         f"{disk.path} was disk {disk.number} and has been forgotten; nothing on it is needed: empty the "
-        "folder to add it as a new disk, or take it out of the configuration"
+        f"folder to add it as a new disk, or {detach}"
     )
 
 
-def _refuse_other_owners(request: pb.RegisterNodeRequest, known: pb.ClusterMap) -> None:
-    """A disk keeps its owner, or stays a trusted one: placement relies on that."""
+def _of_other_owners(request: pb.RegisterNodeRequest, known: pb.ClusterMap) -> dict[str, str]:
+    """A disk keeps its owner, or stays a trusted one: placement relies on that. A host is refused whole."""
     name, nodes = request.node.name, {node.number: node for node in known.nodes}
-    before = nodes.get(request.node.number)
-    if before is not None and before.name != name and (before.owner or owner_of(name)):
-        raise InvalidError(f"the disks of {name} are those of {before.name}: give {name} empty disks")
     paths = {disk.uuid: disk.path for disk in request.disks}
-    for disk in known.disks:
-        if disk.uuid in paths and nodes[disk.node].owner != owner_of(name):
-            raise InvalidError(
-                f"{paths[disk.uuid]} is a disk of {nodes[disk.node].name}, which has another owner than "
-                f"{name}: empty the folder to add it as a new disk"
-            )
+    refused = {
+        disk.uuid: f"{paths[disk.uuid]} is a disk of {nodes[disk.node].name}, which has another owner than "
+        f"{name}: take it back, or empty the folder, which loses its chunks, to add it as a new disk"
+        for disk in known.disks
+        if disk.uuid in paths and nodes[disk.node].owner != owner_of(name)
+    }
+    if owner_of(name):
+        before = nodes.get(request.node.number)
+        if before is not None and before.owner != owner_of(name):
+            raise InvalidError(f"the disks of {name} are those of {before.name}: give {name} empty disks")
+        if refused:
+            raise InvalidError(next(iter(refused.values())))
+    return refused
 
 
-def _refuse_namesake(node: pb.NodeInfo, known: pb.ClusterMap) -> None:
-    for other in known.nodes:
-        if other.name == node.name and other.number != node.number:
-            if node.number:
-                raise InvalidError(
-                    f"a node named {node.name} is in the cluster already (number {other.number}): "
-                    "give this one another name"
-                )
-            if other.online:
-                raise UnavailableError(  # it may have just died, and this one be its successor
-                    f"another node named {node.name} is online: stop it, or give this one another name"
-                )
-
-
-def _refuse_copies(request: pb.RegisterNodeRequest, known: pb.ClusterMap) -> None:
-    """Refuse a copied disk folder while the original is served: both have the same disk and node number.
-
-    A node with a new address, or a disk that was moved, may join when its old place is silent.
-    """
-    node, nodes = request.node, {each.number: each for each in known.nodes}
-    before = nodes.get(node.number)
-    if before is not None and before.online and list(before.addresses) != list(node.addresses):
-        raise UnavailableError(
-            f"{request.disks[0].path} is a disk of node {before.name}, which is online at "
-            f"{', '.join(before.addresses)}: if it was copied from there, take it away here; if "
-            f"{node.name} is that node under a new address, stop the other one"
+def _refuse_namesake(node: pb.NodeInfo, known: pb.ClusterMap, *, is_master: bool) -> None:
+    """A node may take the place of its namesake, also under a new address, when that one is silent."""
+    other = next((each for each in known.nodes if each.name == node.name), None)
+    if other is None:
+        return
+    is_in_place = list(other.addresses) == list(node.addresses)
+    if not is_in_place and _before_renaming(node, known) is not None:
+        raise InvalidError(
+            f"a node named {node.name} is in the cluster already (number {other.number}): "
+            "give this one another name"
         )
-    served = {disk.uuid: disk for disk in known.disks if disk.state == pb.DISK_STATE_ONLINE}
-    for disk in request.disks:
-        elsewhere = served.get(disk.uuid)
-        if elsewhere is not None and elsewhere.node != node.number:
-            raise UnavailableError(
-                f"{disk.path} is disk {elsewhere.number}, which {nodes[elsewhere.node].name} serves at "
-                f"{elsewhere.path}: if it was copied from there, take it away here; if it was moved, "
-                "take it out of that node's configuration"
-            )
+    # The master's record of its own node may be old.
+    is_itself = node.number and (is_in_place or (is_master and node.number == other.number))
+    if other.online and not is_itself:
+        raise UnavailableError(  # it may have just died, and this one be its successor
+            f"another node named {node.name} is online at {', '.join(other.addresses)}: stop it, or give "
+            "this one another name"
+        )

@@ -530,6 +530,11 @@ class StateKeeper:
         """A disk may be used (again)."""
         self._spare_disks.note_usable(path)
 
+    @property
+    def spare_disks(self) -> SpareDisks:
+        """The node's data disks."""
+        return self._spare_disks
+
     def replicate_now(self) -> None:
         """Make copies until there are as many as wanted, as far as there are disks. Blocks."""
         joining = self._begin_joins()

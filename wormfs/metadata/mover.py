@@ -11,10 +11,10 @@ import sqlite3
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from wormfs.core.errors import WormError
+from wormfs.core.errors import UnavailableError, WormError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.checkpoints import copy_checkpoint
@@ -77,6 +77,30 @@ class Mover:
         except (OSError, sqlite3.Error, WormError):  # each try copies the state
             self._rest_until_s = time.monotonic() + max(RETRY_S, 4 * (time.monotonic() - began_s))
             raise
+
+    async def vacate(self, disk: Path) -> None:
+        """Take log and state off a data disk that is to leave. No copy of the state may be under way.
+
+        Raises UnavailableError if no other disk takes them, and as `mind`.
+        """
+        log, keeper = self._log, self._keeper
+        if self.plan is not None:
+            self.plan = replace(self.plan, fast=tuple(each for each in self.plan.fast if each != disk))
+        if log.copy_disks() == [disk]:
+            budget = self._space.budget
+            spares = self._spares.with_space(3 * budget.size.used_bytes + budget.reserve_bytes)
+            if joining := next(([each] for each in spares if log.begin_join(each)), None):
+                await keeper.checkpoint(joining)
+        others = [each for each in log.copy_disks() if each != disk]
+        if keeper.disk == disk and (targets := self._space.with_headroom(others, for_state=True)):
+            await keeper.relocate_state(targets[0])
+        if disk in log.copy_disks() and keeper.disk != disk:
+            await log.guard.in_thread([disk, keeper.disk], _hand_over_past, disk, keeper.disk)
+        if keeper.disk == disk or log.copy_disks() == [disk]:
+            raise UnavailableError("it holds the node's metadata, and no other disk takes it now")
+        self._spares.note_failed(disk)
+        log.drop([disk], "its disk is detached")
+        log.copies.failures.pop(disk, None)
 
     def _staying(self, plan: Plan) -> list[Path]:
         return [disk for disk in self._log.copy_disks() if disk not in plan.unwanted]

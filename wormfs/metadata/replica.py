@@ -316,7 +316,8 @@ class Replica:
 
     def _reopen(self, file: Path, sequence: int) -> tuple[EmbeddedLog, StateKeeper]:
         """Close the replica, and open the one of the checkpoint. Blocks."""
-        disks, copies, segment_bytes = self._disks, self.log.copies_wanted, self.log.segment_bytes
+        disks = self.keeper.spare_disks.all
+        copies, segment_bytes = self.log.copies_wanted, self.log.segment_bytes
         folders = self.log.copy_disks() or disks
         self.keeper.close()
         descriptor = os.open(file, os.O_RDONLY)

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 
 import trio
 
@@ -31,7 +30,7 @@ from wormfs.node.admin.operations import Cluster, register_operations
 from wormfs.node.monitoring.receivers import post_events
 from wormfs.node.oidc.service import OidcService
 from wormfs.node.parts import NodeParts
-from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, take_number
+from wormfs.node.registration import HEARTBEAT_S, disk_info, heartbeat_message, must_register, take_number
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.trust.file_records import hand_over
 from wormfs.node.trust.tls_migration import form_ca
@@ -40,6 +39,7 @@ from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.store.disk import Disk
 from wormfs.system.worker import NodeWorker, Worker, listing_workers
 from wormfs.workers import mover, space_work
 from wormfs.workers.backup_retention import BackupRetention
@@ -88,6 +88,7 @@ class MasterRole:
         self._replication = replication
         self._resign = resign
         self._workers: dict[str, Worker] = {}
+        self._registered: list[Disk] = []
         self.nodes = Nodes(
             machine, silent_after_s=parts.config.silent_after_s, is_hosting=parts.config.hosting.enabled
         )
@@ -120,6 +121,7 @@ class MasterRole:
                 count,
             )
         self.nodes.touch()
+        self._registered = disks
         for disk, given in zip(disks, reply.disks, strict=True):
             take_number(disk, machine.cluster.id, reply.node, given)
             disk.take_features(self.nodes.map().features)
@@ -222,7 +224,7 @@ class MasterRole:
             snapshots=SnapshotKeeper(machine, master),
             savings=ClusterSavings(machine),
             engine=parts.config.metadata.engine,
-            own_disk_count=len(parts.config.disks),
+            own_disk_count=lambda: len(parts.disks) + len(parts.missing()),
             replication=self._replication,
             log_members=parts.log_members,
             trail=parts.trail,
@@ -310,7 +312,7 @@ class MasterRole:
     async def _watch_disks(self) -> None:
         """Send the master's own heartbeat; report failed and usable disks to the metadata's keeper."""
         parts = self._parts
-        told: dict[Path, bool] = {}  # path -> whether the disk was online at the last report
+        told: dict[Disk, bool] = {}  # whether the disk was online at the last report
 
         async def beat() -> None:
             request = heartbeat_message(
@@ -323,12 +325,12 @@ class MasterRole:
                 place=parts.fast_disks.report(),
             )
             known = self.nodes.heartbeat(request)
-            if not known or any(disk.online and not disk.number for disk in parts.disks):
+            if not known or must_register(parts.disks, self._registered):
                 await self.register_self()
             for disk in parts.disks:
                 disk.take_features(self.nodes.map().features)
-                if told.get(disk.path) != disk.online:
-                    told[disk.path] = disk.online
+                if told.get(disk) != disk.online:
+                    told[disk] = disk.online
                     tell = (
                         self._machine.keeper.disk_usable if disk.online else self._machine.keeper.disk_failed
                     )

@@ -21,7 +21,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.warming import choose_cache_bytes
 from wormfs.node.children.s3_processes import keep_s3_running
 from wormfs.node.children.supervision import keep_admin_running
-from wormfs.node.chunks.disks import FORGET, NodeDisks
+from wormfs.node.chunks.disks import FORGET, DiskList, NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
 from wormfs.node.own_files import restore_small_files
@@ -50,7 +50,9 @@ _DESCRIPTORS_S = 1.0
 log = logging.getLogger(__name__)
 
 
-async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> None:
+async def run_node(
+    config: NodeConfig, hosting: NodeHosting = NO_HOSTING, listed: DiskList | None = None
+) -> None:
     """Serve until cancelled, then drain: refuse new work, let running work end, commit everything.
 
     Raises ConfigError, WrongClusterError, DiskError and similar errors when the node cannot start or the
@@ -59,7 +61,7 @@ async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> Non
     while True:
         try:
             with listing_workers({}), damage.remembered():
-                return await _run_once(config, hosting)
+                return await _run_once(listed.applied(config) if listed else config, hosting, listed)
         except BaseException as error:
             # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
             if not descriptors.is_shortage(error):
@@ -71,11 +73,11 @@ async def run_node(config: NodeConfig, hosting: NodeHosting = NO_HOSTING) -> Non
             await trio.sleep(_DESCRIPTORS_S)
 
 
-async def _run_once(config: NodeConfig, hosting: NodeHosting) -> None:
+async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList | None) -> None:
     choose_cache_bytes(config.metadata_cache_bytes)
     restore_small_files(config)
     given, config = config, await with_found_cluster(config)
-    disks = NodeDisks(config)
+    disks = NodeDisks(config, listed)
     trail = open_trail(config)
     try:
         await disks.open()

@@ -20,6 +20,7 @@ from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
+from wormfs.node.chunks.own_disks import OwnDisksService
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.gateways import Gateways
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
@@ -86,6 +87,7 @@ class NodeParts:
         CatalogService(lambda: self.store, self.pool).register(self.registry)
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
+        OwnDisksService(disks, self.registry).register()
         self.own_files = OwnFiles(config, self.disks)
         self.own_files.register(self.registry)
         self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)

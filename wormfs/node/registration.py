@@ -177,6 +177,7 @@ class NodeRegistration:
         self.cluster_id = next((disk.cluster_id for disk in disks if disk.cluster_id), "")
         self.map = pb.ClusterMap()
         self._peer: Peer | MasterContact | None = None
+        self._registered: list[Disk] = []
         self._damaged: dict[tuple[int, ChunkKey], None] = {}
 
     def note_damaged(self, disk: int, key: ChunkKey) -> None:
@@ -264,6 +265,7 @@ class NodeRegistration:
         self._own.number = reply.node
         for disk, given in zip(disks, reply.disks, strict=True):
             await trio.to_thread.run_sync(take_number, disk, reply.cluster_id, reply.node, given)
+        self._registered = disks
         await self._fetch_map()
         await self._fetch_access()
 
@@ -299,7 +301,7 @@ class NodeRegistration:
             next_s = trio.current_time() + HEARTBEAT_S  # the round trips of a far node must not add to it
             known = await self._heartbeat()
             await hand_over(self._tell_enrolled)
-            if not known or any(disk.online and not disk.number for disk in self._disks):
+            if not known or must_register(self._disks, self._registered):
                 await self._register()
             await self._fetch_map()
 
@@ -362,6 +364,11 @@ class NodeRegistration:
             log.debug("the master got no report of the stop: %s", error.message)
 
 
+def must_register(disks: list[Disk], registered: list[Disk]) -> bool:
+    """Whether a node's disks have changed since it registered with those in `registered`."""
+    return disks != registered or any(disk.online and not disk.number for disk in disks)
+
+
 def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> None:
     """Record the master's answer about a disk. A disk that the master has forgotten goes offline.
 
@@ -374,5 +381,6 @@ def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> N
             disk.fail(given.problem)
         elif disk.online and (disk.cluster_id, disk.node, disk.number) != (cluster_id, node, given.number):
             disk.assign(cluster_id=cluster_id, node=node, number=given.number)
+        disk.refusal = "" if given.number and given.node in (0, node) else given.problem
     except WormError as error:
         disk.fail(error.message, may_return=isinstance(error, NoSpaceError))

@@ -32,7 +32,9 @@ async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequenc
 
     def reserve() -> None:
         spaces = keeper().space.budget.spaces
+        keeper().spare_disks.set_disks([disk.path for disk in disks])
         for disk in disks:
+            disk.holds_up_metadata = partial(hangs, disk)
             space = spaces.get(disk.status().device)
             disk.metadata_bytes = space.needed_bytes if space is not None else 0
         keeper().avoid([disk.path for disk in disks if disk.is_slow])
@@ -40,8 +42,6 @@ async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequenc
     def hangs(disk: Disk) -> bool:
         return keeper().log.guard.hangs(disk.path)
 
-    for each in disks:
-        each.holds_up_metadata = partial(hangs, each)
     worker = NodeWorker(
         "metadata-reserve", "reserves space for the metadata, on disks that are not slow", log
     )

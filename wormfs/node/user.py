@@ -7,12 +7,14 @@ read, neither by starting the node by hand, nor with commands such as `wormfs me
 import ctypes
 import os
 import pwd
+import stat
 import sys
 from contextlib import suppress
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
 from wormfs.settings.node import NodeConfig
+from wormfs.store.layout import IDENTITY_NAME
 
 USER_NAME = "wormfs"
 _CAP_DAC_OVERRIDE, _CAP_NET_BIND_SERVICE = 1, 10  # linux/capability.h
@@ -23,8 +25,8 @@ _PR_SET_DUMPABLE, _PR_SET_KEEPCAPS, _PR_CAP_AMBIENT, _PR_CAP_AMBIENT_RAISE = 4, 
 def become_node_user(config: NodeConfig, *, take_folders: bool) -> None:
     """Go on as the node's user, if it has one. Call this before any thread starts. Raises ConfigError.
 
-    `take_folders`: first give new, empty disks to the user. The process may still use ports below 1024: the
-    first servers of a cluster prove with such a port that root started them.
+    `take_folders`: first give new and moved disks to the user. The process may still use ports below 1024:
+    the first servers of a cluster prove with such a port that root started them.
     """
     if user := _node_user(config):
         if take_folders:
@@ -46,6 +48,17 @@ def write_as_node_user(config: NodeConfig) -> None:
         _change_user(user, _CAP_DAC_OVERRIDE)
 
 
+def give_disk(config: NodeConfig, folder: Path) -> None:
+    """Give an empty folder, or a disk from another server, to the node's user. Raises ConfigError."""
+    try:
+        if (user := _node_user(config)) and _is_out_of_reach(folder, user):
+            _give_disk(folder, user)
+    except OSError as error:
+        raise ConfigError(
+            f"{folder} cannot be given to the user {USER_NAME} ({error.strerror}): mount it read-write"
+        ) from None
+
+
 def _node_user(config: NodeConfig) -> pwd.struct_passwd | None:
     if os.geteuid() != 0 or config.home is None:
         return None
@@ -65,7 +78,7 @@ def _give_folders(config: NodeConfig, user: pwd.struct_passwd) -> None:
             if _is_out_of_reach(folder, user):
                 if folder in own:
                     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-                _give_if_empty(folder, user)
+                (_give_disk if folder in config.disks else _give_if_empty)(folder, user)
 
 
 def _is_out_of_reach(folder: Path, user: pwd.struct_passwd) -> bool:
@@ -73,6 +86,28 @@ def _is_out_of_reach(folder: Path, user: pwd.struct_passwd) -> bool:
     if os.path.ismount(folder):
         return True
     return all(above.stat().st_uid != user.pw_uid for above in folder.absolute().parents if above.exists())
+
+
+def _give_disk(folder: Path, user: pwd.struct_passwd) -> None:
+    """The user has another uid on each server. The folder itself comes last, so a crash skips nothing."""
+    if not (folder / IDENTITY_NAME).is_file():
+        _give_if_empty(folder, user)
+        return
+    top = folder.stat()
+    if top.st_uid == user.pw_uid:
+        return
+    print(f"wormfs: giving the files of {folder} to the user {USER_NAME}", file=sys.stderr)
+    for at, (_, folders, files, descriptor) in enumerate(os.fwalk(folder.resolve())):
+        if not at:
+            folders[:] = set(folders) - {"lost+found"}
+        for name in [*folders, *files]:
+            found = os.stat(name, dir_fd=descriptor, follow_symlinks=False)
+            # A second name, or another file system, may be something of root's.
+            if found.st_dev == top.st_dev and (found.st_nlink == 1 or stat.S_ISDIR(found.st_mode)):
+                os.chown(name, user.pw_uid, user.pw_gid, dir_fd=descriptor, follow_symlinks=False)
+            elif name in folders:
+                folders.remove(name)
+    os.chown(folder, user.pw_uid, user.pw_gid)
 
 
 def _give_if_empty(folder: Path, user: pwd.struct_passwd) -> None:

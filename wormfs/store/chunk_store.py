@@ -8,6 +8,7 @@ chunk it is. The cache (open descriptors with parsed headers) can be dropped at 
 import logging
 import resource
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -100,17 +101,29 @@ class ChunkStore:
     def add_disk(self, disk: Disk) -> None:
         """Serve one more disk, assigned to this cluster and numbered.
 
-        Raises WrongClusterError, or InvalidError when its number is 0 or taken.
+        Raises WrongClusterError, or InvalidError when its number is 0, or that of a disk that is online.
         """
         if disk.cluster_id != self.cluster_id:
             raise WrongClusterError(
                 f"{disk.path}: disk of cluster {disk.cluster_id!r}, not {self.cluster_id!r}"
             )
-        if disk.number < 1 or disk.number in self._lanes:
+        if disk.number < 1 or (disk.number in self._lanes and self._lanes[disk.number].disk.online):
             raise InvalidError(f"{disk.path}: disk number {disk.number} is not free")
         lane = self._lanes[disk.number] = _Lane(disk, self.pool, self._options)
         if self._nursery is not None:
             lane.start(self._nursery)
+
+    def has(self, disk: Disk) -> bool:
+        """Whether this very disk was added. One that was released and opened again is another."""
+        return disk.number in self._lanes and self._lanes[disk.number].disk is disk
+
+    async def release(self, disk: Disk, problem: str) -> None:
+        """Flush a disk, and stop using it. Its requests fail as those of an offline disk from then on."""
+        if self.has(disk):
+            with trio.move_on_after(self._options.disk_timeout_s), suppress(WormError):
+                await self.flush(disk.number)
+            disk.fail(problem)
+            self._forget_disk(disk.number)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Write and watch disks until cancelled. Then waiting puts fail, and deferred ones are flushed."""

@@ -112,6 +112,8 @@ class Disk:
         self.slowness = 0.0  # speed_watch.py sets this and the next
         self.is_slow = False
         self.holds_up_metadata: Callable[[], bool] = bool  # whether a call for the metadata hangs here
+        self.before_move: Callable[[], object] = bool  # is called before the disk gets another node's number
+        self.refusal: str | None = None  # why the master does not use it here; None: it has not answered
         self.device = 0
         self.total_bytes = 0
         self.free_bytes = 0
@@ -156,8 +158,7 @@ class Disk:
                 raise DiskError(f"{path}: in use by another process; stop it first") from None
             identity = read_identity(path)
             if identity is None:
-                _refuse_orphaned_chunks(path)
-                _refuse_foreign_files(path)
+                check_unused(path)
                 identity = DiskIdentity(uuid=str(uuids.uuid4()), cluster_id=cluster_id, node=0, number=0)
                 _write_identity(path, identity)
             elif cluster_id and not identity["cluster_id"]:  # a new disk that was never registered
@@ -182,12 +183,18 @@ class Disk:
             if descriptor >= 0:
                 os.close(descriptor)
 
+    def release(self, problem: str) -> None:
+        """Take the disk offline for good, and close it, so that it can be unmounted."""
+        self.fail(problem)
+        self.may_return = False
+        self.close()
+
     def check_cluster(self, cluster_id: str) -> None:
         """Raise WrongClusterError when the disk belongs to another cluster than `cluster_id`."""
         if cluster_id and self.cluster_id and cluster_id != self.cluster_id:
             raise WrongClusterError(
                 f"{self.path}: disk of cluster {self.cluster_id}, not of {cluster_id};"
-                " take it back to its cluster, or empty the folder to use it here"
+                " take it back to its cluster, or empty the folder, which loses its chunks, to use it here"
             )
 
     def assign(self, *, cluster_id: str, node: int, number: int) -> None:
@@ -200,6 +207,8 @@ class Disk:
             raise DiskError(f"{self.path}: disk {self.number} cannot become disk {number}")
         identity = DiskIdentity(uuid=self.uuid, cluster_id=cluster_id, node=node, number=number)
         try:
+            if self.node not in (0, node):
+                self.before_move()
             if identity != read_identity(self.path):
                 _write_identity(self.path, identity)
         except OSError as error:
@@ -354,6 +363,8 @@ class Disk:
                 self.failure(error, "health check")
         except WormError as error:
             self.fail(error.message, may_return=True)
+        if not self.online and not self.is_there():
+            self.close()  # it may be on its way to another node
 
     def test_speed(self) -> None:
         """Write and sync about as a chunk does, so that `writes` has figures. Errors are left to `check`."""
@@ -472,7 +483,9 @@ def read_identity(path: Path) -> DiskIdentity | None:
     except ValueError:
         found = None
     if not _is_identity(found):
-        raise DiskError(f"{source}: not a disk's identity; restore it, or empty the folder")
+        raise DiskError(
+            f"{source}: not a disk's identity; restore it, or empty the folder, which loses the disk's chunks"
+        )
     return DiskIdentity(
         uuid=found["uuid"], cluster_id=found["cluster_id"], node=found["node"], number=found["number"]
     )
@@ -504,6 +517,12 @@ def _make_folder(path: Path) -> None:
             f"{path}: the folder does not exist, and the node cannot make it ({error.strerror}): make it, "
             "or correct the path"
         ) from None
+
+
+def check_unused(path: Path) -> None:
+    """Raise DiskError unless a folder without an identity may become a new disk. Raises OSError."""
+    _refuse_orphaned_chunks(path)
+    _refuse_foreign_files(path)
 
 
 def _refuse_orphaned_chunks(path: Path) -> None:

@@ -19,7 +19,7 @@ def refuse_unmounted(path: Path, *, has_identity: bool, was_mounted: bool, only_
     """
     if is_mount_point(path):
         return
-    if was_mounted or _in_fstab(path):
+    if was_mounted or is_in_fstab(path):
         beneath = (
             "; the folder beneath holds a disk that was begun while this one was missing: what was written "
             "there since is in that folder"
@@ -39,7 +39,7 @@ def is_mount_point(path: Path) -> bool:
     return os.path.realpath(path) in _column(_MOUNT_TABLE, 4)
 
 
-def _in_fstab(path: Path) -> bool:
+def is_in_fstab(path: Path) -> bool:
     """Whether /etc/fstab has a line that mounts something at `path`."""
     return not {str(path), os.path.realpath(path)}.isdisjoint(_column(FSTAB, 1))
 

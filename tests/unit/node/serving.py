@@ -249,7 +249,7 @@ def cluster_parts(machine: Machine, nodes: Nodes, master: MasterService, nursery
         snapshots=SnapshotKeeper(machine, master),
         savings=ClusterSavings(machine),
         engine="etcd",
-        own_disk_count=1,
+        own_disk_count=lambda: 1,
     )
 
 

@@ -201,7 +201,8 @@ def test_check_warns_of_a_fast_disk_that_is_not_there(tmp_path, capsys):
     file, missing = tmp_path / "node.yaml", tmp_path / "ssd"
     file.write_text(f"disks: /srv/a\nmetadata: {{fast_disks: [{tmp_path}, {missing}]}}\n", encoding="utf-8")
     assert cli.main(["--config", str(file), "--check"]) == 0
-    (line,) = capsys.readouterr().err.splitlines()
+    data_disk, line = capsys.readouterr().err.splitlines()
+    assert "warning: disks: " in data_disk
     assert line.startswith(f"wormfs-node: warning: metadata.fast_disks: {missing} is not a folder")
 
 
@@ -212,7 +213,7 @@ def test_check_refuses_an_unknown_muted_alert_but_a_node_starts(tmp_path, capsys
     assert cli.main(["--config", str(file), "--check"]) == 2
     assert capsys.readouterr().err == f"wormfs-node: {line}\n"
 
-    async def serve(config):
+    async def serve(config, *_: object):
         served.append(config.alerts.mute)
 
     monkeypatch.setattr(node_process, "_serve", serve)

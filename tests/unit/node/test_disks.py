@@ -358,7 +358,9 @@ def test_recovering_without_a_dead_disk_is_possible(tmp_path: Path) -> None:
     config = config_of(tmp_path, 2, mounted_disks=False)
     (config.disks[1] / layout.IDENTITY_NAME).mkdir()  # the identity cannot be read
     with (
-        pytest.raises(DiskError, match=r"disk-2.*; if it is lost for good, take it out of `disks` first$"),
+        pytest.raises(
+            DiskError, match=r"disk-2.*; if it is lost for good, run `wormfs disk detach .*` first$"
+        ),
         disks_of(config),
     ):
         pass

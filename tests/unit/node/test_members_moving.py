@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tests.unit.node.serving import POLICY, join, open_machine
-from wormfs.core.errors import UnavailableError
+from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.placement.new_stripes import place_stripes
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
@@ -43,10 +43,12 @@ def beat(nodes: Nodes, node: int, online: Sequence[int], offline: Sequence[int] 
     return nodes.heartbeat(request)
 
 
-def restart(nodes: Nodes, node: int, name: str, disks: dict[int, str]) -> None:
+def restart(
+    nodes: Nodes, node: int, name: str, disks: dict[int, str], address: str = "x:1"
+) -> pb.RegisterNodeReply:
     """The node registers again, with these disks (number: uuid)."""
     request = pb.RegisterNodeRequest(
-        cluster_id=nodes.map().cluster_id, node=pb.NodeInfo(number=node, name=name, addresses=["x:1"])
+        cluster_id=nodes.map().cluster_id, node=pb.NodeInfo(number=node, name=name, addresses=[address])
     )
     for number, uuid in disks.items():
         request.disks.add(
@@ -56,7 +58,7 @@ def restart(nodes: Nodes, node: int, name: str, disks: dict[int, str]) -> None:
             state=pb.DISK_STATE_ONLINE,
             free_bytes=ROOM_BYTES,
         )
-    nodes.register(request)
+    return nodes.register(request)
 
 
 def test_the_node_that_a_disk_left_does_not_speak_for_it(nodes: Nodes) -> None:
@@ -86,20 +88,64 @@ def test_a_copied_disk_does_not_take_its_nodes_place(nodes: Nodes, clock: list[f
     )
     copy.disks.add(number=1, uuid="a", path="/copy", state=pb.DISK_STATE_ONLINE)
     before = nodes.map()
-    with pytest.raises(UnavailableError, match=r"/copy is a disk of node one, which is online at x:1"):
+    with pytest.raises(UnavailableError, match=r"/copy is disk 1, which one serves at /a"):
         nodes.register(copy)
     assert nodes.map() == before
     clock[0] += 10  # the server came back under another address and name, and the old process is gone
     nodes.sweep()
-    assert nodes.register(copy).node == one
+    copy.disks.add(number=2, uuid="b", path="/b", state=pb.DISK_STATE_ONLINE)
+    assert [disk.number for disk in nodes.register(copy).disks] == [1, 2]
     assert [(node.name, list(node.addresses)) for node in nodes.map().nodes] == [("two", ["y:1"])]
 
 
-def test_a_copied_disk_beside_others_is_refused_until_it_is_pulled_out(nodes: Nodes) -> None:
+def test_a_copied_disk_beside_others_is_left_out_until_it_is_pulled_out(nodes: Nodes) -> None:
     old, new = join(nodes, "old", ["one", "two"]), join(nodes, "new", ["three"])
-    with pytest.raises(UnavailableError, match=r"/two is disk 2, which old serves at /two"):
-        restart(nodes, new, "new", {3: "three", 2: "two"})
-    assert nodes.node_of(2) == old
+    _, copy = restart(nodes, new, "new", {3: "three", 2: "two"}).disks
+    assert (copy.node, nodes.node_of(2)) == (old, old)
+    assert "/two is disk 2, which old serves at /two" in copy.problem
+    assert beat(nodes, new, [2], uuid="two")
+    assert beat(nodes, old, [1], [2])
+    assert not beat(nodes, new, [2], uuid="two")  # it is to register again
+    restart(nodes, new, "new", {3: "three", 2: "two"})
+    assert nodes.node_of(2) == new
+
+
+@pytest.mark.parametrize("own", [False, True], ids=["a follower", "the master"])
+def test_the_node_that_misses_a_disk_does_not_take_it_back(nodes: Nodes, own: bool) -> None:
+    """It registers with each new master, and names its offline disks, too."""
+    old, new = join(nodes, "old", ["one", "two"]), join(nodes, "new", ["three"])
+    assert beat(nodes, old, [1], [2])
+    restart(nodes, new, "new", {3: "three", 2: "two"})
+    request = pb.RegisterNodeRequest(node=pb.NodeInfo(number=old, name="old", addresses=["x:1"]))
+    request.disks.add(number=1, uuid="one", state=pb.DISK_STATE_ONLINE)
+    request.disks.add(number=2, uuid="two", state=pb.DISK_STATE_OFFLINE)
+    assert nodes.register(request, own=own).node == old
+    assert (nodes.node_of(2), nodes.is_online(2), nodes.is_online(1)) == (new, True, True)
+
+
+@pytest.mark.parametrize("name", ["new", "newest"])
+@pytest.mark.parametrize("is_dead", [False, True])
+def test_a_moved_disk_does_not_give_its_new_server_the_old_ones_number(
+    nodes: Nodes, clock: list[float], name: str, is_dead: bool
+) -> None:
+    old = join(nodes, "old", ["one", "two"])
+    new = restart(nodes, 0, "new", {0: "three"}, "y:1").node
+    assert beat(nodes, old, [1], [2])
+    clock[0] += 10 * is_dead
+    nodes.sweep()
+    own = {3: "three"} if name == "new" else {}
+    number = restart(nodes, old, name, {2: "two"} | own, "y:1" if own else "z:1").node
+    assert number == (new if own else 3)
+    assert [nodes.node_of(disk) for disk in (1, 2)] == [old, number]
+    assert nodes.map().nodes[0].name == "old"
+
+
+def test_a_renamed_node_keeps_its_number_but_takes_no_other_nodes_name(nodes: Nodes) -> None:
+    one = join(nodes, "one", ["a"])
+    restart(nodes, 0, "two", {0: "b"}, "y:1")
+    assert restart(nodes, one, "first", {1: "a"}).node == one
+    with pytest.raises(InvalidError, match="give this one another name"):
+        restart(nodes, one, "two", {1: "a"})
 
 
 def test_a_node_killed_and_started_again_at_once_is_no_copy(nodes: Nodes) -> None:

@@ -83,7 +83,7 @@ async def cluster_service(world: OneNode, repair: Repair, folder: Path) -> Async
         snapshots=SnapshotKeeper(world.machine, world.master),
         savings=ClusterSavings(world.machine),
         engine="embedded",
-        own_disk_count=len(world.disks),
+        own_disk_count=lambda: len(world.disks),
     )
     registry = cluster_registry(cluster)
     async with trio.open_nursery() as nursery:

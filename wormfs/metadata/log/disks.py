@@ -94,7 +94,10 @@ def current_copies(disks: list[Path]) -> tuple[dict[str, Path], CopyList | None]
     ids = {copy_list.log_id for copy_list in found.values()}
     if len(ids) > 1:
         where = ", ".join(f"{disk} ({copy_list.log_id})" for disk, copy_list in found.items())
-        raise WrongClusterError(f"disks hold metadata of different clusters: {where}; remove one of them")
+        raise WrongClusterError(
+            f"disks hold different metadata logs, of two nodes or from before and after a restore: {where}; "
+            "move the folder `metadata` of the unwanted one away"
+        )
     newest = max(found.values(), key=lambda copy_list: copy_list.generation)
     for disk, other in found.items():
         if (

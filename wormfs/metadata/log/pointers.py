@@ -146,11 +146,12 @@ def replica_folders(fast: Sequence[Path], disks: Sequence[Path]) -> list[Path]:
     except (WrongClusterError, DataLossError):
         if not {folder for each in read_all(disks) for folder in each.folders}.issuperset(map(str, fast)):
             raise
-        return max([*([each] for each in fast), list(disks)], key=_reach)
+        return max([*([each] for each in fast), list(disks)], key=reach)
     return [*fast, *disks]
 
 
-def _reach(folders: Sequence[Path]) -> int:
+def reach(folders: Sequence[Path]) -> int:
+    """About how far the log in these folders goes: the start of its last segment, or its checkpoint."""
     with suppress(OSError):
         found = [number for each in folders for number in (*files.segments(each), *files.checkpoints(each))]
         return max(found, default=0)

@@ -44,6 +44,16 @@ class SpareDisks:
         if disk not in self._disks:
             self._disks.append(disk)
 
+    def set_disks(self, disks: Sequence[Path]) -> None:
+        """Learn which data disks the node has now."""
+        self._failed.intersection_update(disks)
+        self._disks = list(disks)
+
+    @property
+    def all(self) -> list[Path]:
+        """The data disks."""
+        return self._disks[:]
+
     def begin_joins(self, state_bytes: int) -> list[Path]:
         """Start copies on spare disks until there are as many as wanted; returns these disks.
 

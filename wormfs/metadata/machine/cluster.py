@@ -167,14 +167,21 @@ class ClusterRegistry:
         return number
 
     def register_disk(self, disk: cluster_pb2.DiskInfo) -> int:
-        """Register a disk of a node, known by its uuid; returns its number."""
+        """Register a disk of a node, known by its uuid; returns its number.
+
+        An unknown disk that has a number keeps it: the caller has checked that it was forgotten.
+        """
         known = {row.uuid: row for row in self._read(lambda state: state.cluster.disks())}
         before = known.get(disk.uuid)
-        number = before.number if before else self.next_disk
+        number = before.number if before else disk.number or self.next_disk
         row = DiskRecord(number, disk.uuid, disk.node, disk.path)
         if before != row:
             self._change(lambda _: Decision((ev.DiskRegistered(*row),)))
         return number
+
+    def forget_node(self, node: int) -> None:
+        """Remove a node that has no disks."""
+        self._change(lambda _: decide_forget_disk(0, node))  # no disk has the number 0
 
     def forget_disk(self, disk: int) -> None:
         """Remove a disk from the cluster, with its garbage; with its last disk also the node.

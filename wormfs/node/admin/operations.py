@@ -82,7 +82,7 @@ class Cluster:
     savings: ClusterSavings
     engine: str
     """Of the metadata: `embedded` or `etcd`."""
-    own_disk_count: int
+    own_disk_count: Callable[[], int]
     """Disks of the master's node. They can hold the metadata."""
     replication: ReplicationStatus | None = None
     """None with the embedded engine, as log_members."""

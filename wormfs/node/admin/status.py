@@ -109,7 +109,7 @@ def _inline_status(cluster: Cluster) -> pb.InlineStatus:
 def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     """Judge the figures in the reply. `full`: why no metadata can be added; empty if it can."""
     problems = find_problems(
-        reply, disk_count=cluster.own_disk_count, metadata_full=full, replication=cluster.replication
+        reply, disk_count=cluster.own_disk_count(), metadata_full=full, replication=cluster.replication
     )
     problems += cluster.hosting.problems()
     problems += _narrowed(cluster)

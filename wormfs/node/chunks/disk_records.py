@@ -91,7 +91,7 @@ def _is_busy() -> bool:
 
 
 class DiskRecords:
-    """Of the node's disks; `disks` may grow. `home`: the node's folder outside its disks."""
+    """Of the node's disks; `disks` may change. `home`: the node's folder outside its disks."""
 
     def __init__(self, disks: Sequence[Disk], config: DiskHealthConfig, home: Path | None) -> None:
         self._disks = disks
@@ -109,12 +109,19 @@ class DiskRecords:
             nursery.start_soon(self._run)
 
     async def _run(self) -> None:
-        watched: set[Disk] = set()
+        watched: dict[Disk, trio.CancelScope] = {}
+
+        async def watch(disk: Disk, scope: trio.CancelScope) -> None:
+            with scope:
+                await self._watch(_Record(disk, self._home))
 
         def watch_new() -> None:
-            for disk in set(self._disks) - watched:  # a task for each: a disk may hang
-                watched.add(disk)
-                nursery.start_soon(self._watch, _Record(disk, self._home))
+            for disk in watched.keys() - set(self._disks):
+                watched.pop(disk).cancel()
+            self._records = [record for record in self._records if record.disk in watched]
+            for disk in set(self._disks) - watched.keys():  # a task for each: a disk may hang
+                watched[disk] = trio.CancelScope()
+                nursery.start_soon(watch, disk, watched[disk])
 
         async with trio.open_nursery() as nursery:
             worker = NodeWorker("disk-records", "begins a health record for each new disk", log)

@@ -5,22 +5,27 @@ A node forms a new cluster only on disks that never belonged to one. Its records
 """
 
 import logging
-from collections.abc import Callable, Sequence
+import shutil
+import threading
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import trio
 
-from wormfs.core.errors import DiskError, WormError, WrongClusterError
+from wormfs.core.errors import DiskError, InvalidError, WormError, WrongClusterError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disks import read_copy_list
 from wormfs.node.chunks.home import Home, KnownDisk
+from wormfs.node.chunks.moved_disks import from_other_nodes, set_aside
 from wormfs.node.fast_disks import folders
 from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.settings.node import NodeConfig
 from wormfs.store.chunk_store import ChunkStore
-from wormfs.store.disk import Disk, DiskIdentity, forget_cluster, read_identity
+from wormfs.store.disk import Disk, DiskIdentity, check_unused, forget_cluster, read_identity
 from wormfs.store.mounting import is_mount_point, refuse_unmounted
 from wormfs.system.retry import retry
 from wormfs.system.service_manager import tell_status
@@ -32,20 +37,40 @@ LOOK_S = 2.0
 """How often the node looks for disks that were mounted later."""
 SOON_S = 0.2
 """The same at the start, and while a disk has no number yet."""
+RELEASE_S = 60.0
+"""A disk that hangs for so long is left behind with its thread."""
+DETACHED = "it was detached"
 FORGET = "run `wormfs-node --config FILE --forget-missing-disks`"
 log = logging.getLogger(__name__)
 
 
-class NodeDisks:
-    """`disks`: the disks in use. The list grows when more are mounted."""
+class DiskList:
+    """The setting `disks` of one process. `wormfs disk add` and `detach` change it while the node runs."""
 
-    def __init__(self, config: NodeConfig) -> None:
+    def __init__(self, config: NodeConfig, reload: Callable[[], NodeConfig] | None = None) -> None:
+        """`reload`: reads the configuration again. It blocks, and raises ConfigError."""
+        self.paths = config.disks
+        self.reload = reload or (lambda: config)
+
+    def applied(self, config: NodeConfig) -> NodeConfig:
+        """The configuration with the disks as they are now, for a node that starts again in this process."""
+        return replace(config, disks=self.paths)
+
+
+class NodeDisks:
+    """`disks`: the disks in use. The list changes when disks are mounted, added or detached."""
+
+    def __init__(self, config: NodeConfig, listed: DiskList | None = None) -> None:
+        self.listed = listed or DiskList(config)
         self._config = config
         self._home = Home(config.home)
         self._paths = [path.absolute() for path in config.disks]
         self._known = self._home.known(self._paths)
         self.missing: dict[Path, str] = {}  # path -> why no disk is in use there
         self._noted: set[str] = set()
+        self._arrived: dict[str, int] = {}  # uuid -> the node that a disk has come from
+        self._opening = threading.Lock()  # for the list of disks; a thread may outlive its task
+        self._store: Callable[[], ChunkStore | None] = lambda: None
         self.disks: list[Disk] = []
         self.fast = FastDisks(config, self.disks)
 
@@ -71,18 +96,37 @@ class NodeDisks:
         cluster_id = self._one_cluster(found)
         if not found:
             raise DiskError(_summary(problems))
+        recorded = {known.uuid for known in self._known.values()}
+        moved = from_other_nodes(self._config, found, recorded)
         self._refuse_old_metadata(found)
-        self._use(found, cluster_id, problems)
+        # The node registers under the number on its first disk.
+        self._use(sorted(found, key=lambda path: path in moved), cluster_id, problems, moved)
         if not self.disks:
             raise DiskError(_summary(problems))
 
+    def check(self) -> list[str]:
+        """Why some disks could not be used now; changes nothing. Raises WrongClusterError."""
+        found, problems = self._look(self._paths)
+        self._one_cluster(found)
+        for path in [path for path, identity in found.items() if identity is None]:
+            try:
+                check_unused(path)
+            except FileNotFoundError:  # the node makes it
+                continue
+            except (DiskError, OSError) as error:
+                problems[path] = (
+                    error.message if isinstance(error, DiskError) else f"{path}: {error.strerror}"
+                )
+        return list(problems.values())
+
     def _use(
-        self, found: dict[Path, DiskIdentity | None], cluster_id: str, problems: dict[Path, str]
+        self, paths: Iterable[Path], cluster_id: str, problems: dict[Path, str], moved: Collection[Path]
     ) -> None:
-        for path in found:
+        for path in paths:
             try:
                 disk = Disk.open(path, cluster_id=cluster_id)
                 disk.named_class = self._config.class_of(path)
+                self._settle(disk, is_moved=path in moved)
                 self.disks.append(disk)
             except WormError as error:
                 problems[path] = error.message
@@ -90,6 +134,24 @@ class NodeDisks:
             if self.missing.get(path) != problem:
                 log.error("a disk cannot be used: %s", problem)
         self.missing = problems
+
+    def _settle(self, disk: Disk, *, is_moved: bool) -> None:
+        """Keep another node's metadata on an open disk out of this node's. Raises DiskError."""
+        if is_moved:
+            self._arrived[disk.uuid] = disk.node
+        put_aside = partial(set_aside, disk.path, disk.node)
+        try:
+            if self._config.metadata.engine == "embedded" and not self._config.is_master:
+                # It may be the master's only copy, until a master has answered.
+                if (disk.path / "metadata").exists():
+                    disk.before_move = put_aside
+            elif is_moved:
+                put_aside()
+        except OSError as error:
+            disk.close()
+            raise DiskError(
+                f"{disk.path}: its folder `metadata` cannot be renamed: {error.strerror}"
+            ) from error
 
     def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, DiskIdentity | None], dict[Path, str]]:
         """Usable paths with their disk's identity (None: a new disk), and why other paths are not usable.
@@ -160,19 +222,18 @@ class NodeDisks:
         The node's role registers a new disk, which gives the disk its number. Then `store` serves it.
         """
 
+        self._store = store
+
         async def look() -> None:
             if worker.round_count:
                 with item("late disks"):
                     await trio.to_thread.run_sync(self.open_late, abandon_on_cancel=True)
-            served = store()
-            for disk in self.disks:
+            for disk in list(self.disks):
                 with item(disk.path):
                     if disk.number and disk.online:
                         await trio.to_thread.run_sync(self._home.note, disk, abandon_on_cancel=True)
                         self._noted.add(disk.uuid)
-                    if disk.number and served is not None and not served.serves(disk.number):
-                        served.add_disk(disk)
-                        log.info("disk %d (%s) is served", disk.number, disk.path)
+                    self.serve(disk)
 
         def pause_s() -> float:
             return SOON_S if any(disk.uuid not in self._noted for disk in self.disks) else LOOK_S
@@ -180,8 +241,85 @@ class NodeDisks:
         worker = NodeWorker("new-disks", "opens disks that are mounted late", log, level=logging.WARNING)
         await worker.run(look, pause_s, at_once=True)
 
+    def serve(self, disk: Disk) -> bool:
+        """Give a disk to the store once the master has answered about it. True if the store has it."""
+        store = self._store()
+        if store is None:
+            return False
+        if disk.number and disk.online and disk.refusal == "" and not store.has(disk):
+            store.add_disk(disk)
+            log.info("disk %d (%s) is served", disk.number, disk.path)
+        return store.has(disk)
+
+    def at(self, path: Path) -> Disk | None:
+        """The disk that was opened at a path, be it online or not."""
+        return next((disk for disk in self.disks if disk.path == path), None)
+
+    async def add(self, path: Path) -> None:
+        """Use the disk that is at a path now, also in place of one that has gone or failed there.
+
+        `missing` says why it cannot be opened. Raises as `detach`.
+        """
+        if (disk := self.at(path)) is not None:
+            await trio.to_thread.run_sync(partial(disk.check, probe=False), abandon_on_cancel=True)
+            if disk.online:
+                return
+        identity = await trio.to_thread.run_sync(identity_at, path, abandon_on_cancel=True)
+        uuid = identity and identity["uuid"]  # it may have had another mount point
+        for gone in [each for each in self.disks if not each.online and (each is disk or each.uuid == uuid)]:
+            if self.disks == [gone]:
+                raise InvalidError(f"{gone.path} was the node's only disk: restart the node to use {path}")
+            await self._release(gone)
+        if path not in self._paths:
+            self._list([*self._paths, path])
+        if path in self._known and not self._known[path].mounted:  # the admin has named it on purpose
+            await self._forget(path)
+        await trio.to_thread.run_sync(self.open_late, abandon_on_cancel=True)
+
+    async def detach(self, path: Path) -> None:
+        """Stop using a path for good. Raises InvalidError for the last disk, and as FastDisks.vacate."""
+        disk, paths = self.at(path), self._paths
+        if disk is not None and not any(each.online for each in self.disks if each is not disk):
+            raise InvalidError("no other disk of this node is online: add one first, or stop the node")
+        self._list([each for each in paths if each != path])
+        try:
+            if disk is not None:
+                await self._release(disk)
+        finally:
+            if self.at(path) is not None:
+                self._list(paths)
+        self.missing = {each: why for each, why in self.missing.items() if each != path}
+        await self._forget(path)
+
+    async def _forget(self, path: Path) -> None:
+        self._known.pop(path, None)
+        await trio.to_thread.run_sync(self._home.forget, path)
+
+    def _list(self, paths: list[Path]) -> None:
+        self._config = replace(self._config, disks=tuple(paths))
+        self._paths, self.listed.paths = paths, self._config.disks
+        self.fast.reconfigure(self._config)
+
+    async def _release(self, disk: Disk) -> None:
+        is_vacated = await self.fast.vacate(disk)
+        self.disks.remove(disk)
+
+        def release() -> None:
+            if is_vacated:
+                shutil.rmtree(disk.path / "metadata", ignore_errors=True)
+            disk.release(DETACHED)
+
+        with trio.move_on_after(RELEASE_S, shield=True):
+            if (store := self._store()) is not None:
+                await store.release(disk, DETACHED)
+            await trio.to_thread.run_sync(release, abandon_on_cancel=True)
+
     def open_late(self) -> None:
         """Open the disks that were mounted since the last look; `missing` says why others are not in use."""
+        with self._opening:
+            self._open_late()
+
+    def _open_late(self) -> None:
         used = {disk.path for disk in self.disks}
         missing = [path for path in self._paths if path not in used]
         if not missing:
@@ -190,12 +328,14 @@ class NodeDisks:
         cluster_id = self.disks[0].cluster_id
         found, problems = self._look(missing)
         served = {disk.uuid: disk.path for disk in self.disks}
+        own = {disk.node for disk in self.disks if self._arrived.get(disk.uuid) != disk.node}
         for path, identity in list(found.items()):
             if identity is not None and identity["uuid"] in served:
                 del found[path]
                 original = served[identity["uuid"]]
                 problems[path] = f"{path}: a copy of the disk at {original}: take one of them away"
-        self._use(found, cluster_id, problems)
+        moved = [path for path, identity in found.items() if identity and identity["node"] not in own]
+        self._use(found, cluster_id, problems, moved)
 
     def forget_missing(self) -> list[KnownDisk]:
         """Delete the records of disks that are not at their paths now; returns these records.
@@ -221,6 +361,13 @@ class NodeDisks:
         self.fast.close()
         for disk in self.disks:
             disk.close()
+
+
+def identity_at(path: Path) -> DiskIdentity | None:
+    """The identity of the disk at a path; None also if it cannot be read."""
+    with suppress(DiskError, OSError):
+        return read_identity(path)
+    return None
 
 
 def _summary(problems: dict[Path, str]) -> str:

@@ -89,6 +89,7 @@ class Home:
 
     def forget(self, path: Path) -> None:
         """Delete the record of `path`."""
+        self._noted.pop(path, None)
         file = self._file(path)
         if file is not None:
             spares.remove(file)

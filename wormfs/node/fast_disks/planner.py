@@ -60,6 +60,7 @@ class FastDisks:
         self._config = config
         self._disks = disks
         self._data_paths = {path.absolute() for path in config.disks}
+        self._changed = trio.Event()
         self._survey = Survey(config.home and config.home.absolute())
         self._calls = Calls()
         self._locks = folders.FolderLocks()
@@ -105,6 +106,32 @@ class FastDisks:
         """Unlock the folders."""
         self._locks.close()
 
+    def reconfigure(self, config: NodeConfig) -> None:
+        """Go on with another list of data disks."""
+        self._config = config
+        self._data_paths.update(path.absolute() for path in config.disks)
+        self._changed.set()
+        self._changed = trio.Event()
+
+    async def vacate(self, disk: Disk) -> bool:
+        """Take the metadata off a data disk that is to leave. Raises as Mover.vacate.
+
+        True: the disk's folder `metadata` is not needed any more.
+        """
+        if self._keeper is None:
+            return False
+        while disk.online and self._keeper().is_copying:  # noqa: ASYNC110 - rare, and the caller has a deadline
+            await trio.sleep(LOOK_S)
+        keeper, is_online = self._keeper(), disk.online
+        if is_online:
+            await keeper.mover.vacate(disk.path)
+        else:
+            keeper.disk_failed(disk.path)
+        keeper.spare_disks.set_disks([each.path for each in self._disks if each is not disk])
+        self._written.pop(disk.path, None)
+        self._failures.pop(disk.path, None)
+        return is_online
+
     def fail(self, folder: Path, reason: str) -> None:
         """Do without a fast disk for a while."""
         before = self._failures.get(folder)
@@ -132,8 +159,8 @@ class FastDisks:
     async def run(self, keeper: Callable[[], StateKeeper], replicas: Replicas | None = None) -> None:
         """Plan until cancelled. `replicas`: None with the embedded engine."""
         self._keeper = keeper
-        if len(self._config.disks) + len(folders.remembered(self._config, self.pointers)) < 2:
-            return
+        while len(self._config.disks) + len(folders.remembered(self._config, self.pointers)) < 2:
+            await self._changed.wait()
         worker = NodeWorker("fast-disks", "keeps the metadata on the fast disks", log, level=logging.WARNING)
         try:
             await worker.run(lambda: self.look(keeper, replicas), LOOK_S, at_once=True)

@@ -15,6 +15,7 @@ from wormfs.metadata.replica import Replica
 from wormfs.metadata.space import NodeFolders
 from wormfs.metadata.state.restored import refuse_metadata
 from wormfs.node.chunks.home import Home
+from wormfs.node.chunks.moved_disks import from_other_nodes
 from wormfs.node.fast_disks import folders
 from wormfs.node.replica_role import etcd_member, etcd_options
 from wormfs.settings.node import NodeConfig
@@ -64,6 +65,9 @@ async def seed_from(config: NodeConfig, disks: list[Disk], client: EtcdClient) -
 
 async def open_stopped(config: NodeConfig, disks: Sequence[Path]) -> Replica:
     """The metadata of a stopped node, on these data disks and on its fast disks. Raises as Replica.open."""
+    recorded = {known.uuid for known in Home(config.home).known(disks).values()}
+    moved = from_other_nodes(config, {path: read_identity(path) for path in disks}, recorded)
+    disks = [path for path in disks if path not in moved] or disks
     places = NodeFolders(fast=tuple(folders.with_copies(config)))
     return await trio.to_thread.run_sync(partial(Replica.open, disks, places=places))
 
@@ -84,7 +88,9 @@ def disks_of(config: NodeConfig) -> Iterator[list[Disk]]:
                 )
             except (DiskError, OSError) as error:
                 why = error.message if isinstance(error, DiskError) else f"{path}: {error.strerror}"
-                raise DiskError(f"{why}; if it is lost for good, take it out of `disks` first") from error
+                raise DiskError(
+                    f"{why}; if it is lost for good, run `wormfs disk detach {path}` first"
+                ) from error
             disks.append(Disk.open(path))
         yield disks
     finally:

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -200,6 +200,8 @@ MONITORING_SHARE_LEDGER = Method("wormfs.v1.Monitoring/ShareLedger", monitoring_
 MONITORING_DELIVER = Method("wormfs.v1.Monitoring/Deliver", monitoring_pb2.DeliverRequest, types_pb2.Empty)
 MONITORING_SILENCE_ALERT = Method("wormfs.v1.Monitoring/SilenceAlert", monitoring_pb2.SilenceAlertRequest, monitoring_pb2.Silence)
 MONITORING_GET_WORKERS = Method("wormfs.v1.Monitoring/GetWorkers", cluster_pb2.ListWorkersRequest, cluster_pb2.NodeWorkers)
+OWNDISKS_ADD_DISK = Method("wormfs.v1.OwnDisks/AddDisk", own_disks_pb2.AddDiskRequest, own_disks_pb2.AddDiskReply)
+OWNDISKS_DETACH_DISK = Method("wormfs.v1.OwnDisks/DetachDisk", own_disks_pb2.DetachDiskRequest, types_pb2.Empty)
 PEOPLE_ADMIT = Method("wormfs.v1.People/Admit", people_pb2.AdmitRequest, people_pb2.Person)
 PEOPLE_CALL_FOR = Method("wormfs.v1.People/CallFor", people_pb2.CallForRequest, people_pb2.CallForReply)
 PEOPLE_LOG_OUT = Method("wormfs.v1.People/LogOut", people_pb2.Visitor, types_pb2.Empty)
