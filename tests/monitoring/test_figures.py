@@ -7,7 +7,7 @@ import pytest
 
 from tests.monitoring.watched import DOCS
 from wormfs.cli.debug_privacy import without_secrets
-from wormfs.cli.top_rates import next_rates, tables
+from wormfs.cli.top_rates import ClusterRates, next_rates, tables
 from wormfs.core.timings import Timing, quantile_s
 from wormfs.core.wording import human_latency
 from wormfs.metrics.process import ProcessFigures
@@ -39,7 +39,7 @@ def test_thirty_nodes_fit_a_small_terminal_and_a_dead_one_is_shown() -> None:
     rates = next_rates(
         first, [*(_sample(2, 200, name) for name in names), Activity(name="z", problem="offline")]
     )
-    lines = "\n\n".join(tables(rates, rates, width=79, height=23)).splitlines()
+    lines = "\n\n".join(tables(ClusterRates(rates, rates), width=79, height=23)).splitlines()
     assert len(lines) < 23
     assert max(map(len, lines)) <= 79
     assert "z: offline" in lines

@@ -17,7 +17,14 @@ pytestmark = pytest.mark.cluster
 UPGRADE = ("Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13")
 KEY = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=="
 OPEN = ("/session", "/session/oidc", "/links/x", "/hosting", "/register")
-VALUES = {"action": "hold", "kind": "scrub", "disk": "1", "number": "0", "upload_id": f"{'0' * 24}.Lw"}
+VALUES = {
+    "action": "hold",
+    "kind": "scrub",
+    "disk": "1",
+    "id": "0",
+    "number": "0",
+    "upload_id": f"{'0' * 24}.Lw",
+}
 BODIES = {
     "/users": {"name": "x"},
     "/users/x/password": {"password": PASSWORD},

@@ -17,10 +17,11 @@ import pytest
 from tests.cluster.test_snapshot_streams import piped
 from tests.harness import wait_until
 from tests.live_files import files_under
-from tests.monitoring.watched import fetch, metrics_address
+from tests.monitoring.watched import ask, fetch, metrics_address
 from tests.s3.clusters import s3_cluster
 from tests.s3.raw import Raw, receive
 from tests.s3.sdk import MIB, Upload, connect, etag_of, get, keys, refused
+from wormfs.rpc import methods as m
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse]
 each_layout = pytest.mark.parametrize(
@@ -325,6 +326,24 @@ def test_metrics_count_requests_by_operation_and_status(s3, boto, bucket):
     address = metrics_address(s3.cluster, 1)
     line = r'wormfs_s3_requests_total\{.*operation="GetObjectTagging",status="404"\} 3\b'
     wait_until(lambda: re.search(line, fetch(address)), "the requests are counted")
+
+
+def test_top_counts_requests_by_key_and_bucket(s3, bucket):
+    with closing(connect(s3, key=s3.new_user("busy", uid=0))) as busy:
+        for _ in range(3):
+            busy.put_object(Bucket=bucket, Key="k", Body=bytes(MIB))
+        with refused("NoSuchBucket"):
+            busy.list_objects_v2(Bucket="made-up")
+
+    def counted():
+        found = ask(s3.cluster, 1, m.MONITORING_GET_ACTIVITY).s3
+        own = [each for each in found if each.s3_key == "busy/first"]
+        return {each.share: (each.operations[0].count, each.written_bytes // MIB) for each in own}
+
+    wait_until(lambda: counted() == {bucket: (3, 3), "": (1, 0)}, "the requests are counted")
+    top = _json(s3, "top")
+    assert "busy/first" in {each["name"] for each in top["s3_keys"]}
+    assert bucket in {each["name"] for each in top["shares"]}
 
 
 @each_layout

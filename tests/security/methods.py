@@ -35,6 +35,7 @@ FOR_OTHERS = {
     "AddOwnLink CreateOwnKey EndOwnLink EndOwnLinks ListLinks ListOwnKeys RevokeOwnKey SetOwnPassword",
     "Audit": "Check CheckTrail ReadPast ReadTrail Search",
     "Catalog": "PutCatalogChunk TrimCatalog",
+    "Clients": "EvictClient ListClients ListFileLocks",
     "DiskHealth": "ExchangeDiskRecords",
     "Chunks": "CheckChunks DeleteChunks ListChunks",
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "

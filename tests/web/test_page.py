@@ -28,6 +28,7 @@ from tests.admin_site import (
 )
 from tests.conftest import ClusterFactory
 from tests.harness import run_well, wait_until
+from tests.lock_program import LockProgram
 from tests.web.tab import PAGES_AND_TABS, Tab, open_tab
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -276,6 +277,32 @@ def test_upkeep_is_started_and_shown(tab: Tab, mount: Path) -> None:
     expect(tab.page.get_by_role("row").filter(has_text=str(mount))).to_contain_text("B/s")
     (mount / "load").write_bytes(bytes(4 << 20))
     expect(tab.card("Written")).to_contain_text("iB/s")
+
+
+def test_locks_are_shown_to_whom_they_may_be_and_their_holder_is_evicted(tab: Tab, mount: Path) -> None:
+    (mount / "private").mkdir(0o700)
+    site = tab.site
+    with LockProgram(mount) as holder:
+        for order in ("open x private/db", "lock x w 5 0", "open y public", "flock y r"):
+            assert holder.do(order) == "done"
+        for name, uid, paths in (
+            ("no-files", None, ["(hidden)"] * 2),
+            ("some-files", 7, ["(hidden)", "/public"]),
+        ):
+            operator = site.new_user(name, "operator", uid)
+            locks = ok(operator.get("/locks"))["locks"]
+            assert sorted(each["path"] for each in locks) == paths
+            assert {each["inode"] for each in locks if each["path"] == "(hidden)"} == {"0"}
+            refused(operator.get("/locks?path=/private/db"), 403)
+            refused(operator.delete(f"/clients/{locks[0]['client_id']}"), 403)
+        tab.go("clients")
+        row = tab.page.get_by_role("row").filter(has_text="/private/db")
+        expect(row).to_contain_text(re.compile(f"held.*write, bytes 5 to the end.*{mount}.*{holder.pid}"))
+        tab.do(f"Evict client {locks[0]['client_id']}")
+        tab.shows("No file is locked")
+        assert holder.do("write x late") == "EIO"
+    tab.go("performance/shares")
+    expect(tab.page.get_by_role("row").filter(has_text="(no share)")).to_contain_text("B/s")
 
 
 def test_disks_are_located_drained_and_replaced(tab: Tab) -> None:

@@ -92,7 +92,9 @@ GROUPS = (
         {
             "alerts": ("alerts", "show the alerts that fire, and test who is told of them"),
             "workers": ("workers", "list the background tasks of all nodes, with progress and errors"),
-            "top": ("top", "show live what mounts and nodes do, and how long it takes"),
+            "client": ("clients", "list the connected mounts and programs; evict one that blocks others"),
+            "locks": ("clients", "show who holds file locks, and who waits for them"),
+            "top": ("top", "show live what clients, shares, S3 keys and nodes do, and how long it takes"),
             "profile": ("profile", "show where the operations of a mount spend their time"),
             "bench": ("bench", "measure how fast a mount is"),
             "debug": ("debug", "write one archive for a bug report, without secrets"),

@@ -1,7 +1,7 @@
 """Turns samples of counters into the rates that `wormfs top` shows, and those into text."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from wormfs.cli.output import table
@@ -9,6 +9,7 @@ from wormfs.core.timings import BOUNDS_S, quantile_s
 from wormfs.core.wording import human_bytes, human_latency
 from wormfs.rpc.v1.monitoring_pb2 import Activity
 
+VIEWS = ("client", "share", "s3-key", "node")
 _FIGURES = ["OPS/S", "MEAN", "P99", "FAIL/S"]
 
 
@@ -64,15 +65,26 @@ class Rates:
         """Why there are no rates; empty if there are."""
         return self.sample.problem or ("" if self.is_known else "no rates yet")
 
-    def plain(self) -> dict[str, object]:
-        """For JSON."""
+    def plain_sum(self) -> dict[str, object]:
+        """For JSON: the figures that can be added up."""
         return {
             "name": self.sample.name,
-            "problem": self.problem,
-            "master": self.sample.master,
             **self.total.plain(),
             "read_bytes_per_s": self.read_bytes_s,
             "written_bytes_per_s": self.written_bytes_s,
+        }
+
+    def plain_client(self) -> dict[str, object]:
+        """For JSON."""
+        about = {name: getattr(self.sample, name) for name in ("kind", "identity", "share")}
+        return {"id": self.sample.client_id, **about, **self.plain()}
+
+    def plain(self) -> dict[str, object]:
+        """For JSON."""
+        return {
+            **self.plain_sum(),
+            "problem": self.problem,
+            "master": self.sample.master,
             "cores": self.cores,
             "memory_bytes": self.sample.memory_bytes,
             "loop_lag_s": self.sample.loop_lag_s,
@@ -84,8 +96,59 @@ def next_rates(
     before: Sequence[Rates], samples: Iterable[Activity], *, background: bool = False
 ) -> list[Rates]:
     """The rates of each process, given its new sample. `background`: count heartbeats and the like, too."""
-    known = {each.sample.name: each for each in before}
-    return [_rates(known.get(sample.name), sample, background) for sample in samples]
+    known = {_key(each.sample): each for each in before}
+    return [_rates(known.get(_key(sample)), sample, background) for sample in samples]
+
+
+def _key(sample: Activity) -> tuple[str, int, str, str]:
+    return sample.name, sample.client_id, sample.s3_key, sample.share
+
+
+def summed(every: Iterable[Rates], name_of: Callable[[Activity], str]) -> list[Rates]:
+    """The sums of all rates for which `name_of` gives the same name."""
+    sums: dict[str, Rates] = {}
+    for each in every:
+        if not each.problem:
+            name = name_of(each.sample)
+            total = sums.setdefault(name, Rates(Activity(name=name), is_known=True))
+            total.total.add(each.total.buckets, each.total.busy_s, each.total.failures)
+            total.read_bytes_s += each.read_bytes_s
+            total.written_bytes_s += each.written_bytes_s
+    return list(sums.values())
+
+
+@dataclass(slots=True)
+class ClusterRates:
+    """All that `top` shows. `s3` has one entry for each node, key and bucket."""
+
+    clients: Sequence[Rates] = ()
+    nodes: Sequence[Rates] = ()
+    s3: Sequence[Rates] = ()
+
+    @property
+    def mounts(self) -> list[Rates]:
+        """The clients that are mounts."""
+        return [each for each in self.clients if each.sample.kind in ("mount", "")]
+
+    @property
+    def shares(self) -> list[Rates]:
+        """A client counts for the share that is its root, and an S3 request for its bucket."""
+        return summed([*self.clients, *self.s3], lambda sample: sample.share)
+
+    @property
+    def s3_keys(self) -> list[Rates]:
+        """Of all nodes together."""
+        return summed(self.s3, lambda sample: sample.s3_key)
+
+    def plain(self) -> dict[str, object]:
+        """For JSON. The share and the key without a name stand for no share, and for anonymous requests."""
+        return {
+            "mounts": [each.plain() for each in self.mounts],
+            "nodes": [each.plain() for each in self.nodes],
+            "clients": [each.plain_client() for each in self.clients],
+            "shares": [each.plain_sum() for each in self.shares],
+            "s3_keys": [each.plain_sum() for each in self.s3_keys],
+        }
 
 
 def _rates(last: Rates | None, sample: Activity, background: bool) -> Rates:
@@ -112,17 +175,24 @@ def _rates(last: Rates | None, sample: Activity, background: bool) -> Rates:
     return rates
 
 
-def tables(mounts: Sequence[Rates], nodes: Sequence[Rates], *, width: int = 0, height: int = 0) -> list[str]:
-    """Four tables, the busiest first in each. Together they fit into the size, where it is not 0."""
-    parts = [
-        _processes("MOUNT", mounts, width),
-        _operations("OPERATION OF MOUNTS", mounts),
-        _processes("NODE", nodes, width),
-        _operations("REQUEST TO NODES", nodes),
-    ]
-    parts = [lines for lines in parts if len(lines) > 1]
+def tables(rates: ClusterRates, by: str = "", *, width: int = 0, height: int = 0) -> list[str]:
+    """The tables of one of VIEWS, or all that have rows; the busiest first in each.
+
+    Together they fit into the size, where it is not 0.
+    """
+    shares = rates.shares if by or any(each.sample.name for each in rates.shares) else []
+    views = {
+        "client": [
+            _processes("CLIENT", rates.clients, width),
+            _operations("OPERATION OF CLIENTS", rates.clients),
+        ],
+        "share": [_sums("SHARE", shares, "(no share)")],
+        "s3-key": [_sums("S3 KEY", rates.s3_keys, "(anonymous)")],
+        "node": [_processes("NODE", rates.nodes, width), _operations("REQUEST TO NODES", rates.nodes)],
+    }
+    parts = views[by] if by else [lines for view in views.values() for lines in view if len(lines) > 1]
     most = max(map(len, parts), default=0)
-    while height and most > 3 and sum(min(len(lines), most) + 1 for lines in parts) > height:
+    while height and most > 2 and sum(min(len(lines), most) + 1 for lines in parts) > height:
         most -= 1
     cut = [
         each if len(each) <= most else [*each[: most - 1], f"and {len(each) - most + 1} more"]
@@ -140,14 +210,31 @@ def _processes(title: str, every: Sequence[Rates], width: int) -> list[str]:
     for each in sorted(every, key=lambda each: -sum(each.total.buckets)):
         sample = each.sample
         name = f"{sample.name} (master)" if sample.master else sample.name
+        if sample.client_id:
+            name = f"{sample.client_id} {name}"
         if len(name) > space:  # the host is at the start, the mount point at the end
             name = f"{name[: space // 2 - 1]}..{name[1 - space // 2 :]}"
-        moved = [human_bytes(round(each.read_bytes_s)), human_bytes(round(each.written_bytes_s))]
         used = [f"{each.cores:.0%}", human_latency(sample.loop_lag_s), human_bytes(sample.memory_bytes)]
+        if sample.kind == "server":  # its process serves other clients, too
+            used = ["-"] * 3
+        elif sample.kind == "library":
+            used[1] = "-"
         if not each.problem:
-            rows.append([name, *each.total.cells(), *moved, *used][: len(header)])
+            rows.append([name, *each.total.cells(), *_moved(each), *used][: len(header)])
     head, *lines = table(header, rows, right=frozenset(range(1, len(header)))).splitlines()
     return [head, *(f"{each.sample.name}: {each.problem}" for each in every if each.problem), *lines]
+
+
+def _sums(title: str, every: Sequence[Rates], unnamed: str) -> list[str]:
+    rows = [
+        [each.sample.name or unnamed, *each.total.cells(), *_moved(each)]
+        for each in sorted(every, key=lambda each: -sum(each.total.buckets))
+    ]
+    return table([title, *_FIGURES, "READ/S", "WRITE/S"], rows, right=frozenset(range(1, 7))).splitlines()
+
+
+def _moved(rates: Rates) -> list[str]:
+    return [human_bytes(round(rates.read_bytes_s)), human_bytes(round(rates.written_bytes_s))]
 
 
 def _operations(title: str, every: Sequence[Rates]) -> list[str]:

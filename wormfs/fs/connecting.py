@@ -10,6 +10,7 @@ from pathlib import Path
 
 import trio
 
+from wormfs.client.activity import count_activity
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.renewal import keep_renewed, show_identity
@@ -195,6 +196,7 @@ async def _open_direct(
             root=ShareRoot(share),
         )
     )
+    count_activity(client, is_process=True)
     client.start_soon(keep_renewed, client.peers.addresses)
     client.start_soon(follow_closing, client.peers, identity_folders(config))
     user = User(os.geteuid(), os.getegid(), frozenset((os.getegid(), *os.getgroups())))

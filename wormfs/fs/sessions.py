@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from wormfs.client.activity import count_activity
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
@@ -61,7 +62,11 @@ class SessionPool:
         addresses: Callable[[], Sequence[str]],
         options: ClientOptions,
         idle_s: float,
+        *,
+        counts_activity: bool = True,
     ) -> None:
+        """`counts_activity`: for `wormfs top`. False for a server that counts its requests itself."""
+        self._counts_activity = counts_activity
         self._addresses = addresses
         self._options = options
         self._nursery: trio.Nursery | None = None
@@ -106,6 +111,8 @@ class SessionPool:
             async with open_filesystem(
                 addresses, label=key.label, options=self._options, root=root
             ) as opened:
+                if self._counts_activity:
+                    count_activity(opened, is_process=False)
                 session.opened = opened
                 session.tried.set()
                 while session.user_count or session.was_used:

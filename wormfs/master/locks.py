@@ -9,7 +9,7 @@ After each wait the service checks that the session is still on the same connect
 has already claimed all its locks, so no client would know of a lock that an older request is granted.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 import trio
@@ -31,6 +31,8 @@ ANSWER_S = 4.0
 """A call gets its reply within this time. LOCK_STATE_WAITS means: call again."""
 SHARED_S = 2.0
 """After two sessions competed for an inode's locks, none gets the lock right for so long."""
+LEARN_S = 0.75 * SHARED_S
+"""How long a listing waits for lock rights. Those that came back first are not given out again meanwhile."""
 
 _STATES = {
     LockVerdict.GRANTED: metadata_pb2.LOCK_STATE_GRANTED,
@@ -140,6 +142,7 @@ class LockService:
             if self._latest.get((session, request.ticket)) is not request:
                 return LockVerdict.WAITS  # a later call replaced this one: its program was interrupted
             waiter = Waiter(session, request.ticket, inode, lock, request.finds_circles, request.in_turn)
+            waiter.since_s = trio.current_time()
             verdict = table.ask(waiter, wait=request.wait)
             self.wake()
             if verdict is not LockVerdict.GRANTED:
@@ -161,12 +164,29 @@ class LockService:
             self._admission.check(session, connection)
 
     async def _recall_right(self, holder: int, inode: int) -> None:
+        await self._recalls.wait_answered((self._begin_recall(holder, inode),))
+
+    def _begin_recall(self, holder: int, inode: int) -> int:
         now_s = trio.current_time()
         self.table.met(inode, now_s)
         recall, is_new = self._leases.recall_lock_right(holder, inode, now_s)
         if is_new:
             self._recalls.push(recall)
-        await self._recalls.wait_answered((recall.recall_id,))
+        return recall.recall_id
+
+    async def learn(self, inodes: Iterable[int]) -> None:
+        """Have the lock rights of these inodes returned, so that the table knows their locks.
+
+        The sessions keep their locks. One that does not answer soon keeps its rights, too.
+        """
+        recalls = []
+        for inode in inodes:
+            holder = self.table.rights.get(inode)
+            if holder and not self.table.is_expired(holder):
+                recalls.append(self._begin_recall(holder, inode))
+                await trio.lowlevel.checkpoint()
+        with trio.move_on_after(LEARN_S):
+            await self._recalls.wait_answered(recalls)
 
     async def held(self, inode: int) -> list[Lock]:
         """All locks of an inode. A session with the lock right must return it first, and keeps its locks."""

@@ -34,6 +34,7 @@ from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.capabilities import Capabilities
 from wormfs.master.change_feed import ChangeFeed
+from wormfs.master.clients import ClientList
 from wormfs.master.delegated_commands import DelegatedCommandService
 from wormfs.master.delegated_gate import DelegatedGate
 from wormfs.master.delegated_order import DelegatedOrder
@@ -144,6 +145,7 @@ class MasterService:
             share_of=lambda inode: machine.read(lambda state: share_with(state, inode)),
         )
         self.locks = LockService(machine, self.leases, self._admission, recalls)
+        self.clients = ClientList(machine, self.leases, self._admission, self.locks)
         self.foreign_packs = capabilities.foreign_packs
         self._gate = ShareGate(machine, self.leases, capabilities)
         self.sessions = SessionService(

@@ -8,7 +8,15 @@ from contextlib import ExitStack, suppress
 import trio
 
 from wormfs.core.auth.access import Permission, Principal
-from wormfs.core.errors import FatalError, InvalidError, NotSupportedError, UnavailableError, WormError
+from wormfs.core.errors import (
+    BusyError,
+    FatalError,
+    InvalidError,
+    NotFoundError,
+    NotSupportedError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.leases import hard_sessions
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.shares.membership import share_named
@@ -135,7 +143,8 @@ class SessionService:
                 raise FatalError(f"leases and locks may be half expired: {error!r}") from error
             for session in self._leases.abandoned(now_s):
                 if is_due(key := f"session {session}"):
-                    log.warning("session %d expired; its unfinished writes are gone", session)
+                    why = "was evicted" if self._is_evicted(session) else "expired"
+                    log.warning("session %d %s; its unfinished writes are gone", session, why)
                     with item(key):
                         self.end(session)
             for session in self._leases.make_dormant(now_s):
@@ -157,7 +166,8 @@ class SessionService:
         if self._leases.settle(now_s):
             self._admission.grace_changed()
         for session in self._leases.expired(now_s):
-            log.warning("session %d is silent: its leases are gone", session)
+            if not self._is_evicted(session):
+                log.warning("session %d is silent: its leases are gone", session)
             if self._leases.sessions[session].expires_s > now_s and session in self._admission.notes:
                 identity = self._admission.notes[session].identity
                 self._ignored.setdefault(identity, []).append(now_s)
@@ -192,6 +202,8 @@ class SessionService:
         request.label = _one_line(request.label)
         if principal.grants is not None:
             self._check_answers(principal.short)
+        if self._is_evicted(request.session_id):
+            raise UnavailableError(f"an administrator has evicted session {request.session_id}: it ends soon")
         before = self._admission.notes.get(request.session_id)
         if before is not None and 0 < request.attempt <= before.attempt:
             raise UnavailableError(f"session {request.session_id} was resumed by a later attempt")
@@ -379,6 +391,8 @@ class SessionService:
     ) -> metadata_pb2.RenewSessionReply:
         """Prolong the session's lease."""
         self._admission.check_own(request.session_id, context.connection)
+        if self._is_evicted(request.session_id):
+            raise BusyError(f"an administrator has evicted session {request.session_id}: it loses its locks")
         known = self._leases.renew(request.session_id, trio.current_time(), request.forgotten)
         notes = self._admission.notes.get(request.session_id)
         if notes is not None and len(request.activity) <= ACTIVITY_MAX_BYTES:
@@ -428,12 +442,35 @@ class SessionService:
         self._removed.told(request.session_id, request.question, request.inodes)
         return types_pb2.Empty()
 
-    def watch_mounts(self) -> list[tuple[Notes, bool]]:
+    async def evict(self, session: int) -> None:
+        """End a session against its client's will. Returns when the log has the end. Raises NotFoundError.
+
+        The client may answer from its caches, and write under its locks, until its lease runs out. So the
+        session is only not renewed any more. Until it expires it is served as ever, and can flush. Then the
+        client finds it ended, as after a long network failure, and reports what it has lost.
+        """
+        if held := self._leases.sessions.get(session):
+            held.is_evicted = True
+        elif not 0 < session < self._machine.read(lambda state: state.sessions.next_id) or (
+            session not in self._unclosed and self._machine.sessions.has(session)  # of a worker
+        ):
+            raise NotFoundError(f"there is no client {session}: `wormfs client list` shows all")
+        while self._machine.sessions.has(session):
+            self._admission.check_running()
+            await trio.sleep(TICK_S)
+
+    def _is_evicted(self, session: int) -> bool:
+        held = self._leases.sessions.get(session)
+        return held is not None and held.is_evicted
+
+    def watch_mounts(self) -> list[tuple[int, Notes, bool]]:
         """The sessions that report their activity, and whether each is silent. They report faster then."""
         self._watched_until_s = trio.current_time() + WATCHED_S
         every = self._admission.notes.items()
         return [
-            (notes, session in self._leases.expired_sessions) for session, notes in every if notes.activity
+            (session, notes, session in self._leases.expired_sessions)
+            for session, notes in every
+            if notes.activity
         ]
 
     def relayed_identities(self) -> set[str]:

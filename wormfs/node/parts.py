@@ -95,6 +95,7 @@ class NodeParts:
         self.s3.register(self.registry)
         if config.s3.listen:
             self.monitoring.more_metrics.append(self.s3.add_metrics)
+            self.monitoring.s3_samples = self.s3.key_samples
         hosting.add_services(config, self.registry, self.admission, lambda: self.store, self.monitoring)
         self.gateway_label = f"gateway of {config.name}"
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)

@@ -66,7 +66,11 @@ async def _serve_one(services: Services, meter: Meter, exchange: Exchange) -> No
         finally:
             if began_s:
                 figures = time.perf_counter() - began_s, connection.received_bytes, connection.sent_bytes
-                meter.record(call.operation, status or exchange.status or _CLIENT_LEFT, *figures)
+                status = status or exchange.status or _CLIENT_LEFT
+                meter.record(call.operation, status, *figures)
+                if call.operation != "Health":
+                    key = call.caller.person.name if call.caller else ""
+                    meter.record_key(key, call.target.bucket, status, *figures)
 
 
 async def _handle(call: Call) -> None:

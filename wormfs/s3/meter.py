@@ -2,14 +2,19 @@
 
 import logging
 from collections import defaultdict
+from http import HTTPStatus
+from typing import Any
 
 from wormfs.core.timings import Timing
+from wormfs.core.wording import printable
+from wormfs.node.children.s3_figures import KEYS_MAX, is_s3_failure
 from wormfs.node.visitors import OwnNode
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.s3_gateways_pb2 import S3Counts
 from wormfs.system.worker import NodeWorker
 
 _REPORT_EVERY_S = 1.0
+_BUCKET_MAX = 63
 log = logging.getLogger(__name__)
 
 
@@ -20,12 +25,16 @@ class _Count(Timing):
         super().__init__()
         self.received_bytes = self.sent_bytes = 0
 
+    def fields(self) -> dict[str, Any]:
+        return {name: getattr(self, name) for name in ("buckets", "total_s", "received_bytes", "sent_bytes")}
+
 
 class Meter:
     """The requests since the last report."""
 
     def __init__(self) -> None:
         self._counts = defaultdict[tuple[str, int], _Count](_Count)
+        self._by_key = defaultdict[tuple[str, str], _Count](_Count)
 
     def record(
         self, operation: str, status: int, seconds: float, received_bytes: int, sent_bytes: int
@@ -36,19 +45,29 @@ class Meter:
         count.received_bytes += received_bytes
         count.sent_bytes += sent_bytes
 
+    def record_key(
+        self, key: str, bucket: str, status: int, seconds: float, received_bytes: int, sent_bytes: int
+    ) -> None:
+        """Count the same request for `wormfs top`. `key`: the name of the key that the client has proved."""
+        is_failure = is_s3_failure(status)
+        # A refused request may name any bucket.
+        names = key, bucket if status < HTTPStatus.BAD_REQUEST or (key and is_failure) else ""
+        count = self._by_key[names if len(self._by_key) < KEYS_MAX or names in self._by_key else (key, "")]
+        count.add(seconds)
+        count.failures += is_failure
+        count.received_bytes += received_bytes
+        count.sent_bytes += sent_bytes
+
     def take(self) -> S3Counts:
         """Return the counts, and begin again at zero."""
         report = S3Counts()
         for (operation, status), count in self._counts.items():
-            report.counts.add(
-                operation=operation,
-                status=status,
-                buckets=count.buckets,
-                total_s=count.total_s,
-                received_bytes=count.received_bytes,
-                sent_bytes=count.sent_bytes,
-            )
+            report.counts.add(operation=operation, status=status, **count.fields())
+        for (key, bucket), count in self._by_key.items():
+            shown = printable(bucket, _BUCKET_MAX)
+            report.by_key.add(key=key, bucket=shown, failures=count.failures, **count.fields())
         self._counts.clear()
+        self._by_key.clear()
         return report
 
     async def keep_reporting(self, node: OwnNode) -> None:

@@ -88,7 +88,7 @@ class Services:
         self.domains = sorted(config.s3.domains, key=len, reverse=True)
         self.proxies, self.default_cors = config.trusted_proxies, rules_for(config.s3.cors_origins)
         self.callers, self.health = Callers(node), Health(node, config.name)
-        self.sessions = SessionPool(lambda: node.addresses, _OPTIONS, _IDLE_S)
+        self.sessions = SessionPool(lambda: node.addresses, _OPTIONS, _IDLE_S, counts_activity=False)
         self._buckets = LruDict[str, Bucket](1000)
 
     async def bucket(self, name: str, *, fresh: bool) -> Bucket:

@@ -5,8 +5,9 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from wormfs.cli.top_rates import ClusterRates, next_rates
 from wormfs.metrics.page import MetricsPage
-from wormfs.node.children.s3_figures import S3Figures
+from wormfs.node.children.s3_figures import KEYS_MAX, S3Figures
 from wormfs.s3.meter import Meter
 from wormfs.settings.node import NodeConfig
 from wormfs.settings.s3 import S3Config
@@ -30,6 +31,31 @@ async def test_reporting_goes_on_after_a_bug(autojump_clock, monkeypatch):
     with trio.move_on_after(9):
         await Meter().keep_reporting(node)
     assert node.call.await_count == 2
+
+
+async def test_the_rates_of_a_key_are_summed_over_buckets_and_fall_to_zero(autojump_clock):
+    figures, meter, rates = S3Figures(CONFIG), Meter(), []
+    for _ in range(2):
+        for bucket in ("a", "a", "b"):
+            meter.record_key("anna/k", bucket, 200, 0.25, 100, 7)
+        figures.add(meter.take())
+        await trio.sleep(0.3)
+        rates = next_rates(rates, figures.key_samples())
+        await trio.sleep(0.7)
+    (key,) = ClusterRates(s3=rates).s3_keys
+    assert (key.sample.name, sum(key.total.buckets), key.written_bytes_s) == ("anna/k", 3, 300)
+    assert [(each.sample.name, each.read_bytes_s) for each in ClusterRates(s3=rates).shares] == [
+        ("a", 14),
+        ("b", 7),
+    ]
+    await trio.sleep(2)
+    assert [each.written_bytes_s for each in next_rates(rates, figures.key_samples())] == [0, 0]
+    for number in range(3 * KEYS_MAX):
+        meter.record_key("", f"bucket-{number}", 200, 0.25, 100, 7)
+    figures.add(meter.take())
+    assert len(list(figures.key_samples())) == KEYS_MAX
+    await trio.sleep(300)
+    assert list(figures.key_samples()) == []
 
 
 async def test_reports_add_up():

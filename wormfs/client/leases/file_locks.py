@@ -13,8 +13,9 @@ before it asks for the next lock (lock_reports.py). If a reply is lost, the moun
 session then resumes and sends a list of all its locks (`claims`), which replaces all earlier reports. So no
 lock request is sent twice: each request is built just before it is sent.
 
-A lock is lost if the mount was cut off for too long and another mount wanted the lock. Until the owner
-unlocks, reads and writes fail through each descriptor that was used to take the lock (`check`).
+A lock is lost if the mount was cut off for too long and another mount wanted the lock, or if it was
+evicted. Until the owner unlocks, reads and writes fail through each descriptor that was used to take the lock
+(`check`).
 """
 
 import logging
@@ -392,7 +393,9 @@ class FileLocks:
             self._rights.pop(inode, None)
             held = self._held.pop(inode, None)
             if held is not None:
-                log.error("inode %d: its locks are lost: this mount was cut off for too long", inode)
+                log.error(
+                    "inode %d: its locks are lost: this mount was evicted, or cut off for too long", inode
+                )
                 self._lost[inode] = held
                 self._keep(inode, LOSE_ALL, next(iter(held)))
 
@@ -443,5 +446,5 @@ class FileLocks:
 
 def _lost(inode: int) -> LockLostError:
     return LockLostError(
-        f"inode {inode}: its lock was lost while this mount was cut off; unlock the file, or close it"
+        f"inode {inode}: its lock was lost when this mount was cut off or evicted; unlock or close the file"
     )

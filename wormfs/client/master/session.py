@@ -34,6 +34,7 @@ from wormfs.client.master.recall_order import RecallOrder
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
+    BusyError,
     CallerGoneError,
     DeadlineError,
     InvalidError,
@@ -570,7 +571,8 @@ class Session:
         else:
             if self._session_id:
                 log.warning(
-                    "this mount was cut off for too long: it has a new session, without its locks and leases"
+                    "this mount was evicted, or cut off for too long: it has a new session, without "
+                    "its locks and leases"
                 )
                 self.owner.on_replaced()
             self._incarnation += 1
@@ -645,7 +647,8 @@ class Session:
                 await self._renew()
             except WormError as error:
                 if unrenewed.is_news(error.message):
-                    log.warning("the master does not answer: %s", error.message)
+                    what = "renew the session" if isinstance(error, BusyError) else "answer"
+                    log.warning("the master does not %s: %s", what, error.message)
                 if trio.current_time() < began_s + RETRY_PAUSE_MAX_S:  # else `_watch` must see no gap
                     await trio.sleep(RETRY_PAUSE_MAX_S)
             else:

@@ -52,6 +52,7 @@ class Waiter:
     lock: Lock
     finds_circles: bool
     in_turn: bool
+    since_s: float = 0.0  # when it was asked for
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +93,23 @@ class LockTable:
     def held(self, inode: int) -> list[Lock]:
         """The locks of an inode that the table knows."""
         return list(self._inodes.get(inode, ()))
+
+    def inodes(self) -> list[int]:
+        """All inodes with waiters, locks or a lock right, in this order."""
+        return list(dict.fromkeys([*self._waiters, *self._inodes, *self.rights]))
+
+    def waiters(self, inode: int) -> list[Waiter]:
+        """The waiting requests of an inode, oldest first."""
+        return list(self._waiters.get(inode, ()))
+
+    def all_waiters(self) -> list[Waiter]:
+        """The waiting requests of all inodes."""
+        return [each for waiters in self._waiters.values() for each in waiters]
+
+    def blockers(self, waiter: Waiter) -> set[int]:
+        """The sessions whose locks are in the way of a request."""
+        locks = self._inodes.get(waiter.inode, InodeLocks())
+        return {held.owner.session for held in locks.in_the_way(waiter.lock)}
 
     def is_expired(self, session: int) -> bool:
         """Whether a session loses its locks as soon as another session wants them."""
@@ -146,12 +164,7 @@ class LockTable:
         return False
 
     def _waiting(self, owner: LockOwner) -> list[Waiter]:
-        return [
-            each
-            for waiters in self._waiters.values()
-            for each in waiters
-            if each.lock.owner == owner and each.finds_circles
-        ]
+        return [each for each in self.all_waiters() if each.lock.owner == owner and each.finds_circles]
 
     def waiter(self, session: int, ticket: int, inode: int) -> Waiter | None:
         """The waiting request with this ticket; None when there is none."""

@@ -88,6 +88,7 @@ class SessionLeases:
     recalls: dict[int, Recall] = field(default_factory=dict)
     expired_s: float = math.inf  # when its leases were lost; inf while it has them
     keep_s: float = 0.0  # it may come back for so long, if that is longer than other sessions may
+    is_evicted: bool = False  # it is not renewed or resumed any more, and ends as soon as it expires
 
 
 class LeaseTable:
@@ -268,11 +269,12 @@ class LeaseTable:
         ]
 
     def abandoned(self, now_s: float) -> list[int]:
-        """Sessions that expired and did not come back: they end now."""
+        """Sessions that expired, and were evicted or did not come back: they end now."""
         return [
             number
             for number in self.expired_sessions
-            if self.sessions[number].expired_s + max(self.keep_s, self.sessions[number].keep_s) <= now_s
+            if self.sessions[number].is_evicted
+            or self.sessions[number].expired_s + max(self.keep_s, self.sessions[number].keep_s) <= now_s
         ]
 
     def make_dormant(self, now_s: float) -> list[int]:

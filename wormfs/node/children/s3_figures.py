@@ -3,28 +3,35 @@
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
 from contextlib import contextmanager
+from copy import copy
 from http import HTTPStatus
 
 import trio
 
 from wormfs.core.auth.access import Link, Principal
 from wormfs.core.auth.identities import user_uri
+from wormfs.core.lru import LruDict
 from wormfs.core.timings import Timing
 from wormfs.metrics.page import MetricsPage
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.v1 import s3_gateways_pb2 as pb
+from wormfs.rpc.v1.monitoring_pb2 import Activity
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.settings.node import NodeConfig
 
 PORT_REMEDY = "free the port, or change s3.listen"
+KEYS_MAX = 500
+"""So many pairs of key and bucket have counters of their own; those that were idle longest make way."""
+_REPORTED_S = 2.0
+"""A process with requests reports more often than this."""
 _RECENT_S = 300
 _EXITS_MIN = 3
 _FAILURES_MIN = 10
 _FAILED_SHARE_MIN = 0.05
 
 
-def _is_failure(status: int) -> bool:
+def is_s3_failure(status: int) -> bool:
     """Clients probe for features, so NotImplemented is an ordinary answer."""
     return status >= HTTPStatus.INTERNAL_SERVER_ERROR and status != HTTPStatus.NOT_IMPLEMENTED
 
@@ -46,6 +53,45 @@ class _Recent:
         return sum(count for second, count in self._seconds if second > oldest_s)
 
 
+class _KeyCounts:
+    """The requests of each key to each bucket, for `wormfs top`."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._began_s: float | None = None
+        self._counts = LruDict[tuple[str, str], Activity](KEYS_MAX)
+
+    def _uptime_s(self) -> float:
+        if self._began_s is None:
+            self._began_s = trio.current_time()
+        return trio.current_time() - self._began_s
+
+    def add(self, count: pb.S3Count) -> None:
+        found = self._counts.get((count.key, count.bucket))
+        if found is None:
+            found = Activity(name=self._node, s3_key=count.key, share=count.bucket)
+            found.operations.add(operation="s3", buckets=Timing().buckets)
+        self._counts.put((count.key, count.bucket), found)
+        found.uptime_s = self._uptime_s()
+        found.read_bytes += count.sent_bytes
+        found.written_bytes += count.received_bytes
+        (total,) = found.operations
+        total.count += sum(count.buckets)
+        total.total_s += count.total_s
+        total.failures += count.failures
+        for index, more in enumerate(count.buckets[: len(total.buckets)]):
+            total.buckets[index] += more
+
+    def samples(self) -> Iterator[Activity]:
+        """A sample has the time of its last report, so that rates do not jump with the phase of reports."""
+        now_s = self._uptime_s()
+        for each in self._counts.values():
+            if each.uptime_s > now_s - _RECENT_S:
+                sample = copy(each)
+                sample.uptime_s = max(each.uptime_s, now_s - _REPORTED_S)
+                yield sample
+
+
 class S3Figures:
     """Sums since the start of the node, so they do not fall when a process ends."""
 
@@ -60,6 +106,8 @@ class S3Figures:
         self._timings = defaultdict[str, Timing](Timing)
         self._received_bytes = 0
         self._sent_bytes = 0
+        self._keys = _KeyCounts(config.name)
+        self.key_samples = self._keys.samples
 
     def register(self, registry: Registry) -> None:
         """Add the handlers of the S3Gateways service."""
@@ -90,6 +138,8 @@ class S3Figures:
     def add(self, report: pb.S3Counts) -> None:
         """Add the report of a process."""
         self._has_started = True
+        for count in report.by_key:
+            self._keys.add(count)
         for count in report.counts:
             timing = self._timings[count.operation]
             for index, more in enumerate(count.buckets[: len(timing.buckets)]):
@@ -99,7 +149,7 @@ class S3Figures:
             self._received_bytes += count.received_bytes
             self._sent_bytes += count.sent_bytes
             self._recent_requests.add(sum(count.buckets))
-            if _is_failure(count.status):
+            if is_s3_failure(count.status):
                 self._recent_failures.add(sum(count.buckets))
 
     def report(self) -> pb.S3Gateway | None:
@@ -135,7 +185,7 @@ class S3Figures:
         page.counter("s3_process_exits_total", "S3 processes that have ended.", self._exit_count)
         page.counter("s3_received_bytes_total", "Bytes of S3 requests, with headers.", self._received_bytes)
         page.counter("s3_sent_bytes_total", "Bytes of S3 responses, with headers.", self._sent_bytes)
-        failures = sum(count for (_, status), count in self._requests.items() if _is_failure(status))
+        failures = sum(count for (_, status), count in self._requests.items() if is_s3_failure(status))
         page.counter("s3_failures_total", "S3 requests answered with a 5xx status other than 501.", failures)
         for (name, status), count in sorted(self._requests.items()):
             page.counter(

@@ -1,4 +1,4 @@
-"""Collects the counters of all nodes and mounts. Mounts send theirs to the master when they renew leases."""
+"""Collects the counters of all nodes and clients. Clients send theirs when they renew their leases."""
 
 import logging
 import math
@@ -11,7 +11,8 @@ from google.protobuf.message import DecodeError
 
 from wormfs.core.errors import ProtocolError, WormError
 from wormfs.core.timings import BOUNDS_S
-from wormfs.master.sessions import SessionService
+from wormfs.master.clients import kind_of
+from wormfs.master.service import MasterService
 from wormfs.node.monitoring.neighbours import Neighbours
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.rpc import methods as m
@@ -27,6 +28,12 @@ PAST_STEP_S, PAST_COUNT, PAST_MOUNTS_MAX = 5.0, 60, 100
 _PAST_FIELDS = ("uptime_s", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes")
 _OPERATION = re.compile(r"[a-z0-9_]{1,32}")
 _FOR_PROGRAMS = ("Metadata/", "FileSystem/", "Chunks/GetChunk", "Chunks/PutChunk")
+_Key = tuple[str, str, int]
+
+
+def _key_of(sample: pb.Activity) -> _Key:
+    """A program may have several sessions of one name."""
+    return sample.name, sample.identity, 0 if sample.kind == "mount" else sample.client_id
 
 
 def is_background(method: str) -> bool:
@@ -51,11 +58,14 @@ def mount_activity(report: bytes) -> pb.Activity:
     return found if is_sound else unusable
 
 
-def mounts_of(sessions: SessionService) -> Iterator[pb.Activity]:
-    """The last report of each mount."""
-    for notes, is_silent in sessions.watch_mounts():
+def mounts_of(master: MasterService) -> Iterator[pb.Activity]:
+    """The last report of each client."""
+    shares = master.clients.share_names()
+    for session, notes, is_silent in master.sessions.watch_mounts():
         found = pb.Activity(problem="silent") if is_silent else mount_activity(notes.activity)
         found.name, found.identity = notes.label, notes.identity
+        found.client_id, found.kind, found.s3_key = session, kind_of(notes.label), ""
+        found.share = shares.get(notes.share, "")
         yield found
 
 
@@ -63,7 +73,7 @@ class PastActivity:
     """Recent samples of this node and, on the master, of the mounts. Charts start with them."""
 
     def __init__(self) -> None:
-        self._samples: dict[tuple[str, str], deque[pb.ActivitySample]] = {}
+        self._samples: dict[_Key, deque[pb.ActivitySample]] = {}
 
     async def run(self, sample: Callable[[], pb.ActivityReply]) -> None:
         """Take samples until cancelled."""
@@ -74,7 +84,7 @@ class PastActivity:
         """Keep the sums of a sample. A process that is gone is forgotten."""
         before, self._samples = self._samples, {}
         for each in (*reply.nodes, *reply.mounts[:PAST_MOUNTS_MAX]):
-            key = each.name, each.identity
+            key = _key_of(each)
             samples = self._samples[key] = before.get(key) or deque(maxlen=PAST_COUNT)
             if not each.problem:
                 busy = [operation for operation in each.operations if not operation.background]
@@ -86,7 +96,7 @@ class PastActivity:
     def added_to(self, reply: pb.ActivityReply) -> pb.ActivityReply:
         """The reply, with the past of each process."""
         for each in (*reply.nodes, *reply.mounts):
-            each.past.extend(self._samples.get((each.name, each.identity), ()))
+            each.past.extend(self._samples.get(_key_of(each), ()))
         return reply
 
 
@@ -121,7 +131,7 @@ class ClusterActivity:
         request = pb.GetActivityRequest(local=True, past=past)
         replies = await self._neighbours.call_all(asked, m.MONITORING_GET_ACTIVITY, request, ASK_S)
         whole = pb.ActivityReply(bounds_s=BOUNDS_S)
-        mounts: dict[str, pb.Activity] = {}
+        mounts: dict[_Key, pb.Activity] = {}
         for name in sorted([own, *others], key=lambda name: (len(name), name)):
             reply = replies.get(name)
             if reply is None:
@@ -131,6 +141,7 @@ class ClusterActivity:
                 whole.nodes.add(name=name, problem="runs an older program" if is_older else "does not answer")
             else:
                 whole.nodes.extend(reply.nodes)
-                mounts |= {f"{each.name} {each.identity}": each for each in reply.mounts}
+                mounts |= {_key_of(each): each for each in reply.mounts}
+                whole.s3.extend(reply.s3)
         whole.mounts.extend(mounts[key] for key in sorted(mounts))
         return whole

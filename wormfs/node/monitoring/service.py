@@ -2,7 +2,7 @@
 
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 import trio
@@ -74,6 +74,7 @@ class MonitoringService:
         self._retention: BackupRetention | None = None
         self.backups: BackupRecords = self._shared
         self.more_metrics: list[Callable[[MetricsPage], None]] = []
+        self.s3_samples: Callable[[], Iterable[pb.Activity]] = tuple
         self._status = cluster_pb2.StatusReply()
         self._status_s = -math.inf
         registry.add(m.MONITORING_GET_METRICS, self._get_metrics, permission=Permission.VIEW)
@@ -171,8 +172,8 @@ class MonitoringService:
         own.name, own.master = self._config.name, self._master is not None
         for each in own.operations:
             each.background = is_background(each.operation)
-        mounts = mounts_of(self._master.sessions) if self._master else ()
-        return pb.ActivityReply(nodes=[own], mounts=mounts, bounds_s=BOUNDS_S)
+        mounts = mounts_of(self._master) if self._master else ()
+        return pb.ActivityReply(nodes=[own], mounts=mounts, s3=self.s3_samples(), bounds_s=BOUNDS_S)
 
     async def _list_alerts(self, _: RequestContext, __: pb.ListAlertsRequest, ___: object) -> pb.AlertsReply:
         return await self._alerts.listed()

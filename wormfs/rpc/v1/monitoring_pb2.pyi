@@ -29,17 +29,19 @@ class GetActivityRequest(_message.Message):
     def __init__(self, local: _Optional[bool] = ..., past: _Optional[bool] = ...) -> None: ...
 
 class ActivityReply(_message.Message):
-    __slots__ = ("nodes", "mounts", "bounds_s")
+    __slots__ = ("nodes", "mounts", "bounds_s", "s3")
     NODES_FIELD_NUMBER: _ClassVar[int]
     MOUNTS_FIELD_NUMBER: _ClassVar[int]
     BOUNDS_S_FIELD_NUMBER: _ClassVar[int]
+    S3_FIELD_NUMBER: _ClassVar[int]
     nodes: _containers.RepeatedCompositeFieldContainer[Activity]
     mounts: _containers.RepeatedCompositeFieldContainer[Activity]
     bounds_s: _containers.RepeatedScalarFieldContainer[float]
-    def __init__(self, nodes: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., mounts: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., bounds_s: _Optional[_Iterable[float]] = ...) -> None: ...
+    s3: _containers.RepeatedCompositeFieldContainer[Activity]
+    def __init__(self, nodes: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., mounts: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., bounds_s: _Optional[_Iterable[float]] = ..., s3: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ...) -> None: ...
 
 class Activity(_message.Message):
-    __slots__ = ("name", "problem", "master", "time_ns", "uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "identity", "past")
+    __slots__ = ("name", "problem", "master", "time_ns", "uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "identity", "past", "client_id", "kind", "share", "s3_key")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
@@ -53,6 +55,10 @@ class Activity(_message.Message):
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     PAST_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    S3_KEY_FIELD_NUMBER: _ClassVar[int]
     name: str
     problem: str
     master: bool
@@ -66,7 +72,11 @@ class Activity(_message.Message):
     memory_bytes: int
     identity: str
     past: _containers.RepeatedCompositeFieldContainer[ActivitySample]
-    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., master: _Optional[bool] = ..., time_ns: _Optional[int] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., identity: _Optional[str] = ..., past: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ...) -> None: ...
+    client_id: int
+    kind: str
+    share: str
+    s3_key: str
+    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., master: _Optional[bool] = ..., time_ns: _Optional[int] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., identity: _Optional[str] = ..., past: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., client_id: _Optional[int] = ..., kind: _Optional[str] = ..., share: _Optional[str] = ..., s3_key: _Optional[str] = ...) -> None: ...
 
 class ActivitySample(_message.Message):
     __slots__ = ("uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes")

@@ -8,26 +8,34 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class S3Counts(_message.Message):
-    __slots__ = ("counts",)
+    __slots__ = ("counts", "by_key")
     COUNTS_FIELD_NUMBER: _ClassVar[int]
+    BY_KEY_FIELD_NUMBER: _ClassVar[int]
     counts: _containers.RepeatedCompositeFieldContainer[S3Count]
-    def __init__(self, counts: _Optional[_Iterable[_Union[S3Count, _Mapping]]] = ...) -> None: ...
+    by_key: _containers.RepeatedCompositeFieldContainer[S3Count]
+    def __init__(self, counts: _Optional[_Iterable[_Union[S3Count, _Mapping]]] = ..., by_key: _Optional[_Iterable[_Union[S3Count, _Mapping]]] = ...) -> None: ...
 
 class S3Count(_message.Message):
-    __slots__ = ("operation", "status", "buckets", "total_s", "received_bytes", "sent_bytes")
+    __slots__ = ("operation", "status", "buckets", "total_s", "received_bytes", "sent_bytes", "key", "bucket", "failures")
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     BUCKETS_FIELD_NUMBER: _ClassVar[int]
     TOTAL_S_FIELD_NUMBER: _ClassVar[int]
     RECEIVED_BYTES_FIELD_NUMBER: _ClassVar[int]
     SENT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    BUCKET_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
     operation: str
     status: int
     buckets: _containers.RepeatedScalarFieldContainer[int]
     total_s: float
     received_bytes: int
     sent_bytes: int
-    def __init__(self, operation: _Optional[str] = ..., status: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ..., total_s: _Optional[float] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ...) -> None: ...
+    key: str
+    bucket: str
+    failures: int
+    def __init__(self, operation: _Optional[str] = ..., status: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ..., total_s: _Optional[float] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., key: _Optional[str] = ..., bucket: _Optional[str] = ..., failures: _Optional[int] = ...) -> None: ...
 
 class S3Refusal(_message.Message):
     __slots__ = ("name", "address", "what", "reason")

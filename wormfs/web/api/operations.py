@@ -34,6 +34,11 @@ ROUTES = {
         Route("DELETE /jobs/{kind}", m.CLUSTER_CANCEL_JOBS, "Cancel jobs"),
         Route("POST /metadata/verify", m.CLUSTER_VERIFY_METADATA, "Compare the replicas", slow=True),
     ),
+    "clients": (
+        Route("GET /clients", m.CLIENTS_LIST_CLIENTS, "List the connected mounts and programs"),
+        Route("DELETE /clients/{id}", m.CLIENTS_EVICT_CLIENT, "Evict a client", slow=True),
+        Route("GET /locks", m.CLIENTS_LIST_FILE_LOCKS, "List the holders and waiters of file locks"),
+    ),
     "policies": (
         Route("GET /policies", m.CLUSTER_LIST_POLICIES, "List policies"),
         Route("PUT /policies", m.CLUSTER_SET_POLICY, "Set a policy", _POLICY),
@@ -139,7 +144,7 @@ ROUTES = {
     ),
     "audit": (Route("POST /audit/verify", m.AUDIT_CHECK, "Verify the audit trails", slow=True),),
     "monitoring": (
-        Route("GET /activity", m.MONITORING_GET_ACTIVITY, "Get counters of nodes and mounts"),
+        Route("GET /activity", m.MONITORING_GET_ACTIVITY, "Get counters of nodes, clients and S3 keys"),
         Route("GET /alerts", m.MONITORING_LIST_ALERTS, "List alerts"),
         Route("POST /alerts/test", m.MONITORING_TEST_ALERT, "Send a test alert"),
         Route("POST /alerts/silences", m.MONITORING_SILENCE_ALERT, "Silence an alert", _SILENCE),

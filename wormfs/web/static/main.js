@@ -6,6 +6,7 @@ import { html, render, Store, useEffect, useLayoutEffect } from "./core/view.js"
 import { Access } from "./pages/access.js";
 import { Account } from "./pages/account.js";
 import { Alerts } from "./pages/alerts.js";
+import { Clients } from "./pages/clients.js";
 import { Credits } from "./pages/credits.js";
 import { Files } from "./pages/files.js";
 import { Integrity } from "./pages/integrity.js";
@@ -24,6 +25,7 @@ import { Badge, Brand, Button, Empty, Failure, Notice } from "./ui/parts.js";
 const PAGES = [
   { key: "overview", title: "Overview", needs: "view", view: Overview },
   { key: "nodes", title: "Nodes and disks", needs: "view", view: Nodes },
+  { key: "clients", title: "Clients", needs: "view", view: Clients },
   { key: "files", title: "Files", needs: "read", view: Files },
   { key: "s3", title: "S3", needs: "read", orElse: "view", view: S3 },
   { key: "credits", title: "Credits", view: Credits },

@@ -1,4 +1,4 @@
-// Live charts by node and by mount. The cluster has counters; the rates are made here.
+// Live charts by node, client, share and S3 key. The cluster has counters; the rates are made here.
 import { api } from "../core/api.js";
 import { byName, bytes, latency, number } from "../core/format.js";
 import { html, useEffect, useState } from "../core/view.js";
@@ -8,7 +8,11 @@ import { Button, Card, Failure, Page, Table, Tabs } from "../ui/parts.js";
 const PAUSE_MS = 2000;
 const PAST_STEP_S = 5;
 const SAMPLES_MAX = 150;
-const GROUPS = { nodes: "Nodes", mounts: "Mounts" };
+const GROUPS = { nodes: "Nodes", mounts: "Clients", shares: "Shares", keys: "S3 keys" };
+const REPORTED = ["nodes", "mounts", "s3"];
+const EMPTY = { keys: "No S3 key was used in the last five minutes." };
+const keyOf = ({ name, client_id, s3_key, share }) => JSON.stringify([name, client_id, s3_key, share]);
+const nameOf = ({ name, client_id }) => (+client_id ? `${client_id} ${name}` : name);
 const speed = (value) => `${bytes(value)}/s`;
 const CHARTS = {
   read: { label: "Read", format: speed, steps: BINARY_STEPS, least: 1024 },
@@ -29,26 +33,49 @@ function ratesOf(now, before) {
     written: (now.written_bytes - before.written_bytes) / seconds,
     operations: count / seconds,
     latency: count ? (total(now, "total_s") - total(before, "total_s")) / count : null,
-    processor: (now.cpu_s - before.cpu_s) / seconds,
-    memory: now.memory_bytes,
-    lag: now.loop_lag_s,
+    // A server's client has no process of its own, and the library does not measure its lag.
+    processor: +now.cpu_s ? (now.cpu_s - before.cpu_s) / seconds : null,
+    memory: +now.memory_bytes || null,
+    lag: now.loop_lag_s || null,
   };
 }
+
+/** The sums of the rates of all reports to which `groupOf` gives the same name. */
+function summed(reports, groupOf) {
+  const sums = new Map();
+  for (const report of reports.filter((each) => each.rates)) {
+    const { read, written, operations, latency } = report.rates;
+    const sum = sums.get(groupOf(report)) ?? { read: 0, written: 0, operations: 0, latency: null };
+    if (operations) sum.latency = (sum.latency * sum.operations + latency * operations) / (sum.operations + operations);
+    Object.assign(sum, { read: sum.read + read, written: sum.written + written, operations: sum.operations + operations });
+    sums.set(groupOf(report), sum);
+  }
+  return sums;
+}
+
+/** For each group the rates by name. */
+const grouped = ({ nodes, mounts, s3 }) => ({
+  nodes: new Map(nodes.map((each) => [each.name, each.rates])),
+  mounts: new Map(mounts.map((each) => [nameOf(each), each.rates])),
+  shares: summed([...mounts, ...s3], (each) => each.share || "(no share)"),
+  keys: summed(s3, (each) => each.s3_key || "(anonymous)"),
+});
 
 /** Samples from what the processes remember. Their ages come from their uptimes: their clocks may differ. */
 function pastSamples(reply, nowS) {
   const steps = new Map();
-  for (const group in GROUPS) {
-    for (const { name, past, uptime_s } of reply[group]) {
+  for (const group of REPORTED) {
+    for (const report of reply[group]) {
+      const { past, uptime_s } = report;
       past.forEach((each, index) => {
         const [step, rates] = [Math.ceil((uptime_s - each.uptime_s) / PAST_STEP_S), ratesOf(each, past[index - 1])];
         if (!rates || step < 1 || step > SAMPLES_MAX) return;
-        if (!steps.has(step)) steps.set(step, { timeS: nowS - step * PAST_STEP_S, nodes: new Map(), mounts: new Map() });
-        steps.get(step)[group].set(name, rates);
+        if (!steps.has(step)) steps.set(step, { timeS: nowS - step * PAST_STEP_S, nodes: [], mounts: [], s3: [] });
+        steps.get(step)[group].push({ ...report, rates });
       });
     }
   }
-  return [...steps.values()].sort((a, b) => a.timeS - b.timeS);
+  return [...steps.values()].map((step) => ({ timeS: step.timeS, ...grouped(step) })).sort((a, b) => a.timeS - b.timeS);
 }
 
 /** The samples of the last minutes. Each has `timeS`, and for each group the rates by name. */
@@ -61,13 +88,11 @@ function useSamples() {
         const now = await api.get("/activity", { past: !last });
         const sample = { timeS: Date.now() / 1e3 };
         if (!last) samples = pastSamples(now, sample.timeS);
-        for (const group in GROUPS) {
-          for (const each of now[group]) {
-            const before = last ? last[group].find(({ name }) => name === each.name) : each.past.at(-1);
-            each.rates = ratesOf(each, before);
-          }
-          sample[group] = new Map(now[group].map((each) => [each.name, each.rates]));
+        for (const group of REPORTED) {
+          const earlier = new Map(last?.[group].map((each) => [keyOf(each), each]));
+          for (const each of now[group]) each.rates = ratesOf(each, last ? earlier.get(keyOf(each)) : each.past.at(-1));
         }
+        Object.assign(sample, grouped(now));
         [samples, last] = [[...samples, sample].slice(-SAMPLES_MAX), now];
         setState({ samples });
       } catch (problem) {
@@ -103,9 +128,11 @@ function Group({ group, samples }) {
   const columns = {
     Name: labelOf,
     ...Object.fromEntries(Object.entries(CHARTS).map(([key, chart]) => [chart.label, cell(key, chart.format)])),
-    Processor: cell("processor", (share) => `${Math.round(share * 100)} %`),
-    Memory: cell("memory", bytes),
-    "Loop lag": cell("lag", latency),
+    ...(REPORTED.includes(group) && {
+      Processor: cell("processor", (share) => `${Math.round(share * 100)} %`),
+      Memory: cell("memory", bytes),
+      "Loop lag": cell("lag", latency),
+    }),
   };
   const total = (key) => shown.reduce((sum, name) => sum + (sample[group].get(name)?.[key] ?? 0), 0);
   return html`
@@ -123,12 +150,12 @@ function Group({ group, samples }) {
     </div>
     <${Card} title="At ${new Date(sample.timeS * 1e3).toLocaleTimeString("en-GB")}"
       hint="Point at a chart to see an earlier moment.">
-      <${Table} label=${GROUPS[group]} rows=${names} columns=${columns} empty="No machine has mounted the cluster." />
+      <${Table} label=${GROUPS[group]} rows=${names} columns=${columns} empty=${EMPTY[group] ?? "No client is connected."} />
     <//>`;
 }
 
 export function Performance({ rest: [tab] }) {
-  const group = tab === "mounts" ? tab : "nodes";
+  const group = Object.hasOwn(GROUPS, tab) ? tab : "nodes";
   const { samples, problem } = useSamples();
   return html`
     <${Page} title="Performance">

@@ -5,6 +5,7 @@ const CIRCLE = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18z";
 const PATHS = {
   overview: "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z",
   nodes: "M3 4h18v6H3zM3 14h18v6H3zM7 7h.1M7 17h.1",
+  clients: "M5 5h14v10H5zM2 19h20",
   files: "M3 5h6l2 3h10v11H3z",
   s3: "M4 6c0-3 16-3 16 0S4 9 4 6l2 13c1 2 11 2 12 0l2-13",
   credits: "M4 7h16v12H4zM4 7l12-3v3M20 11h-5v4h5",
