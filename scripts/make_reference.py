@@ -14,6 +14,7 @@ from mkdocs.structure.files import File, Files
 
 import wormfs
 from wormfs.cli import main, node
+from wormfs.cli.parsing import parsers_below
 
 ROOT = Path(__file__).resolve().parent.parent
 _LINKED = ("config/node.yaml", "config/nginx.conf", "config/nginx-s3.conf", "examples/store_a_file.py")
@@ -27,10 +28,8 @@ def _block(text: str, language: str = "text") -> str:
 def _help(parser: argparse.ArgumentParser) -> Iterator[str]:
     yield f"{'###' if parser.prog.count(' ') > 1 else '##'} {parser.prog}"
     yield _block(parser.format_help())
-    for action in parser._actions:
-        if isinstance(action, argparse._SubParsersAction):
-            for each in dict.fromkeys(action.choices.values()):
-                yield from _help(each)
+    for each in parsers_below(parser).values():
+        yield from _help(each)
 
 
 def commands() -> Iterator[str]:

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from wormfs.cli.parsing import Subparsers, command, parsers_below
+from wormfs.cli.parsing import Subparsers, command, is_alias, parsers_below
 
 _INSTALL = (
     "wormfs completion bash > /etc/bash_completion.d/wormfs",
@@ -50,7 +50,7 @@ def levels(parser: argparse.ArgumentParser, at: str = "") -> Iterator[Level]:
     level = Level(at)
     below: dict[str, argparse.ArgumentParser] = {}
     for action in parser._actions:
-        if action.help == argparse.SUPPRESS:
+        if action.help == argparse.SUPPRESS or is_alias(action.help):
             continue
         text = (action.help or "").replace("%%", "%")
         choices = tuple(map(str, action.choices or ()))

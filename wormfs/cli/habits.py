@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from wormfs.cli.output import print_json
+from wormfs.cli.parsing import OLDER
 from wormfs.core.errors import UnavailableError, WormError
 
 Id = TypeVar("Id", str, int)
@@ -20,10 +21,10 @@ def add_json(*parsers: argparse.ArgumentParser) -> None:
 
 
 def add_yes(parser: argparse.ArgumentParser, text: str, *, alias: str = "") -> None:
-    """Give a command `--yes`. `alias`: a released flag of the same meaning, which the help does not show."""
+    """Give a command `--yes`. `alias`: a released flag of the same meaning."""
     parser.add_argument("--yes", action="store_true", help=text)
     if alias:
-        parser.add_argument(alias, dest="yes", action="store_true", help=argparse.SUPPRESS)
+        parser.add_argument(alias, dest="yes", action="store_true", help=f"{OLDER}the same as --yes")
 
 
 def report(arguments: argparse.Namespace, plain: object, *lines: str) -> int:

@@ -9,7 +9,7 @@ import trio
 from wormfs.cli.habits import add_json, add_yes, report, report_each
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json, table
-from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.parsing import OLDER, Subparsers, command, command_with_actions
 from wormfs.core.errors import ConfigError, InvalidError, UnavailableError
 from wormfs.core.wording import human_bytes
 from wormfs.etcd.member.changes import (
@@ -61,7 +61,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         ],
     )
     add_yes(recovered, "go on without the question for the cluster's name")
-    recovered.add_argument("--confirm", help=argparse.SUPPRESS)  # the answer to that question
+    recovered.add_argument(
+        "--confirm", metavar="NAME", help=f"{OLDER}as --yes, if NAME is the cluster's name"
+    )
     add_json(listed, removed, added, recovered)
     for each in (listed, removed, added, recovered):
         add_node_config(each, "etcd's addresses, TLS files and user")

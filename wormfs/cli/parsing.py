@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 else:
     Subparsers = argparse._SubParsersAction
 
+OLDER = "older name: "
+"""Begins the help of an alias."""
+
 
 class Parser(argparse.ArgumentParser):
     """An argument parser whose errors are one line."""
@@ -62,7 +65,7 @@ def command(
 
     `own_h`: the command uses -h for itself, so only --help shows the help. `summary`: for an action of a
     command; the summaries of commands are in commands.py. `alias`: a released name of the same action. It
-    works, but help and completion do not show it.
+    works as ever, but completion does not offer it.
     """
     summary = summary or summary_of(name)
     epilog = "examples:\n" + "\n".join(f"  {example}" for example in examples) if examples else None
@@ -76,18 +79,22 @@ def command(
     )
     parser.set_defaults(run=run)
     if alias:
-        subparsers.choices[alias] = parser
+        twin = subparsers.add_parser(alias, help=f"{OLDER}the same as {name}")
+        # It shares the parser's lists, so it also has the arguments that are added later.
+        vars(twin).update(vars(parser), prog=twin.prog, description=f"{OLDER}the same as `{parser.prog}`.")
     return parser
 
 
 def parsers_below(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
     """The commands or actions of a parser by name, without aliases."""
     found = [action for action in parser._actions if isinstance(action, argparse._SubParsersAction)]
-    return {name: each for name, each in found[0].choices.items() if _is_own(name, each)} if found else {}
+    below = found[0].choices if found else {}
+    return {name: each for name, each in below.items() if not is_alias(each.description)}
 
 
-def _is_own(name: str, parser: argparse.ArgumentParser) -> bool:
-    return parser.prog.endswith(f" {name}")
+def is_alias(text: str | None) -> bool:
+    """Whether this is the help of an action or flag that is only kept for the scripts that use it."""
+    return (text or "").startswith(OLDER)
 
 
 def command_with_actions(subparsers: Subparsers, name: str) -> Subparsers:

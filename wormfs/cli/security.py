@@ -9,7 +9,7 @@ from wormfs.cli.ca import add_actions
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.habits import add_json, add_yes, for_each, report, report_each
 from wormfs.cli.output import print_json, table
-from wormfs.cli.parsing import Subparsers, command, command_with_actions
+from wormfs.cli.parsing import OLDER, Subparsers, command, command_with_actions
 from wormfs.client.calls import Target, call_master
 from wormfs.core.auth.access import NEEDS_IDENTITY
 from wormfs.core.auth.identities import Kind
@@ -90,7 +90,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs security enforce"],
     )
     add_yes(enforce, f"shut out the machines that still have no identity after {_PATIENCE_S:.0f} s")
-    enforce.add_argument("--anyway", action="store_true", help=argparse.SUPPRESS)  # --yes without the wait
+    enforce.add_argument("--anyway", action="store_true", help=f"{OLDER}as --yes, but without the wait")
     add_cluster_options(enforce)
     add_json(rights, grant, remove, enforce)
 

@@ -11,7 +11,7 @@ import pytest
 from wormfs.cli.completion import levels
 from wormfs.cli.habits import report_each
 from wormfs.cli.main import build_parser
-from wormfs.cli.parsing import parsers_below
+from wormfs.cli.parsing import is_alias, parsers_below
 from wormfs.core.errors import NotFoundError, UnavailableError, WormError
 
 ROOT = Path(__file__).parents[3]
@@ -49,9 +49,7 @@ COMMANDS = dict(_commands(PARSER))
 
 
 def _shown_flags(parser: argparse.ArgumentParser) -> set[str]:
-    return {
-        flag for each in parser._actions if each.help != argparse.SUPPRESS for flag in each.option_strings
-    }
+    return {flag for each in parser._actions if not is_alias(each.help) for flag in each.option_strings}
 
 
 def _breaches(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
@@ -87,7 +85,11 @@ def test_a_released_verb_works_but_is_not_offered(old: str) -> None:
     rest = ["/a", "compression"] if noun == "settings" else ["7", "8"]
     assert PARSER.parse_args([noun, verb, *rest]) == PARSER.parse_args([noun, ALIASES[old], *rest])
     assert verb not in next(level for level in levels(PARSER) if level.at == f"/{noun}").words
-    assert not re.search(rf"^ +{verb}\b", parsers_below(PARSER)[noun].format_help(), re.MULTILINE)
+    assert re.search(
+        rf"^ +{verb} +older name: the same as remove$",
+        parsers_below(PARSER)[noun].format_help(),
+        re.MULTILINE,
+    )
 
 
 def test_released_flags_keep_their_meaning() -> None:
