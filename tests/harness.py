@@ -144,6 +144,7 @@ class Cluster:
         policy: str = "4+2",
         engine: str = "embedded",
         admin: bool = False,
+        zones: int = 0,
     ) -> "Cluster":
         """Make the cluster, or start what is down of it."""
         size: tuple[str | Path, ...] = (
@@ -151,6 +152,7 @@ class Cluster:
         )
         size += () if self.config.exists() else ("--policy", policy, "--engine", engine, "--no-s3")
         size += () if self.config.exists() or admin else ("--no-admin",)
+        size += ("--zones", str(zones)) if zones else ()
         out = run_well("dev", "up", "--dir", self.folder, *size)
         self.addresses = next(
             line.removeprefix("cluster: ") for line in out.splitlines() if line.startswith("cluster: ")

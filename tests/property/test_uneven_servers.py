@@ -54,7 +54,9 @@ def test_new_stripes_survive_and_are_left_alone_until_the_disks_are_full() -> No
             assert survives(new.disks, policy.m) == bool(k), seed
             stripe, crowding = stripe_on(new.disks, new.k, new.m), Crowding(disks, {0: policy})
             assert (
-                crowding.survived(stripe) == crowding.wanted(stripe) == new_stripes(disks, policy)[0].servers
+                crowding.survived(stripe)
+                == crowding.wanted(stripe)
+                == (0, new_stripes(disks, policy)[0].servers)
             )
             counts = list(Counter(disk.node for disk in left).values())
             now = Situation({0: policy}, frozenset(), frozenset(), len(left), server_counts=counts)
@@ -80,6 +82,6 @@ def test_moves_mend_any_stripe_that_is_not_too_wide_and_weaken_none() -> None:
         crowding = Crowding(disks, {0: policy})
         levels = Levels(disks, {disk.number: random.randrange(50) * MIB for disk in disks})
         after = crowding.survived(stripe, plan_moves(stripe, levels, spread=True, even=bool(seed % 2)))
-        assert bool(crowding.wanted(stripe)) == bool(best_k), seed
+        assert bool(crowding.wanted(stripe).servers) == bool(best_k), seed
         assert after >= crowding.survived(stripe), seed
         assert (after >= crowding.wanted(stripe)) == (k <= best_k or not best_k), seed

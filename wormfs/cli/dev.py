@@ -38,6 +38,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     _add_folder(up)
     up.add_argument("--nodes", type=positive_int(100), metavar="N", help="nodes (6)")
     up.add_argument("--disks", type=positive_int(100), metavar="N", help="disks of each node (1)")
+    up.add_argument("--zones", type=positive_int(100), metavar="N", help="the nodes take turns in N zones")
     up.add_argument("--policy", type=_policy, metavar="K+M", help="data and parity chunks of a stripe (4+2)")
     up.add_argument(
         "--engine",
@@ -157,7 +158,10 @@ def _wanted_size(arguments: argparse.Namespace) -> DevSize:
         is_open=arguments.open,
         admin=not arguments.no_admin,
         s3_nodes=nodes if arguments.s3_everywhere else int(not arguments.no_s3),
+        zones=arguments.zones or 0,
     )
+    if size.zones > nodes:
+        raise InvalidError(f"--zones {size.zones} needs as many nodes, and there are {nodes}: give --nodes")
     have = size.nodes * size.disks
     if have <= m:
         print(
@@ -185,6 +189,7 @@ def _check_same(folder: DevFolder, arguments: argparse.Namespace) -> None:
     for name, given, have in (
         ("--nodes", arguments.nodes, len(nodes)),
         ("--disks", wanted_disks, disks),
+        ("--zones", arguments.zones, arguments.zones and folder.zone_count()),
         ("--policy", policy, folder.policy()),
         ("--engine", arguments.engine, folder.engine()),
     ):

@@ -175,6 +175,7 @@ def node_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
         replica.name: "behind" if replica.lags else "copy" if replica.online else "silent"
         for replica in reply.replicas
     }
+    nodes = sorted(reply.map.nodes, key=lambda node: (len(node.name), node.name))
     rows = [
         [
             node.name,
@@ -185,9 +186,12 @@ def node_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
             node.grpc_address,
             node.version,
         ]
-        for node in sorted(reply.map.nodes, key=lambda node: (len(node.name), node.name))
+        for node in nodes
     ]
     header = ["NODE", _state(old), "METADATA", "LOAD", "ADDRESS", "GRPC", "VERSION"]
+    if any(node.zone for node in nodes):
+        header.append("ZONE")
+        rows = [[*row, node.zone] for row, node in zip(rows, nodes, strict=True)]
     return table(header, rows, right=frozenset({3}))
 
 

@@ -82,6 +82,11 @@ def survival_text(reply: cluster_pb2.StatusReply) -> str:
     elif left.servers:
         text = f"the loss of any {counted(left.servers, 'server')}, or of {disks}"
         early = left.writable_disks < left.disks or left.writable_servers < left.servers
+        if left.zones:
+            text = text.replace("loss of", f"loss of any {counted(left.zones, 'zone')}, of", 1)
+            early |= left.writable_zones < left.zones
+        elif left.zones_reason:
+            text += f", but of no zone: {left.zones_reason}"
     else:
         text = f"the loss of {disks}, but of no server: {left.servers_reason}"
         early = left.writable_disks < left.disks

@@ -27,6 +27,8 @@ class Policy:
     m: int
     chunk_size_bytes: int
     codec: Codec = Codec.UNSPECIFIED
+    disk_class: str = ""
+    """Chunks go to disks of this class while these suffice (core/placement/classes.py); empty: to any."""
 
     @property
     def stripe_size_bytes(self) -> int:
@@ -34,7 +36,7 @@ class Policy:
         return self.k * self.chunk_size_bytes
 
     def __str__(self) -> str:
-        return f"{self.k}+{self.m}"
+        return f"{self.k}+{self.m}@{self.disk_class}" if self.disk_class else f"{self.k}+{self.m}"
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -147,6 +147,8 @@ class DevSize:
     """With the web page and the REST API."""
     s3_nodes: int = 0
     """So many nodes serve S3: the first ones."""
+    zones: int = 0
+    """The nodes take turns in so many zones."""
 
 
 class DevFolder:
@@ -197,6 +199,14 @@ class DevFolder:
         """The policy it was made with, as K+M. Raises ConfigError as engine()."""
         policy = self._made_with("policy")
         return f"{policy['k']}+{policy['m']}"
+
+    def zone_count(self) -> int:
+        """How many zones its nodes name. Raises ConfigError as engine()."""
+        try:
+            configs = [yaml.safe_load(node.config.read_text(encoding="utf-8")) for node in self.nodes()]
+            return len({config["zone"] for config in configs if "zone" in config})
+        except (OSError, yaml.YAMLError, TypeError) as error:
+            raise ConfigError(f"{self.path} cannot be read as a dev cluster: {error}") from error
 
     def _made_with(self, key: str) -> dict[str, object]:
         file = self.node(1).config
@@ -265,6 +275,8 @@ class DevFolder:
                 },
                 "audit": {"folder": str(folder / "audit")},
             }
+            if size.zones:
+                config["zone"] = f"zone-{(number - 1) % size.zones + 1}"
             if size.admin and number == 1:
                 config["admin"] = {"listen": f"127.0.0.1:{ports[-1]}", "public_metrics": True}
             if number <= size.s3_nodes:

@@ -6,7 +6,6 @@ and its disks with it.
 """
 
 import logging
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -21,6 +20,7 @@ from wormfs.core.placement.doubts import Doubts, with_their_owners
 from wormfs.core.placement.free_space import available_bytes, space_of
 from wormfs.core.placement.new_stripes import DiskView, avoiding_slow, writable
 from wormfs.core.placement.slow_disks import BUSY_LOAD, is_slow
+from wormfs.core.placement.topology import Place, Topology
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.master.labels import check_labels, has_new_labels, log_labels
@@ -59,6 +59,8 @@ class _DiskLife:
     slowness: float
     is_slow: bool
     spins: bool
+    view: DiskView | None = None
+    place: Place | None = None  # that `view` was made with
 
 
 def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
@@ -76,10 +78,10 @@ def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
 
 
 def _hold_safely(disks: Iterable[DiskView], policy: Policy) -> bool:
-    """Whether whole stripes fit on these disks so that they outlive the loss of one of the nodes."""
-    counts = list(Counter(disk.node for disk in writable(disks, policy)).values())
-    k = FailureDomains(counts).surviving_k(policy.k, policy.m) if policy.m else len(counts)
-    return k >= policy.k
+    """Whether whole stripes fit on these disks so that they outlive the loss of a zone, or else a server."""
+    domains = FailureDomains.of([replace(disk, owner="") for disk in writable(disks, policy)])
+    surviving_k = domains.zone_k if domains.zones else domains.surviving_k
+    return (surviving_k(policy.k, policy.m) if policy.m else len(domains.servers)) >= policy.k
 
 
 class Nodes:
@@ -115,6 +117,7 @@ class Nodes:
         self.own_node = 0
         self._map: cluster_pb2.ClusterMap | None = None
         self._node_of: dict[int, int] = {}
+        self._topology = Topology()
         self._uuids: dict[int, str] = {}  # of the disks in the map
         self._offline_since_s: dict[int, float] = {}
         self.drained: frozenset[int] = frozenset()
@@ -173,6 +176,7 @@ class Nodes:
         return bool(self.hosted) and bool(owner_of(self._called(node)))
 
     def _learn_nodes(self) -> None:
+        self._topology = self._machine.cluster.topology()
         self._node_of = {info.number: info.node for info in self._machine.cluster.disks()}
         names = {info.number: info.name for info in self._machine.cluster.nodes() if info.owner}
         self.hosted = {disk: names[node] for disk, node in self._node_of.items() if node in names}
@@ -235,6 +239,7 @@ class Nodes:
         self._learn_nodes()
         self._hear(number, answer.disks, node.version, request.features, node.load)
         log_labels(self._machine, node, answer, self.is_up)
+        self._topology = self._machine.cluster.topology()
         self._miss(number, {disk.number for disk in answer.disks})
         self.touch(by_host=bool(owner_of(node.name)))
         log.info("%s has joined with %s", node.name, counted(len(answer.disks), "disk"))
@@ -531,22 +536,11 @@ class Nodes:
         as safe: a short delay of one node must not make stripes narrower, or put them on fewer nodes.
         """
         doubtful = self.drained.union(self.doubted(suspects))
-        made = [
-            DiskView(
-                number,
-                self.node_of(number),
-                life.free_bytes,
-                online=self.is_online(number),
-                suspect=number in doubtful,
-                file_system=life.file_system,
-                spins=life.spins,
-            )
-            for number, life in self._disks.items()
-        ]
+        made = [self._view(number, life, number in doubtful) for number, life in self._disks.items()]
         # A master that has just started has not heard of all disks yet: writes must wait for them, not fail.
         made += [
-            DiskView(number, node, 0, online=False, suspect=number in doubtful)
-            for number, node in self._node_of.items()
+            self._view(number, _disk_life(cluster_pb2.DiskInfo()), number in doubtful)
+            for number in self._node_of
             if number not in self._disks
         ]
         if self.hosted:
@@ -558,6 +552,28 @@ class Nodes:
         if late and _hold_safely(others, self._machine.cluster.policy):
             return [replace(disk, suspect=disk.suspect or disk.node in late) for disk in made]
         return made
+
+    def _view(self, number: int, life: _DiskLife, is_suspect: bool) -> DiskView:
+        """Every allocation asks for all disks, so a view is kept until the next heartbeat replaces `life`."""
+        place = self._topology.places.get(number) or Place(self.node_of(number), 0)
+        node = self._nodes.get(place.node)
+        is_online = life.online and node is not None and node.online
+        view = life.view
+        if view is None or life.place is not place or view.online != is_online or view.suspect != is_suspect:
+            life.place = place
+            view = life.view = DiskView(
+                number,
+                place.node,
+                life.free_bytes,
+                online=is_online,
+                suspect=is_suspect,
+                file_system=life.file_system,
+                spins=life.spins,
+                server=place.server,
+                zone=place.zone,
+                disk_class=place.disk_class,
+            )
+        return view
 
     def _with_owner(self, disk: DiskView) -> DiskView:
         if disk.number not in self.hosted:

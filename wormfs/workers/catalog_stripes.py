@@ -69,7 +69,7 @@ class CatalogStripes:
         """Where a stripe goes now. Raises NoSpaceError."""
         disks = usable(self._nodes.views(self._avoided_now()))
         m = max(policy.m for policy in self._machine.cluster.policies.values())
-        choice = ({disk.number for disk in disks}, m)
+        choice = ({(disk.number, disk.server, disk.zone) for disk in disks}, m)
         if self._chosen is None or self._chosen[0] != choice:
             self._chosen = (choice, *place_catalog(disks, m, self._random))
         return self._chosen[1:]

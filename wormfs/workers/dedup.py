@@ -268,7 +268,11 @@ class Dedup:
             return False
         disks = {*kept.stripe.disks, *freed.stripe.disks}
         unsound = {disk for disk in disks if not self._nodes.is_online(disk)} | self._nodes.drained
-        return is_as_safe(kept.stripe, freed.stripe, unsound, self._nodes.node_of)
+        topology = self._machine.cluster.topology()
+        return all(
+            is_as_safe(kept.stripe, freed.stripe, unsound, domain_of)
+            for domain_of in (topology.server_of_disk, topology.zone_of_disk)
+        )
 
     async def _merge(self, pairs: list[tuple[FileStripe, FileStripe]]) -> None:
         """Merge two equal stripes. `pairs`: the choices (kept, freed), the better one first."""

@@ -14,7 +14,6 @@ from contextlib import nullcontext
 import trio
 
 from wormfs.core.placement.danger import Danger, danger_from_counts, danger_while_online, total
-from wormfs.core.placement.stripe_counts import server_of
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
@@ -93,7 +92,8 @@ class Health:
 
     async def _count(self, offline: frozenset[int]) -> dict[int, Danger]:
         # A stripe may be committed after its disk was forgotten: such a disk is in no map.
-        online = {disk.number: disk.node for disk in self._nodes.map().disks if disk.number not in offline}
+        servers = self._machine.cluster.topology().disk_servers
+        online = {disk: server for disk, server in servers.items() if disk not in offline}
         return await count_danger(self._machine, online, is_urgent=bool(offline))
 
 
@@ -102,19 +102,20 @@ async def count_danger(
 ) -> dict[int, Danger]:
     """Count all stripes, by policy. `node_of`: the server of each online disk. Raises UnavailableError."""
     counts = await count_stripes(machine, is_urgent=is_urgent)
-    registered = {disk.number: disk.node for disk in machine.cluster.disks()}
+    topology = machine.cluster.topology()
+    registered, zones = topology.disk_servers, topology.disk_zones
     missing = counts.used_bytes().keys() - node_of.keys()
-    if (found := danger_from_counts(counts, registered, missing)) is not None:
+    if (found := danger_from_counts(counts, registered, missing, has_zones=bool(zones))) is not None:
         return found
-    found = danger_while_online(counts, registered)
-    servers = {disk: server_of(disk, registered) for disk in counts.used_bytes().keys() | registered.keys()}
+    found = danger_while_online(counts, registered, has_zones=bool(zones))
+    servers = {disk: topology.server_of_disk(disk) for disk in counts.used_bytes().keys() | registered.keys()}
     before: defaultdict[int, Danger] = defaultdict(Danger)
     now: defaultdict[int, Danger] = defaultdict(Danger)
     async for page in LayoutWalk(machine, lists=missing, is_urgent=is_urgent):
         for layout, count in page.items():
             if not missing.isdisjoint(layout.disks):
                 before[layout.policy].add(layout, servers, count)
-                now[layout.policy].add(layout, node_of, count)
+                now[layout.policy].add(layout, node_of, count, zone_of=zones)
     for policy, danger in now.items():
         others = found.get(policy, Danger())
         others.remove(before[policy])

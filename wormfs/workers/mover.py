@@ -28,10 +28,11 @@ from wormfs.core.errors import (
 )
 from wormfs.core.events import PolicyGiven
 from wormfs.core.model.records import FileStripe, Stripe
-from wormfs.core.placement.crowding import servers_survived
+from wormfs.core.placement.crowding import places_of
 from wormfs.core.placement.moving import Move, decide_begin_copies
 from wormfs.core.placement.new_stripes import Placement, place_stripes
 from wormfs.core.placement.repair import target_policy
+from wormfs.core.placement.survival import NO_TOLERANCE, Tolerance
 from wormfs.core.state import Decision, StateView
 from wormfs.core.types import Codec, Policy
 from wormfs.master.links import NodeLinks
@@ -85,13 +86,13 @@ class Mover:
         *,
         damaged: Collection[int] = (),
         wider: bool = False,
-        servers: int = 0,
+        least: Tolerance = NO_TOLERANCE,
         full: Collection[int] = (),
     ) -> bool:
         """Write a stripe anew; narrower, if too few disks are online.
 
         `number`: of the policy for the new stripe; None: as the old one was written. `damaged`: indexes of
-        chunks to read last. `wider`: the new stripe must have a larger k. `servers`: it must survive so many.
+        chunks to read last. `wider`: the new stripe must have a larger k. `least`: what it must survive.
         `full`: disks that count as having no space.
         Returns False when the file does not have the stripe any more. Raises NoSpaceError, TooFewDisksError,
         TooFewChunksError, PutFailedError, NotMasterError.
@@ -100,7 +101,7 @@ class Mover:
         policies = self._machine.cluster.policies
         policy = target_policy(stripe, policies) if number is None else policies[number]
         number = stripe.policy if number is None else number
-        place = partial(self._place, stripe, policy, servers=servers, wider=wider, full=full)
+        place = partial(self._place, stripe, policy, least=least, wider=wider, full=full)
         place(())  # before anything is read for nothing
         offline = self._nodes.offline()
         try:
@@ -139,7 +140,7 @@ class Mover:
         policy: Policy,
         suspects: Collection[int],
         *,
-        servers: int,
+        least: Tolerance,
         wider: bool,
         full: Collection[int],
     ) -> Placement:
@@ -153,9 +154,9 @@ class Mover:
             raise NoSpaceError(
                 f"stripe {stripe.stripe_id} stays {stripe.k}+{stripe.m}: too few disks have space for more"
             )
-        node_of = {disk.number: disk.node for disk in disks}
-        if servers_survived(placement.disks, placement.m, node_of) < servers:
-            raise NoSpaceError(f"stripe {stripe.stripe_id} stays where it is: too few servers take chunks")
+        if (found := Tolerance.of(placement.disks, placement.m, *places_of(disks))) < least:
+            lacking = "zones" if found.zones < least.zones else "servers"
+            raise NoSpaceError(f"stripe {stripe.stripe_id} stays where it is: too few {lacking} take chunks")
         return placement
 
     def _allocate(self, inode: int, placement: Placement, number: int, codec: Codec) -> types_pb2.Stripe:
@@ -202,13 +203,15 @@ class Mover:
             await self.copier.copy(inode, stripe, moves, size_bytes, self._nodes.offline())
             await self.switch(each, moves)
 
-    async def move_or_rewrite(self, each: FileStripe, moves: Sequence[Move], *, servers: int = 0) -> None:
+    async def move_or_rewrite(
+        self, each: FileStripe, moves: Sequence[Move], *, least: Tolerance = NO_TOLERANCE
+    ) -> None:
         """As `move`; the stripe is written anew if a disk refuses its chunk. Raises as both."""
         try:
             await self.move(each, moves)
         except PutFailedError as error:  # such as a disk that had this chunk before
             log.info("the stripe is written anew instead: %s", error.message)
-            await self.rewrite(each, servers=servers)
+            await self.rewrite(each, least=least)
 
     def check_free(self, stripe_id: int, moves: Sequence[Move]) -> None:
         """Raise UnavailableError if one of the copies runs already: the first to end would unprotect both."""

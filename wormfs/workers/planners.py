@@ -18,6 +18,7 @@ from wormfs.core.placement.policies import (
     wanted_policy,
 )
 from wormfs.core.placement.spreading import Levels, plan_moves
+from wormfs.core.placement.survival import NO_TOLERANCE
 from wormfs.core.state import Decision, StateView
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
@@ -60,6 +61,7 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
             used_bytes,
             drained=job.disks,
             chunk_size_bytes=machine.cluster.policy.chunk_size_bytes,
+            policies=machine.cluster.policies,
         )
         crowding = Crowding(nodes.views(hosted=True), machine.cluster.policies)
         return partial(
@@ -81,11 +83,11 @@ def _moves(
         moves = plan_moves(each.stripe, levels, spread=spread, even=spread and even, target=job.target)
         if not moves:
             continue
-        servers = min(1, crowding.survived(each.stripe), crowding.wanted(each.stripe))
-        if crowding.survived(each.stripe, moves) < servers:  # the disks that stay need a narrower stripe
-            task: Task = partial(mover.rewrite, each, servers=servers)
+        least = min(crowding.survived(each.stripe), crowding.wanted(each.stripe)).first()
+        if crowding.survived(each.stripe, moves) < least:  # the disks that stay need a narrower stripe
+            task: Task = partial(mover.rewrite, each, least=least)
         else:
-            task = partial(mover.move_or_rewrite, each, moves, servers=servers)
+            task = partial(mover.move_or_rewrite, each, moves, least=least)
         found.append(Work(len(moves) * each.stripe.chunk_length_bytes, task))
     return found
 
@@ -121,6 +123,6 @@ def _conversions(page: Page, *, machine: Machine, nodes: Nodes, mover: Mover) ->
             length_bytes = chunk_length_bytes(each.stripe.coded_bytes, policy.k) * (policy.k + policy.m)
             # Else a conversion while the other servers are full or down would put it on a single one.
             is_retained = machine.read(partial(has_retained_owner, inode=each.inode, stripe=each.stripe))
-            servers = min(1, crowding.survived(each.stripe)) if is_retained else 0
-            found.append(Work(length_bytes, partial(mover.rewrite, each, number, servers=servers)))
+            least = crowding.survived(each.stripe).first() if is_retained else NO_TOLERANCE
+            found.append(Work(length_bytes, partial(mover.rewrite, each, number, least=least)))
     return found

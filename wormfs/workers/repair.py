@@ -26,10 +26,12 @@ from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.pacing import REPAIR_SHARE, rest_s
+from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.moving import Move
-from wormfs.core.placement.new_stripes import disk_counts, writable
+from wormfs.core.placement.new_stripes import disk_counts, of_class, writable
 from wormfs.core.placement.repair import URGENCY, Need, Situation, need_of, spare_chunks
 from wormfs.core.placement.spreading import Levels, plan_moves
+from wormfs.core.placement.survival import NO_TOLERANCE
 from wormfs.core.types import ChunkKey
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
@@ -289,16 +291,24 @@ class Repair:
         ]
         trusted_count, owner_counts = disk_counts(usable)
         leaving = self._marked_out.disks() | self._nodes.drained
-        servers = {disk.node for disk in disks if not disk.owner and disk.number not in leaving}
+        staying = [disk for disk in disks if not disk.owner and disk.number not in leaving]
         sound = [disk for disk in usable if not disk.suspect and not disk.owner]
-        with_space = Counter(disk.node for disk in writable(sound, self._machine.cluster.policy))
+        with_space = Counter(disk.domain for disk in writable(sound, self._machine.cluster.policy))
+        has_zones = len({disk.zone for disk in staying}) > 1
+        domains = {}
+        for number, policy in self._machine.cluster.policies.items():
+            if policy.disk_class or has_zones:
+                ample = writable(sound, policy)
+                domains[number] = FailureDomains.of(of_class(ample, policy) if policy.disk_class else ample)
         return Situation(
             self._machine.cluster.policies,
             offline,
             self._marked_out.disks(),
             trusted_count,
             owner_counts=owner_counts,
-            server_counts=[with_space[node] for node in servers],
+            server_counts=[with_space[server] for server in {disk.domain for disk in staying}],
+            has_zones=has_zones,
+            domains=domains,
             suspect_count=trusted_count - len(sound),
             widen=trio.current_time() >= self._changed_s + self._settle_s(),
             registered=frozenset(info.number for info in self._machine.cluster.disks()),
@@ -422,7 +432,12 @@ class Repair:
 
         def tasks_of(page: Page) -> Iterator[Task]:
             situation = self._situation()
-            levels = Levels(self._nodes.views(hosted=True), self.used_bytes, drained=situation.gone)
+            levels = Levels(
+                self._nodes.views(hosted=True),
+                self.used_bytes,
+                drained=situation.gone,
+                policies=situation.policies,
+            )
             anew: list[FileStripe] = []
 
             def replacements() -> Iterator[ChunkReplacement]:
@@ -502,8 +517,8 @@ class Repair:
             await self._keep_rate(stripe.length_bytes)
             damaged = frozenset(self.damaged.get(stripe.stripe_id, ()))
             wider = need is Need.WIDEN
-            servers = int(wider and self._situation().must_survive_server(stripe))
-            done = await self.mover.rewrite(each, damaged=damaged, wider=wider, servers=servers)
+            least = self._situation().must_survive(stripe) if wider else NO_TOLERANCE
+            done = await self.mover.rewrite(each, damaged=damaged, wider=wider, least=least)
         except NotMasterError:
             raise
         except WormError as error:

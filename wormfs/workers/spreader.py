@@ -1,4 +1,4 @@
-"""Mends the stripes that survive the loss of fewer servers than they could (core/placement/crowding.py).
+"""Mends the stripes that survive the loss of fewer zones or servers than they could (placement/crowding.py).
 
 The counts of stripes show whether there are any, so a round reads no stripe while all is well. Stripes that
 survive no server come first. Only the rebuilding of lost chunks is more urgent.
@@ -20,6 +20,7 @@ from wormfs.core.placement.crowding import Crowded, Crowding
 from wormfs.core.placement.moving import Move
 from wormfs.core.placement.spreading import Levels, plan_moves
 from wormfs.core.placement.stripe_counts import StripeCounts
+from wormfs.core.placement.survival import Tolerance
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
@@ -142,28 +143,33 @@ class Spreader:
             since_s = left.failing_since_s[stripe_id] = failed.get(stripe_id, now_s)
             left.stuck += now_s - since_s >= STUCK_AFTER_S
 
-        async def mend(each: FileStripe, moves: Sequence[Move], servers: int) -> None:
+        async def mend(each: FileStripe, moves: Sequence[Move], least: Tolerance) -> None:
             full: Collection[int] = ()
             if not moves and (counts := self._machine.content.stripe_counts()):  # a pass fills disks itself
                 crowding, now_bytes = self._crowding(), counts.used_bytes()
                 if not crowding.has_space(each.stripe, now_bytes):
                     return
                 full = crowding.too_full(each.stripe, now_bytes)
-            if not await self._mend(each, moves, servers, full):
+            if not await self._mend(each, moves, least, full):
                 note_failure(each.stripe.stripe_id)
 
         def needed(page: Page) -> Iterator[tuple[int, Task]]:
             nonlocal used_bytes
             crowding = self._crowding()
             chunk_bytes = self._machine.cluster.policy.chunk_size_bytes
-            levels = Levels(self._nodes.views(hosted=True), used_bytes, chunk_size_bytes=chunk_bytes)
+            levels = Levels(
+                self._nodes.views(hosted=True),
+                used_bytes,
+                chunk_size_bytes=chunk_bytes,
+                policies=self._machine.cluster.policies,
+            )
             used_bytes = levels.used_bytes
             settled = levels.online - self._nodes.drained  # the other disks return, or their chunks move
             absent = set(self._nodes.offline()).difference(self._marked_out())
             for each in page:
                 stripe = each.stripe
                 survived, wanted = crowding.survived(stripe), crowding.wanted(stripe)
-                if survived >= wanted or is_exposed == bool(survived):
+                if survived >= wanted or is_exposed == bool(survived.servers):
                     continue
                 if not crowding.has_space(stripe, used_bytes):
                     continue
@@ -190,9 +196,9 @@ class Spreader:
         self._left[is_exposed] = left
 
     async def _mend(
-        self, each: FileStripe, moves: Sequence[Move], servers: int, full: Collection[int]
+        self, each: FileStripe, moves: Sequence[Move], least: Tolerance, full: Collection[int]
     ) -> bool:
-        """Make the stripe survive `servers`. True if it worked.
+        """Make the stripe survive `least`. True if it worked.
 
         Without `moves` it is written anew, to other disks than the `full` ones.
         """
@@ -203,9 +209,9 @@ class Spreader:
                 if each.stripe.stripe_id in self._doubted:
                     raise UnavailableError(f"the chunks of stripe {each.stripe.stripe_id} do not agree")
                 if moves:
-                    await self._mover.move_or_rewrite(each, moves, servers=servers)
+                    await self._mover.move_or_rewrite(each, moves, least=least)
                 else:
-                    await self._mover.rewrite(each, servers=servers, full=full)
+                    await self._mover.rewrite(each, least=least, full=full)
                 self._mended += 1
                 is_mended = True
             except WormError as error:

@@ -105,10 +105,10 @@ async def count_stripes(machine: Machine, *, is_urgent: bool = True) -> StripeCo
         page = await anext(walk, None)
         if page is None:
             return walked
-        node_of = {disk.number: disk.node for disk in machine.cluster.disks()}
+        topology = machine.cluster.topology()
         policies = machine.cluster.policies
         for _, stripe in page:
-            walked.add(Layout.of(stripe), node_of, policies)
+            walked.add(Layout.of(stripe), topology.disk_servers, policies, zone_of=topology.disk_zones)
     return indexed
 
 

@@ -13,7 +13,7 @@ from tests.waiting import until
 from wormfs.core.errors import RetainedError
 from wormfs.core.model.retention import Mode
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
-from wormfs.core.placement.crowding import servers_survived
+from wormfs.core.placement.survival import Tolerance
 from wormfs.core.retention.actions import Action, LockChange, decide_file_lock
 from wormfs.core.state import At
 from wormfs.master.snapshots.keeper import SnapshotKeeper
@@ -37,7 +37,7 @@ async def spread_afterwards(folder: Path, layout: tuple[int, ...]) -> AsyncItera
 
         def survived() -> set[int]:
             stripes = [stripe for inode in world.files for stripe in node.stripes(inode)]
-            return {servers_survived(each.disks, each.m, node_of) for each in stripes}
+            return {Tolerance.of(each.disks, each.m, node_of, {}).servers for each in stripes}
 
         for disk in others:
             servers.report(disk, 0)

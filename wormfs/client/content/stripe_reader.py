@@ -1,7 +1,7 @@
 """Reading one stripe: data chunks first, parity when a chunk is missing, damaged or slow.
 
 Chunks are equal-length and the code works byte by byte, so a range of a lost chunk is rebuilt
-from the same range of any k others.
+from the same range of any k others. Of copies, and of parity, those in the client's zone are read first.
 """
 
 import logging
@@ -80,8 +80,9 @@ class StripeReader:
         """
         length = stripe.chunk_length_bytes
         used = -(-coded_length_bytes(payload_bytes(stripe), stripe.seal) // length)  # then only padding
+        nearest = self._peers.nearest_copy
         views = {j: out[j * length : (j + 1) * length] for j in range(stripe.k)}
-        await self._read_chunks(inode, stripe, 0, length, {j: views[j] for j in range(used)})
+        await self._read_chunks(inode, stripe, 0, length, {nearest(stripe, j): views[j] for j in range(used)})
         out[used * length : stripe.k * length] = bytes((stripe.k - used) * length)
 
     async def read_range(
@@ -89,6 +90,7 @@ class StripeReader:
     ) -> bytearray:
         """Return bytes [start, end) of one data chunk; both at checksum block borders or the chunk's end."""
         out = bytearray(end - start)
+        chunk = self._peers.nearest_copy(stripe, chunk)
         disk, hedge_s = stripe.disks[chunk], self._options.hedge_s
         if self._peers.connection_of_disk(disk):  # the usual case: one call, without a nursery or a scope
             try:
@@ -156,7 +158,8 @@ class StripeReader:
         for j in sound:
             fetch.start(j, wanted[j])
         spare = [j for j in range(stripe.k + stripe.m) if j not in wanted]
-        spare.sort(key=lambda j: self._peers.likely_down(stripe.disks[j]))
+        near = self._peers.near_disks
+        spare.sort(key=lambda j: (self._peers.likely_down(stripe.disks[j]), stripe.disks[j] not in near))
         queue = [*spare, *sorted(doubtful)]
 
         def start_next() -> bool:

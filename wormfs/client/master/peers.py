@@ -11,6 +11,7 @@ from typing import NoReturn, TypeVar
 import trio
 from google.protobuf.message import Message
 
+from wormfs.client.master.nearness import near_disks
 from wormfs.client.master.search import (
     MasterSearch,
     addresses_of_master,
@@ -25,7 +26,7 @@ from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import CHUNKS_ECHO, CLUSTER_GET_CLUSTER_MAP, Method
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
-from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
+from wormfs.rpc.v1 import chunk_pb2, cluster_pb2, types_pb2
 from wormfs.security.credentials import own
 
 __all__ = ["Peer", "PeerTable", "usable_addresses"]
@@ -262,6 +263,8 @@ class PeerTable:
         """The folder of each disk, on its node's machine."""
         self.offline_disks: frozenset[int] = frozenset()
         self.spinning_disks: frozenset[int] = frozenset()
+        self.near_disks: frozenset[int] = frozenset()
+        """Those in this client's zone."""
         self._avoided_disks: frozenset[int] = frozenset()  # offline or slow
         self._late_until_s: dict[int, float] = {}  # by disk
         self._refreshed_s = -1e9
@@ -326,6 +329,14 @@ class PeerTable:
         node = self._nodes_by_disk.get(disk)
         return node is None or self._peers[node].suspect
 
+    def nearest_copy(self, stripe: types_pb2.Stripe, chunk: int) -> int:
+        """The index of a sound chunk in this client's zone that has the same bytes; else `chunk`."""
+        if self.near_disks and stripe.k == 1 and stripe.codec == types_pb2.CODEC_ZFEC:
+            for index, disk in enumerate(stripe.disks):
+                if disk in self.near_disks and not self.likely_down(disk):
+                    return index
+        return chunk
+
     def connection_of_disk(self, disk: int) -> StreamConnection | None:
         """The connection to that disk's node, if it can be asked at once and will probably answer."""
         node = self._nodes_by_disk.get(disk)
@@ -369,6 +380,7 @@ class PeerTable:
             if disk.node in offline_nodes or disk.state == cluster_pb2.DISK_STATE_OFFLINE
         )
         self.spinning_disks = frozenset(disk.number for disk in new.disks if disk.spins)
+        self.near_disks = near_disks(new, self._options.zone)
         self._avoided_disks = self.offline_disks.union(disk.number for disk in new.disks if disk.slow)
         # A new master takes the last one's server for sound at first, and would place stripes there.
         if (last := master_of(self.map).number) != master_of(new).number and last in self._peers:

@@ -129,6 +129,7 @@ class QuickReader:
         chunk, within = divmod(start, chunk_bytes)
         if length_bytes > min(RANGE_MAX_BYTES, chunk_bytes - within):
             return None
+        chunk = self._peers.nearest_copy(stripe, chunk)
         link = self._peers.connection_of_disk(stripe.disks[chunk])
         if link is None or not self._backoff.allows():
             return None
@@ -197,13 +198,14 @@ class QuickReader:
             return None
         data = self._cache.get_block(stripe.stripe_id, chunk, block)
         if data is None:
-            peers, disk = self._peers, stripe.disks[chunk]
+            peers, copy = self._peers, self._peers.nearest_copy(stripe, chunk)
+            disk = stripe.disks[copy]
             link = peers.connection_of_disk(disk)
             if link is None or not self._backoff.allows():
                 return None
             if self._local is not None and link.opens_chunk_files:
-                data = self._local.read(peers.disk_paths[disk], peers.cluster_id, inode, stripe, chunk, block)
-            data = data or get_block_now(link, inode, stripe, chunk, within - low, block_bytes, PATIENCE_MS)
+                data = self._local.read(peers.disk_paths[disk], peers.cluster_id, inode, stripe, copy, block)
+            data = data or get_block_now(link, inode, stripe, copy, within - low, block_bytes, PATIENCE_MS)
             self._judge(data, others_wait)
             if data is None:
                 return None

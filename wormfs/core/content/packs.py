@@ -111,17 +111,18 @@ def gains(view: StateView, row: Inode) -> bool:
 
 
 def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
-    """Whether a new pack would be narrower, or survive fewer servers, than on a healthy cluster.
+    """Whether a new pack would be narrower, or survive fewer servers or zones, than on a healthy cluster.
 
     False if no stripe can be written at all: placement says why.
     """
 
-    def strength(views: Sequence[DiskView]) -> tuple[int, int] | None:
+    def strength(views: Sequence[DiskView]) -> tuple[int, ...] | None:
         if (k := new_k(views, policy)) < 1:
             return None
         if any(disk.owner for disk in views):  # every stripe survives the owner of a hosted disk
             return k, FailureDomains.of(writable(views, policy)).surviving_k(policy.k, policy.m)
-        return k, new_stripes(views, policy)[0].servers
+        stripe = new_stripes(views, policy)[0]
+        return k, stripe.servers, stripe.zones
 
     kept = [disk for disk in disks if disk.weight and not disk.suspect]
     now = strength(kept)

@@ -8,8 +8,9 @@ from random import Random
 from typing import NamedTuple
 
 from wormfs.core.errors import NoSpaceError
-from wormfs.core.placement.crowding import servers_survived
+from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, Placement, place_stripes
+from wormfs.core.placement.survival import Tolerance
 from wormfs.core.types import Policy
 
 STRIPE_BYTES = 4 << 20
@@ -18,14 +19,15 @@ DATA_CHUNKS_MAX = 4
 
 
 class Strength(NamedTuple):
-    """How many of its disks, and how many of its servers, a stripe may lose."""
+    """How many of its disks, of its servers, and of its zones a stripe may lose."""
 
     disks: int
     servers: int
+    zones: int = 0
 
     def reaches(self, other: "Strength") -> bool:
-        """Whether it is as strong as `other` in both respects."""
-        return self.disks >= other.disks and self.servers >= other.servers
+        """Whether it is as strong as `other` in all respects."""
+        return self.disks >= other.disks and self.servers >= other.servers and self.zones >= other.zones
 
 
 def usable(disks: Sequence[DiskView]) -> list[DiskView]:
@@ -39,6 +41,7 @@ def place_catalog(disks: Sequence[DiskView], m: int, random: Random) -> tuple[Pl
     if not disks:
         raise NoSpaceError("no disk that is online has space for the catalog")
     parity = min(m + 1, len(disks) - 1)
-    nodes = {disk.number: disk.node for disk in disks}
     (placement,) = place_stripes(disks, Policy(DATA_CHUNKS_MAX, parity, STRIPE_BYTES), 1, random)
-    return placement, Strength(parity, servers_survived(placement.disks, parity, nodes))
+    # What every draw reaches, so that a lucky one does not make the stripes before it look weak.
+    sure = Tolerance.of_new(FailureDomains.of(disks), placement.k, parity)
+    return placement, Strength(parity, sure.servers, sure.zones)

@@ -1,18 +1,17 @@
-"""Which stripes survive the loss of fewer servers than they could, and what mends them. Pure.
+"""Which stripes survive the loss of fewer zones or servers than they could, and what mends them. Pure.
 
 Such a stripe is *crowded*. Moving single chunks mends it, unless it is wider than domains.py allows.
 """
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from wormfs.core.model.records import Stripe
 from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.moving import Move
-from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, writable
-from wormfs.core.placement.stripe_counts import ALL, StripeCounts, StripeGroup, server_of
-from wormfs.core.placement.survival import servers_outlived
+from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, of_class, writable
+from wormfs.core.placement.stripe_counts import ALL, StripeCounts, StripeGroup
+from wormfs.core.placement.survival import Tolerance
 from wormfs.core.types import Policy
 
 NARROWING_FULL = 0.9
@@ -34,34 +33,45 @@ class Crowding:
 
     def __init__(self, disks: Sequence[DiskView], policies: Mapping[int, Policy]) -> None:
         self._disks = [disk for disk in disks if not disk.suspect and not disk.owner]
-        self._node_of = {disk.number: disk.node for disk in disks}
+        self._servers, self._zones = places_of(disks)
         self._has_hosts = any(disk.owner for disk in disks)
         self._policies = policies
-        self._domains = {
-            number: FailureDomains.of(writable(self._disks, policy)) for number, policy in policies.items()
-        }
-        self._wanted: dict[tuple[int, int, int], int] = {}
+        self._usable: dict[int, list[DiskView]] = {}
+        self.spilling: set[int] = set()
+        """The numbers of the policies whose new stripes leave their class."""
+        for number, policy in policies.items():
+            usable = writable(self._disks, policy)
+            own = of_class(usable, policy) if policy.disk_class else usable
+            self._usable[number] = own or usable
+            if usable and not own:
+                self.spilling.add(number)
+        self._domains = {number: FailureDomains.of(usable) for number, usable in self._usable.items()}
+        self._wanted: dict[tuple[int, int, int], Tolerance] = {}
 
-    def survived(self, stripe: Stripe, moves: Iterable[Move] = ()) -> int:
-        """How many servers a stripe with all its chunks may lose, after these moves."""
+    def survived(self, stripe: Stripe, moves: Iterable[Move] = ()) -> Tolerance:
+        """How many zones and servers a stripe with all its chunks may lose, after these moves."""
         moved = {move.index: move.new_disk for move in moves}
         disks = [moved.get(index, disk) for index, disk in enumerate(stripe.disks)]
-        return servers_survived(disks, stripe.m, self._node_of)
+        return Tolerance.of(disks, stripe.m, self._servers, self._zones)
 
-    def wanted(self, stripe: Stripe | StripeGroup) -> int:
-        """How many it should survive: as many as a new one. It becomes narrower only for the first."""
+    def wanted(self, stripe: Stripe | StripeGroup) -> Tolerance:
+        """As many as a new one. It becomes narrower, or leaves its class, only for the first."""
         key = number, k, m = stripe.policy, stripe.k, stripe.m
         if key not in self._wanted:
             domains, policy = self._domains[number], self._policies[number]
             new_k = domains.surviving_k(policy.k if m == policy.m else k, m)
-            spread = servers_outlived(domains.chunks_on_each(new_k + m), m)
-            self._wanted[key] = spread if k <= new_k else min(1, new_k)
+            spread = Tolerance.of_new(domains, new_k, m) if new_k > 0 else Tolerance()
+            self._wanted[key] = spread if k <= new_k and number not in self.spilling else spread.first()
         return self._wanted[key]
 
     def too_full(self, stripe: Stripe | StripeGroup, used_bytes: Mapping[int, int]) -> set[int]:
         """The disks that the stripe must keep off; none unless it has to become narrower."""
         if self._domains[stripe.policy].surviving_k(stripe.k, stripe.m) == stripe.k:
             return set()
+        return self.nearly_full(used_bytes)
+
+    def nearly_full(self, used_bytes: Mapping[int, int]) -> set[int]:
+        """The disks whose remaining space is left to new files and to repair."""
         return {
             disk.number
             for disk in self._disks
@@ -70,27 +80,29 @@ class Crowding:
         }
 
     def has_space(self, stripe: Stripe | StripeGroup, used_bytes: Mapping[int, int]) -> bool:
-        """False if the stripe would survive no server without the disks that are too full for it."""
+        """False if the stripe would not survive its first loss without the disks that are too full for it."""
         if not (full := self.too_full(stripe, used_bytes)):
             return True
-        roomy = [
-            disk for disk in writable(self._disks, self._policies[stripe.policy]) if disk.number not in full
-        ]
-        return FailureDomains.of(roomy).surviving_k(stripe.k, stripe.m) > 0
+        usable = writable(self._disks, self._policies[stripe.policy])
+        roomy = FailureDomains.of([disk for disk in usable if disk.number not in full])
+        return (roomy.zone_k if self.wanted(stripe).zones else roomy.surviving_k)(stripe.k, stripe.m) > 0
 
     def is_wider_with(self, stripe: Stripe, absent: Collection[int]) -> bool:
         """Whether the stripe, if written anew, would get more data chunks once these offline disks return."""
         policy = self._policies[stripe.policy]
         k = policy.k if stripe.m == policy.m else stripe.k
-        returning = [disk for disk in self._disks if disk.number in absent]
-        later = FailureDomains.of(writable(self._disks, policy) + returning)
+        wanted = "" if stripe.policy in self.spilling else policy.disk_class
+        returning = [
+            disk for disk in self._disks if disk.number in absent and wanted in ("", disk.disk_class)
+        ]
+        later = FailureDomains.of(self._usable[stripe.policy] + returning)
         return later.surviving_k(k, stripe.m) > self._domains[stripe.policy].surviving_k(k, stripe.m)
 
     def count(self, counts: StripeCounts) -> Crowded:
         """The crowded stripes among all."""
         found = Crowded()
         for group, count in counts.groups().items():
-            if group.list < ALL or group.servers >= self.wanted(group):
+            if group.list < ALL or group.tolerance >= self.wanted(group):
                 continue
             if group.list != ALL:
                 if group.crowd or group.servers:
@@ -105,13 +117,14 @@ class Crowding:
     def growth_bytes(self, counts: StripeCounts) -> int:
         """How much more space the stripes that survive a server need to go on doing so on these disks."""
         total = 0
-        for group in counts.groups():
+        for group, chunk_bytes in counts.chunk_bytes().items():
             if group.list == ALL and group.servers and not (group.is_sealed and self._has_hosts):
                 k = self._domains[group.policy].surviving_k(group.k, group.m) or group.k
-                total += counts.sums[group][1] * group.m * (group.k - k) // k
+                total += chunk_bytes * group.m * (group.k - k) // k
         return total
 
 
-def servers_survived(disks: Iterable[int], m: int, node_of: Mapping[int, int]) -> int:
-    """How many servers a stripe on these disks may lose."""
-    return servers_outlived(Counter([server_of(disk, node_of) for disk in disks]).values(), m)
+def places_of(disks: Sequence[DiskView]) -> tuple[dict[int, int], dict[int, int]]:
+    """The servers and the zones of these disks, for Tolerance.of."""
+    servers = {disk.number: disk.server or disk.node for disk in disks}
+    return servers, {disk.number: disk.zone for disk in disks if disk.zone}

@@ -6,14 +6,15 @@ from dataclasses import dataclass, field
 
 from wormfs.core.model.records import Stripe
 from wormfs.core.placement.stripe_counts import ALL, Layout, StripeCounts, server_of
-from wormfs.core.placement.survival import ANY, servers_outlived
+from wormfs.core.placement.survival import ANY, servers_outlived, zones_outlived
 
 
 @dataclass(slots=True)
 class Danger:
     """Counts of stripes.
 
-    `disks` and `servers`: how many more may fail, in the worst case, without the loss of another stripe.
+    `disks`, `servers` and `zones`: how many more may fail, in the worst case, without the loss of another
+    stripe. `zones` stays ANY while zones do not count.
     """
 
     stripes: int = 0
@@ -24,8 +25,16 @@ class Danger:
     servers: int = ANY
     needed_disks: Counter[int] = field(default_factory=Counter)  # stripes that each disk's loss would cost
     needed_servers: Counter[int] = field(default_factory=Counter)  # the same for servers
+    zones: int = ANY
 
-    def add(self, stripe: Stripe | Layout, node_of: Mapping[int, int], times: int = 1) -> None:
+    def add(
+        self,
+        stripe: Stripe | Layout,
+        node_of: Mapping[int, int],
+        times: int = 1,
+        *,
+        zone_of: Mapping[int, int] | None = None,
+    ) -> None:
         """Count a stripe, or so many of one layout. `node_of`: the server of each disk that is online."""
         nodes = [node_of[disk] for disk in stripe.disks if disk in node_of]
         missing = len(stripe.disks) - len(nodes)
@@ -36,6 +45,9 @@ class Danger:
             self.lost += times
             return
         spare = stripe.m - missing
+        if zone_of and self.zones:
+            online = [disk for disk in stripe.disks if disk in node_of]
+            self.zones = min(self.zones, zones_outlived(online, nodes, spare, zone_of))
         if spare and spare >= max(self.disks, self.servers) and len(set(nodes)) == len(nodes):
             return  # as most stripes: it outlives `spare` servers, and is no weaker than an earlier one
         on_each = Counter(nodes)
@@ -56,7 +68,9 @@ class Danger:
         self.needed_servers -= part.needed_servers
 
 
-def danger_while_online(counts: StripeCounts, node_of: Mapping[int, int]) -> dict[int, Danger]:
+def danger_while_online(
+    counts: StripeCounts, node_of: Mapping[int, int], *, has_zones: bool = False
+) -> dict[int, Danger]:
     """By policy, what `Danger.add` would count if all disks were online. `node_of`: of all disks."""
     found: defaultdict[int, Danger] = defaultdict(Danger)
     chunks = Counter[tuple[int, int, int]]()  # by policy, server, and a stripe's chunks on this server
@@ -67,6 +81,7 @@ def danger_while_online(counts: StripeCounts, node_of: Mapping[int, int]) -> dic
             danger.at_the_edge += 0 if group.m else count
             danger.disks = min(danger.disks, group.m)
             danger.servers = min(danger.servers, group.servers)
+            danger.zones = min(danger.zones, group.zones) if has_zones else ANY
         elif group.crowd:
             chunks[group.policy, server_of(group.list, node_of), group.crowd] += count
             if not group.m:
@@ -77,20 +92,21 @@ def danger_while_online(counts: StripeCounts, node_of: Mapping[int, int]) -> dic
 
 
 def danger_from_counts(
-    counts: StripeCounts, node_of: Mapping[int, int], missing: Collection[int]
+    counts: StripeCounts, node_of: Mapping[int, int], missing: Collection[int], *, has_zones: bool = False
 ) -> dict[int, Danger] | None:
     """As `danger_while_online`, but without some disks. None: only the stripes on these disks can tell.
 
     The counts suffice if the disks are of one server, and their stripes have each chunk on another server,
-    and a parity chunk left.
+    and a parity chunk left. With zones, each chunk must be in another zone.
     """
     hit = {group: count for group, count in counts.groups().items() if group.list in missing}
-    is_spread = all(group.servers == group.m > 1 for group in hit)
+    is_spread = all((group.zones if has_zones else group.servers) == group.m > 1 for group in hit)
     if not is_spread or len({server_of(disk, node_of) for disk in missing}) > 1:
         return None
-    found = danger_while_online(counts, node_of)
+    found = danger_while_online(counts, node_of, has_zones=has_zones)
     for group, count in hit.items():
         part = Danger(missing_chunks=count, disks=group.m - 1, servers=group.m - 1)
+        part.zones = part.servers if has_zones else ANY
         found[group.policy] = total([found[group.policy], part])
     return found
 
@@ -105,6 +121,7 @@ def total(parts: Iterable[Danger]) -> Danger:
         whole.lost += part.lost
         whole.disks = min(whole.disks, part.disks)
         whole.servers = min(whole.servers, part.servers)
+        whole.zones = min(whole.zones, part.zones)
         whole.needed_disks += part.needed_disks
         whole.needed_servers += part.needed_servers
     return whole

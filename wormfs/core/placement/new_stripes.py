@@ -1,10 +1,13 @@
 """Where the chunks of new stripes go. A pure function of disks, policy and injected randomness.
 
-Rules, in order: never two chunks of a stripe on one disk; as few chunks of a stripe on one node
-as the live disks allow; disks with more free space are drawn more often (weighted sampling
+Rules, in order: never two chunks of a stripe on one disk; as few chunks of a stripe in one zone, and then on
+one server, as the live disks allow; disks with more free space are drawn more often (weighted sampling
 without replacement by exponential keys, Efraimidis and Spirakis 2006). domains.py decides the width.
 
-All hosted disks of one owner count as one node, and get no more chunks than core/placement/hosts.py allows.
+A policy with a class uses only the disks of this class, as long as a stripe survives a zone or a server there
+if it would on all disks. Otherwise the stripe *spills*: on each server, disks of the class come first.
+
+All hosted disks of one owner count as one server, and get no more chunks than core/placement/hosts.py allows.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -27,7 +30,7 @@ class DiskView:
     `suspect`: a write to it just failed, or its node is late with its heartbeats.
     `file_system`: disks with the same name here share their free bytes; a disk with "" shares with none.
     `owner`: of a hosted disk. `weight`: its reputation makes a hosted disk as likely as one with this part of
-    its free space.
+    its free space. `server`, `zone` and `disk_class` come from topology.py; a `server` of 0 is the node.
     """
 
     number: int
@@ -39,11 +42,14 @@ class DiskView:
     owner: str = ""
     weight: float = 1.0
     spins: bool = False
+    server: int = 0
+    zone: int = 0
+    disk_class: str = ""
 
     @property
     def domain(self) -> int | str:
-        """What fails together with the disk: its node, or all that its owner has."""
-        return self.owner or self.node
+        """What fails together with the disk: its server, or all that its owner has."""
+        return self.owner or self.server or self.node
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +67,19 @@ def writable(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
     return [disk for disk in disks if disk.online and disk.free_bytes >= needed]
 
 
+def of_class(disks: Sequence[DiskView], policy: Policy) -> list[DiskView]:
+    """Those of these writable disks that have the policy's class; none if a stripe has to spill."""
+    own = [disk for disk in disks if disk.disk_class == policy.disk_class and not disk.owner]
+    wanted = FailureDomains.of([disk for disk in disks if not disk.owner]).safety(policy.k, policy.m)
+    return own if FailureDomains.of(own).safety(policy.k, policy.m) >= max(1, wanted) else []
+
+
+def candidates(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
+    """The disks among which the chunks of a new stripe are drawn."""
+    usable = writable(disks, policy)
+    return (of_class(usable, policy) or usable) if policy.disk_class else usable
+
+
 def usable_count(disks: Sequence[DiskView], policy: Policy) -> int:
     """How many disks can take a chunk of a new stripe now; a write needs m+1."""
     return len(writable(disks, policy))
@@ -68,18 +87,18 @@ def usable_count(disks: Sequence[DiskView], policy: Policy) -> int:
 
 def new_k(disks: Iterable[DiskView], policy: Policy) -> int:
     """The data chunks of a new stripe on these disks; below 1 if none can be written."""
-    return FailureDomains.of(writable(disks, policy)).best_k(policy.k, policy.m)
+    return FailureDomains.of(candidates(disks, policy)).best_k(policy.k, policy.m)
 
 
 def avoiding_slow(disks: Sequence[DiskView], slow: Collection[int], policy: Policy) -> list[DiskView]:
-    """The disks with the slow ones as suspects, unless stripes survive a server only with them."""
+    """The disks with the slow ones as suspects, unless stripes survive a zone or server only with them."""
 
-    def survives(views: Sequence[DiskView]) -> bool:
+    def safety(views: Sequence[DiskView]) -> int:
         sound = [disk for disk in writable(views, policy) if not disk.suspect and not disk.owner]
-        return FailureDomains.of(sound).surviving_k(policy.k, policy.m) > 0
+        return max(1, FailureDomains.of(sound).safety(policy.k, policy.m))
 
     marked = [replace(disk, suspect=True) if disk.number in slow else disk for disk in disks]
-    return list(disks) if not survives(marked) and survives(disks) else marked
+    return list(disks) if safety(marked) < safety(disks) else marked
 
 
 def disk_counts(disks: Sequence[DiskView]) -> tuple[int, list[int]]:
@@ -120,8 +139,10 @@ def place_stripes(
             f"{len(ample)} of {len(online)} online disks have {needed >> 20} MiB free, "
             f"a write with policy {policy} needs {least}: free space or add disks"
         )
-    for usable in ([disk for disk in ample if not disk.suspect], ample):
-        if (k := FailureDomains.of(usable).best_k(policy.k, policy.m)) > 0:
+    for sound in ([disk for disk in ample if not disk.suspect], ample):
+        usable = (of_class(sound, policy) or sound) if policy.disk_class else sound
+        counts = FailureDomains.of(usable)
+        if (k := counts.best_k(policy.k, policy.m)) > 0:
             break
     else:
         raise NoSpaceError(
@@ -129,34 +150,61 @@ def place_stripes(
             "add disks of other owners, or trusted ones"
         )
     free = {disk.number: disk.weight * (disk.free_bytes - reserve_bytes) for disk in usable}
-    domains = {disk.number: disk.domain for disk in usable}
+    dealer = _Dealer(usable, policy, k, counts.zone_limit(k, policy.m))
     placements = []
     for _ in range(count):
-        chosen = _draw(free, domains, k, policy.m, random)
+        chosen = dealer.draw(free, random)
         for number in chosen:  # later stripes of this call see the space as taken
             free[number] = max(free[number] - policy.chunk_size_bytes, 1.0)
         placements.append(Placement(k, policy.m, chosen))
     return placements
 
 
-def _draw(
-    free: dict[int, float], domains: dict[int, int | str], k: int, m: int, random: Random
-) -> tuple[int, ...]:
-    """k+m different disks, over as many domains as possible, in random order."""
-    width = k + m
-    keyed = sorted(free, key=lambda number: random.expovariate(1.0) / free[number])
-    if width < len(keyed):
-        # Deal in rounds: the r-th best disk of every domain comes before any (r+1)-th best.
-        dealt: dict[int | str, int] = {}
-        ranked = []
-        for place, number in enumerate(keyed):
-            domain = domains[number]
-            turn = dealt.get(domain, 0)
-            dealt[domain] = turn + 1
-            if isinstance(domain, int) or turn < chunks_per_owner(k, m):
-                ranked.append((turn, place, number))
-        ranked.sort()
-        keyed = [number for _, _, number in ranked[:width]]
-    # Shuffled: which disk holds data and which parity must not follow from its free space.
-    random.shuffle(keyed)
-    return tuple(keyed)
+class _Dealer:
+    """Draws the disks of stripes of one width."""
+
+    __slots__ = ("_domains", "_last", "_per_owner", "_width", "_zone_limit", "_zones")
+
+    def __init__(self, disks: Sequence[DiskView], policy: Policy, k: int, zone_limit: int) -> None:
+        self._domains = {disk.number: disk.domain for disk in disks}
+        self._zones = {disk.number: disk.zone for disk in disks} if zone_limit else {}
+        wanted = policy.disk_class
+        self._last = {disk.number for disk in disks if disk.disk_class != wanted} if wanted else None
+        self._width = k + policy.m
+        self._per_owner = chunks_per_owner(k, policy.m)
+        self._zone_limit = zone_limit
+
+    def draw(self, free: dict[int, float], random: Random) -> tuple[int, ...]:
+        """k+m different disks, over as many domains as possible, in random order."""
+        width, domains = self._width, self._domains
+        keyed = sorted(free, key=lambda number: random.expovariate(1.0) / free[number])
+        if width < len(keyed):
+            if self._last:
+                keyed.sort(key=self._last.__contains__)
+            # Deal in rounds: the r-th best disk of every domain comes before any (r+1)-th best.
+            dealt: dict[int | str, int] = {}
+            ranked = []
+            for place, number in enumerate(keyed):
+                domain = domains[number]
+                turn = dealt.get(domain, 0)
+                dealt[domain] = turn + 1
+                if isinstance(domain, int) or turn < self._per_owner:
+                    ranked.append((turn, place, number))
+            ranked.sort()
+            keyed = self._within_zones(ranked) if self._zones else [each[2] for each in ranked[:width]]
+        # Shuffled: which disk holds data and which parity must not follow from its free space.
+        random.shuffle(keyed)
+        return tuple(keyed)
+
+    def _within_zones(self, ranked: Iterable[tuple[int, int, int]]) -> list[int]:
+        """The first disks, without those of a zone that has its share. Hosted disks are in no zone."""
+        chosen: list[int] = []
+        in_zone: dict[int, int] = {}
+        for _, _, number in ranked:
+            zone = self._zones[number]
+            in_zone[zone] = count = in_zone.get(zone, 0) + 1
+            if count <= self._zone_limit or not zone:
+                chosen.append(number)
+                if len(chosen) == self._width:
+                    break
+        return chosen

@@ -5,16 +5,17 @@ damaged, and *widened* when it was written narrower than the policy while disks 
 are done by reading any k chunks. If only lost disks are the reason, their chunks alone are written to other
 disks; otherwise k+m new chunks under a new stripe id.
 A rebuilt stripe gets the width of the policy that it was written for, and is narrower where domains.py says
-so. No stripe is widened at the cost of surviving a server.
+so. No stripe is widened at the cost of surviving a zone or a server, or of leaving its class.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 
 from wormfs.core.model.records import Stripe
 from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.hosts import widest_k
+from wormfs.core.placement.survival import Tolerance
 from wormfs.core.types import Policy
 
 
@@ -48,17 +49,29 @@ class Situation:
     ] = ()  # hosted disks that take new chunks, of each owner; not in `usable_count`
     server_counts: Sequence[int] = ()  # disks with space on each trusted server that stays; may be 0
     suspect_count: int = 0  # those of `usable_count` that placement avoids, such as slow ones
+    has_zones: bool = False  # the disks that stay are in several zones
+    domains: Mapping[int, FailureDomains] = field(default_factory=dict)
+    """By policy, the sound disks that it writes to, if zones or its class make a difference."""
 
     def must_survive_server(self, stripe: Stripe) -> bool:
         """Whether the stripe can survive a server, at least when all servers are back and have space."""
         return stripe.m > 0 and len(self.server_counts) > 1
 
+    def must_survive(self, stripe: Stripe) -> Tolerance:
+        """The first losses that the stripe can survive, at least when all servers are back and have space."""
+        return Tolerance(int(stripe.m > 0 and self.has_zones), int(self.must_survive_server(stripe)))
+
     def full_k(self, stripe: Stripe) -> int:
         """A stripe with fewer data chunks than this is narrower than it has to be."""
         k, owners = target_policy(stripe, self.policies).k, self.owner_counts if stripe.seal else ()
-        if self.must_survive_server(stripe):
-            return FailureDomains(list(filter(None, self.server_counts)), owners).surviving_k(k, stripe.m)
-        return widest_k(k, stripe.m, self.usable_count - self.suspect_count, owners)
+        known = self.domains.get(stripe.policy)
+        if self.policies[stripe.policy].disk_class:
+            owners = ()
+        if not self.must_survive_server(stripe):
+            count = self.usable_count - self.suspect_count if known is None else sum(known.servers)
+            return widest_k(k, stripe.m, count, owners)
+        domains = (known or FailureDomains(list(filter(None, self.server_counts))))._replace(owners=owners)
+        return domains.zone_k(k, stripe.m) if self.has_zones else domains.surviving_k(k, stripe.m)
 
 
 def target_policy(stripe: Stripe, policies: Mapping[int, Policy]) -> Policy:
@@ -68,7 +81,7 @@ def target_policy(stripe: Stripe, policies: Mapping[int, Policy]) -> Policy:
     """
     policy = policies[stripe.policy]
     k = policy.k if stripe.m == policy.m else stripe.k
-    return Policy(k, stripe.m, stripe.chunk_length_bytes, policy.codec)
+    return Policy(k, stripe.m, stripe.chunk_length_bytes, policy.codec, policy.disk_class)
 
 
 def readable_chunks(stripe: Stripe, offline: Collection[int], damaged: Collection[int]) -> list[int]:

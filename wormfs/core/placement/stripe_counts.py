@@ -9,10 +9,12 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from wormfs.core.model.records import Stripe
-from wormfs.core.placement.survival import servers_outlived
+from wormfs.core.placement.survival import Tolerance, servers_outlived, zones_outlived
 from wormfs.core.types import Policy
 
 ALL = 0
+_ZONES_SHIFT = 8
+"""The table of counts is a released format without a column for zones, so they share that of `servers`."""
 
 
 def narrow_list(k: int) -> int:
@@ -53,6 +55,12 @@ class StripeGroup(NamedTuple):
     is_sealed: bool
     servers: int  # how many servers may fail
     crowd: int  # in the list of a disk: the chunks on its server, if they are more than m; else 0
+    zones: int = 0  # how many zones may fail; 0 while zones do not count
+
+    @property
+    def tolerance(self) -> Tolerance:
+        """What these stripes survive."""
+        return Tolerance(self.zones, self.servers)
 
 
 class StripeCounts:
@@ -60,7 +68,7 @@ class StripeCounts:
 
     def __init__(self) -> None:
         self.sums: defaultdict[tuple[int, ...], list[int]] = defaultdict(lambda: [0, 0])
-        """By the fields of a StripeGroup: its stripes, and the bytes of one chunk of each."""
+        """By StripeGroup, as the table has it: its stripes, and the bytes of one chunk of each."""
 
     def add(
         self,
@@ -69,15 +77,20 @@ class StripeCounts:
         policies: Mapping[int, Policy],
         sign: int = 1,
         count: int = 1,
+        *,
+        zone_of: Mapping[int, int] | None = None,
     ) -> list[int]:
         """Count a stripe, or with `sign` -1 take it back. Returns its lists, without ALL.
 
         `count`: the layout stands for so many stripes, and has the sum of their lengths.
+        `node_of` and `zone_of`: Topology.disk_servers and Topology.disk_zones.
         """
         number, k, m, is_sealed, length_bytes, disks = layout
         nodes = [server_of(disk, node_of) for disk in disks]
         on_each = {node: nodes.count(node) for node in nodes}
         servers = servers_outlived(on_each.values(), m)
+        if zone_of:
+            servers |= zones_outlived(disks, nodes, m, zone_of) << _ZONES_SHIFT
         crowds = {disk: on_each[node] for disk, node in zip(disks, nodes, strict=True)}
         policy = policies.get(number)
         if policy is not None and k < policy.k and m == policy.m:  # see core.placement.repair.target_policy
@@ -90,7 +103,11 @@ class StripeCounts:
 
     def groups(self) -> dict[StripeGroup, int]:
         """The number of stripes in each group."""
-        return {StripeGroup._make(key): count for key, (count, _) in self.sums.items()}
+        return {_group(key): count for key, (count, _) in self.sums.items()}
+
+    def chunk_bytes(self) -> dict[StripeGroup, int]:
+        """For each group, the bytes of one chunk of each of its stripes."""
+        return {_group(key): length_bytes for key, (_, length_bytes) in self.sums.items()}
 
     def stripes(self) -> Counter[int]:
         """The number of stripes in each list."""
@@ -105,3 +122,8 @@ class StripeCounts:
         for key, sums in self.sums.items():
             found[key[0]] += sums[column]
         return found
+
+
+def _group(key: Sequence[int]) -> StripeGroup:
+    zones, servers = divmod(key[5], 1 << _ZONES_SHIFT)
+    return StripeGroup._make((*key[:5], servers, key[6], zones))

@@ -7,7 +7,7 @@
 - A hosted node has an *owner*, and no zone: all disks of an owner fail together.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 
@@ -135,6 +135,15 @@ class Topology:
         """A node as it registered."""
         return self._nodes.get(number) or KnownNode(number)
 
+    def counts_like(self, other: "Topology", disks: Collection[int]) -> bool:
+        """Whether both divide these disks into the same servers and zones, whatever their numbers are."""
+        pairs = [
+            {(self.server_of_disk(disk), other.server_of_disk(disk)) for disk in disks},
+            {(self.zone_of_disk(disk), other.zone_of_disk(disk)) for disk in disks},
+        ]
+        is_alike = all(len(each) == len(dict(each)) == len({new for _, new in each}) for each in pairs)
+        return is_alike and (not disks or bool(self.disk_zones) == bool(other.disk_zones))
+
     def server_of(self, node: int) -> int:
         """The number of a node's server. An unknown node is a server of its own."""
         return self._servers.get(node, node)
@@ -142,6 +151,14 @@ class Topology:
     def zone_of(self, node: int) -> int:
         """The number of a node's zone; 0 while zones do not count, and for a hosted node."""
         return self._zones.get(self.server_of(node), 0)
+
+    def server_of_disk(self, disk: int) -> int:
+        """A forgotten disk is a server of its own."""
+        return self.disk_servers.get(disk, -disk)
+
+    def zone_of_disk(self, disk: int) -> int:
+        """For a disk without a zone, its server."""
+        return self.disk_zones.get(disk) or self.server_of_disk(disk)
 
     def zone_name(self, node: int) -> str:
         """The zone that a node's server names; empty if it names none."""

@@ -206,7 +206,12 @@ class HostWatch:
 
         def tasks_of(page: Page) -> Iterator[Task]:
             leaving = shunned | self._nodes.drained
-            levels = Levels(self._nodes.views(hosted=True), self._repair.used_bytes, drained=leaving)
+            levels = Levels(
+                self._nodes.views(hosted=True),
+                self._repair.used_bytes,
+                drained=leaving,
+                policies=self._machine.cluster.policies,
+            )
             for each in page:
                 if not shunned.isdisjoint(each.stripe.disks) and (moves := plan_moves(each.stripe, levels)):
                     yield partial(self._logged, partial(self._repair.mover.move_or_rewrite, each, moves))

@@ -4,7 +4,7 @@ import sqlite3
 
 from wormfs.core.auth.identities import Kind, owner_of
 from wormfs.core.model.records import DiskRecord, NodeRecord
-from wormfs.core.placement.topology import KnownDisk, KnownNode, Topology
+from wormfs.core.placement.topology import Topology
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.stripe_index import StripeIndex
 
@@ -19,11 +19,10 @@ class SqliteCluster:
         # Heartbeats and workers ask for these often, and must not wait for a commit. None: read them again.
         self._nodes: list[NodeRecord] | None = None
         self._disks: list[DiskRecord] | None = None
-        self._topology: Topology | None = None
 
     def load(self) -> None:
         """Raise the highest numbers in the head to those in the tables."""
-        self._nodes = self._disks = self._topology = None
+        self._nodes = self._disks = None
         for table in ("node", "disk"):
             (last,) = self._execute(f"SELECT coalesce(max(number), 0) FROM {table}s").fetchone()
             self._head.numbers[f"last_{table}"] = max(self._head.numbers[f"last_{table}"], last)
@@ -76,38 +75,30 @@ class SqliteCluster:
         """Make or replace."""
         self._head.raise_to("last_node", node.number)
         values = (node.number, node.name, "\n".join(node.addresses), node.grpc_address, node.machine_id)
-        self._nodes = self._topology = None
+        self._nodes = None
         self._execute("INSERT OR REPLACE INTO nodes VALUES (?, ?, ?, ?, ?)", values)
+        self._index.note_topology()
 
     def delete_node(self, node: int) -> None:
         """Remove a node's row."""
-        self._nodes = self._topology = None
+        self._nodes = None
         self._execute("DELETE FROM nodes WHERE number = ?", (node,))
         self._execute("DELETE FROM node_labels WHERE number = ?", (node,))
+        self._index.note_topology()
 
     def label_node(self, node: int, zone: str, server: str, machine: int) -> None:
         """Set a node's zone and server."""
-        self._topology = None
         self._execute("INSERT OR REPLACE INTO node_labels VALUES (?, ?, ?, ?)", (node, zone, server, machine))
+        self._index.note_topology()
 
     def label_disk(self, disk: int, disk_class: str) -> None:
         """Set a disk's class."""
-        self._topology = None
         self._execute("INSERT OR REPLACE INTO disk_labels VALUES (?, ?)", (disk, disk_class))
+        self._index.note_topology()
 
     def topology(self) -> Topology:
         """The zones and servers of all nodes and disks."""
-        if self._topology is None:
-            labels = {row[0]: row[1:] for row in self._execute("SELECT * FROM node_labels")}
-            classes = dict(self._execute("SELECT * FROM disk_labels"))
-            self._topology = Topology(
-                [
-                    KnownNode(row.number, row.name, owner_of(row.name), *labels.get(row.number, ()))
-                    for row in self.nodes()
-                ],
-                [KnownDisk(row.number, row.node, classes.get(row.number, "")) for row in self.disks()],
-            )
-        return self._topology
+        return self._index.topology
 
     def disks(self) -> list[DiskRecord]:
         """All disks, by number."""
@@ -123,13 +114,13 @@ class SqliteCluster:
     def put_disk(self, disk: DiskRecord) -> None:
         """Make or replace."""
         self._head.raise_to("last_disk", disk.number)
-        self._index.note_disk(disk.number, disk.node)
-        self._disks = self._topology = None
+        self._disks = None
         self._execute("INSERT OR REPLACE INTO disks VALUES (?, ?, ?, ?)", disk)
+        self._index.note_topology()
 
     def delete_disk(self, disk: int) -> None:
         """Remove a disk's row."""
-        self._index.note_disk(disk, None)
-        self._disks = self._topology = None
+        self._disks = None
         self._execute("DELETE FROM disks WHERE number = ?", (disk,))
         self._execute("DELETE FROM disk_labels WHERE number = ?", (disk,))
+        self._index.note_topology()

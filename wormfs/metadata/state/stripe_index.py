@@ -12,14 +12,17 @@ Both are derived from the table `stripes`: no event and no digest knows of them,
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeAlias
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.placement.stripe_counts import ALL, Layout, StripeCounts
+from wormfs.core.placement.topology import Topology
 from wormfs.core.types import Policy
 from wormfs.metadata.cold_pages import misses
 from wormfs.metadata.state.columns import pack_disks, unpack_disks
 from wormfs.metadata.state.head import StateHead
+from wormfs.metadata.state.topology import read_topology
 
 Key: TypeAlias = tuple[int, int]
 SHARED = NUMBER_MAX
@@ -54,7 +57,9 @@ class StripeIndex:
         self._executemany = connection.executemany
         self._head = head
         self._policies = policies
-        self._node_of: dict[int, int] = {}
+        self._read_topology = partial(read_topology, connection)
+        self.topology = Topology()
+        """The counts say how stripes are spread over its servers and zones."""
         self._notes: dict[Key, _Row | None] = {}
         self._place: Key | None = None  # the last key that is indexed; None: the tables are of another state
         self._stored: tuple[int, Key | None] = (0, None)
@@ -62,7 +67,7 @@ class StripeIndex:
     def load(self) -> None:
         """Find out how far the tables can be trusted. Drops all notes; writes nothing."""
         self._notes.clear()
-        self._node_of = dict(self._execute("SELECT number, node FROM disks"))
+        self.topology = self._read_topology()
         applied = self._head.applied
         query = "SELECT inode, stripe_index FROM stripes_indexed WHERE applied = ?"
         self._place = self._execute(query, (applied,)).fetchone()
@@ -159,21 +164,20 @@ class StripeIndex:
             if stripe_id and (SHARED, stripe_id) not in self._notes:
                 self._notes[SHARED, stripe_id] = self._row((SHARED, stripe_id))
 
-    def note_disk(self, disk: int, node: int | None) -> None:
-        """Call before a disk is registered for this node, or with None forgotten."""
-        if self._node_of.get(disk) != node:
-            self._distrust_if_listed(disk)  # the counts say how stripes are spread over servers
-            self._node_of.pop(disk, None)
-            if node is not None:
-                self._node_of[disk] = node
+    def note_topology(self) -> None:
+        """Call after nodes, disks or their labels have changed."""
+        old, new = self.topology, self._read_topology()
+        if (old.disk_servers, old.disk_zones) != (new.disk_servers, new.disk_zones):
+            self.settle()
+            listed = self._execute("SELECT DISTINCT list FROM stripe_counts WHERE list > 0").fetchall()
+            if not old.counts_like(new, [disk for (disk,) in listed]):
+                self.distrust()
+        self.topology = new
 
     def note_policy(self) -> None:
         """Call before a policy's values change: they decide which stripes are narrow."""
-        self._distrust_if_listed(ALL)
-
-    def _distrust_if_listed(self, number: int) -> None:
         self.settle()
-        if self._execute("SELECT 1 FROM stripe_counts WHERE list = ? LIMIT 1", (number,)).fetchone():
+        if self._execute("SELECT 1 FROM stripe_counts WHERE list = ? LIMIT 1", (ALL,)).fetchone():
             self.distrust()
 
     def _row(self, key: Key) -> _Row | None:
@@ -198,7 +202,9 @@ class StripeIndex:
         if row is None:
             return ()
         layout = tuple.__new__(Layout, (*row[:-1], unpack_disks(row[-1])))
-        return counts.add(layout, self._node_of, self._policies, sign)
+        return counts.add(
+            layout, self.topology.disk_servers, self._policies, sign, zone_of=self.topology.disk_zones
+        )
 
     def _write(self, changes: Sequence[_Change]) -> None:
         deltas = StripeCounts()
@@ -244,7 +250,7 @@ class StripeIndex:
             if not self._execute(query, (2 * page_size,)).rowcount:
                 self._execute("DELETE FROM stripe_counts")
                 self._place = _BEGIN
-        elif self._place < _FIRST_SHARED and len(self._node_of) <= SQL_DISKS_MAX:
+        elif self._place < _FIRST_SHARED and len(self.topology.places) <= SQL_DISKS_MAX:
             self._place = self._index_own(self._place, page_size)
         elif self._place != _END:
             page, place = self._page_after(self._place, max(1, page_size // _PYTHON_COST))
@@ -260,9 +266,9 @@ class StripeIndex:
         deltas, span = StripeCounts(), (*after, *last)
         disks: set[int] = set()
         narrow: set[tuple[int, int, int, int]] = set()  # a list, and the policy, k and m of its stripes
-        widest = 1
+        widest, servers, zones = 1, self.topology.disk_servers, self.topology.disk_zones
         for layout, count in self._layouts(f"stripes WHERE {_OWN_BETWEEN}", span).items():
-            lists = deltas.add(layout, self._node_of, self._policies, count=count)
+            lists = deltas.add(layout, servers, self._policies, count=count, zone_of=zones)
             narrow.update((each, *layout[:3]) for each in lists if each < ALL)
             disks.update(layout.disks)
             widest = max(widest, len(layout.disks))
@@ -312,7 +318,7 @@ class StripeIndex:
         if not self.is_complete:
             return
         stored, counted = self.counts().sums, StripeCounts()
-        self._node_of = dict(self._execute("SELECT number, node FROM disks"))
+        self.topology = self._read_topology()
         balances: dict[int, int] = {}  # sums of the keys' hashes, so memory does not grow with the stripes
         for number, inode, index in self._execute("SELECT * FROM stripe_lists"):
             balances[number] = balances.get(number, 0) + hash((inode, index))

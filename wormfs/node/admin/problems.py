@@ -11,6 +11,7 @@ from typing import Literal
 
 from wormfs.core.alert_names import AlertName
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
+from wormfs.core.placement.topology import Topology
 from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.etcd.links import LOSES_LARGE
 from wormfs.metadata.etcd_quota import FULL, REMEDY
@@ -66,7 +67,7 @@ def find_problems(
         ),
         *_etcd_space(replication.etcd_low() if replication else ""),
         *_repair(reply),
-        *_crowded(reply.repair.spread),
+        *_crowded(reply.repair.spread, has_zones=Topology.of(reply.map).has_zones),
         *_open(reply),
         *_oidc(reply),
     ]
@@ -239,9 +240,10 @@ def _copies(reply: pb.StatusReply, disk_count: int) -> Iterator[Problem]:
         yield Problem(grade, text, remedy, "FewMetadataCopies" if grade is Grade.DEGRADED else "")
 
 
-def _crowded(spread: pb.SpreadStatus) -> Iterator[Problem]:
+def _crowded(spread: pb.SpreadStatus, *, has_zones: bool) -> Iterator[Problem]:
+    unit, units = ("zone", "zones or servers") if has_zones else ("server", "servers")
     if spread.crowded_stripes:
-        text = f"{counted(spread.crowded_stripes, 'stripe')} could survive the loss of more servers"
+        text = f"{counted(spread.crowded_stripes, 'stripe')} could survive the loss of more {units}"
         if spread.failure:
             yield Problem(Grade.DEGRADED, f"{text}, but {spread.failure}", "", "RepairStuck", "spread")
         elif spread.waiting_stripes:
@@ -251,7 +253,7 @@ def _crowded(spread: pb.SpreadStatus) -> Iterator[Problem]:
             yield Problem(Grade.DEGRADED, f"{text}: the chunks are being spread")
     if spread.stripes_without_space:
         text = (
-            f"{counted(spread.stripes_without_space, 'stripe')} would not survive the loss of a server, "
+            f"{counted(spread.stripes_without_space, 'stripe')} would not survive the loss of a {unit}, "
             "and the disks are too full for narrower ones"
         )
         yield Problem(Grade.DEGRADED, text, "add disks, or delete files", "RepairStuck", "space")

@@ -10,7 +10,7 @@ from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
 from wormfs.core.placement.danger import Danger, total
 from wormfs.core.placement.domains import FailureDomains
-from wormfs.core.placement.new_stripes import usable_count
+from wormfs.core.placement.new_stripes import of_class, usable_count
 from wormfs.core.placement.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
@@ -29,6 +29,7 @@ from wormfs.node.admin.relayed_clients import relayed_clients
 from wormfs.node.admin.retention_reports import retention_figures
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
+from wormfs.node.admin.topology import members_part, replicas_part, topology_notes
 from wormfs.node.admin.upgrade import waiting_features
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.node.admin.workers import worker_problems
@@ -113,6 +114,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     )
     problems += cluster.hosting.problems()
     problems += _narrowed(cluster)
+    problems += topology_notes(reply.map)
     problems += _without_keys(cluster, reply)
     problems += damaged_metadata(cluster.nodes)
     problems += add_metadata_places(cluster.nodes, reply)
@@ -151,13 +153,16 @@ def _new_stripes(cluster: Cluster, policy: Policy) -> list[Part]:
 
 
 def _narrowed(cluster: Cluster) -> Iterator[Problem]:
-    """Policies that have enough disks, but too few servers for their width."""
+    """Policies that have enough disks, but too few servers or zones for their width."""
     nodes = cluster.nodes
-    domains = FailureDomains.of(disk for disk in nodes.views() if disk.number not in nodes.drained)
-    for k, parity in sorted({(policy.k, policy.m) for policy in _used_policies(cluster)}):
+    disks = [disk for disk in nodes.views() if disk.number not in nodes.drained]
+    for name, policy in sorted({str(policy): policy for policy in _used_policies(cluster)}.items()):
+        k, parity = policy.k, policy.m
+        domains = FailureDomains.of((policy.disk_class and of_class(disks, policy)) or disks)
         if (best_k := domains.best_k(k, parity)) < domains.fitting_k(k, parity):
-            text = f"policy {k}+{parity} is written as {best_k}+{parity} to survive a server"
-            remedy = f"add servers or disks; a stripe uses up to {counted(parity, 'disk')} of each server"
+            unit = "zone" if domains.zone_k(k, parity) else "server"
+            text = f"policy {name} is written as {best_k}+{parity} to survive a {unit}"
+            remedy = f"add {unit}s or disks; a stripe uses up to {counted(parity, 'disk')} of each {unit}"
             yield Problem(Grade.NOTE, f"{text}: files take more space", remedy)
 
 
@@ -178,11 +183,11 @@ def _without_keys(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
 
 
 def _add_policies(cluster: Cluster, reply: pb.StatusReply) -> None:
-    """What is at risk, for each k+m."""
+    """What is at risk, for each k+m and class."""
     policies = cluster.machine.cluster.policies
-    alike: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
+    alike: defaultdict[str, list[int]] = defaultdict(list)
     for number in sorted(cluster.health.by_policy):
-        alike[policies[number].k, policies[number].m].append(number)
+        alike[str(policies[number])].append(number)
     for numbers in alike.values():
         danger = total(cluster.health.by_policy[number] for number in numbers)
         reply.policies.add(
@@ -204,11 +209,11 @@ async def _add_log_members(nodes: LogMembers, reply: pb.StatusReply) -> None:
 
 def _add_survival(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy]) -> None:
     parts = [part for policy in used for part in _new_stripes(cluster, policy)]
-    parts.append(Part(danger.disks, danger.servers, "files would miss too many chunks"))
+    parts.append(Part(danger.disks, danger.servers, "files would miss too many chunks", zones=danger.zones))
     if not cluster.health.is_counted:
-        parts.append(Part(0, 0, "the chunks of files are still being counted, ask again"))
+        parts.append(Part(0, 0, "the chunks of files are still being counted, ask again", zones=0))
     if danger.lost:
-        parts.append(Part(0, 0, "some files cannot be read already"))
+        parts.append(Part(0, 0, "some files cannot be read already", zones=0))
     parts += _metadata_parts(cluster, reply, survival(parts).servers)
     found = survival(parts)
     reply.survival.disks = min(found.disks, SHOWN_MAX)
@@ -217,6 +222,10 @@ def _add_survival(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used:
     reply.survival.writable_servers = min(found.writable_servers, SHOWN_MAX)
     reply.survival.disks_reason = found.disks_reason
     reply.survival.servers_reason = found.servers_reason
+    if cluster.machine.cluster.topology().has_zones:
+        reply.survival.zones = min(found.zones, SHOWN_MAX)
+        reply.survival.writable_zones = min(found.writable_zones, SHOWN_MAX)
+        reply.survival.zones_reason = found.zones_reason
 
 
 def _metadata_parts(cluster: Cluster, reply: pb.StatusReply, others: int) -> list[Part]:
@@ -226,17 +235,11 @@ def _metadata_parts(cluster: Cluster, reply: pb.StatusReply, others: int) -> lis
         rest = f"; any {others} of the others may fail" if others and len(reply.map.nodes) > 1 else ""
         return [
             Part(max(0, copies - 1), ANY, f"{reply.master} has the only copy of the metadata{rest}"),
-            Part(ANY, 0, f"the metadata lies on {reply.master} alone{rest}"),
+            Part(ANY, 0, f"the metadata lies on {reply.master} alone{rest}", zones=0),
         ]
     holding = max(1, min(reply.replicas_holding, sum(replica.online for replica in reply.replicas)))
     why = "no other server has the newest metadata"
     if cluster.replication.settling:
         why = "the other servers have not reported their copies of the metadata yet, ask again"
-    parts = [Part(max(copies, holding) - 1, holding - 1, why)]
-    voters = reply.log_members.members
-    if voters:
-        healthy = sum(not member.problem for member in voters)
-        needed = reply.log_members.needed
-        why = f"{healthy} of {len(voters)} members of etcd are up, and {needed} must be"
-        parts.append(Part(ANY, max(0, healthy - needed), why))
-    return parts
+    parts = [replicas_part(reply, max(copies, holding) - 1, holding, why)]
+    return [*parts, members_part(reply)] if reply.log_members.members else parts

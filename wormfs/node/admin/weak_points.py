@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from wormfs.core.placement.danger import Danger
 from wormfs.core.placement.survival import ANY
+from wormfs.core.placement.topology import Topology
 from wormfs.core.wording import counted
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
@@ -14,11 +15,14 @@ def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iter
     `spare`: a server with more disks than this gets more chunks of a new stripe than the stripe may lose.
     """
     online = [disk for disk in reply.map.disks if disk.state == pb.DISK_STATE_ONLINE]
+    topology = Topology.of(reply.map)
     for node in reply.map.nodes:
+        server = topology.server_of(node.number)
+        disk_count = sum(topology.server_of(disk.node) == server for disk in online)
         disks = [disk for disk in online if disk.node == node.number]
-        stripe_count = danger.needed_servers[node.number]
+        stripe_count = danger.needed_servers[server]
         if node.online and (
-            text := _of_metadata(reply, node) or _of_files(reply, stripe_count, len(disks), spare)
+            text := _of_metadata(reply, node) or _of_files(reply, stripe_count, disk_count, spare)
         ):
             yield pb.WeakPoint(node=node.number, text=text, stripe_count=stripe_count)
         for disk in disks:

@@ -107,7 +107,10 @@ def _add_health(page: MetricsPage, status: StatusReply) -> None:
         page.gauge(
             "cluster_problems", "Problems that `wormfs status` shows.", alerts.count(alert), problem=alert
         )
-    for unit, count in (("disk", status.survival.disks), ("server", status.survival.servers)):
+    spare = {"disk": status.survival.disks, "server": status.survival.servers}
+    if status.survival.zones_reason:
+        spare["zone"] = status.survival.zones
+    for unit, count in spare.items():
         page.gauge(
             "cluster_survivable_failures", "So many may fail, and all files stay readable.", count, unit=unit
         )

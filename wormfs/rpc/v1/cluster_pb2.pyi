@@ -418,20 +418,26 @@ class PolicyStatus(_message.Message):
     def __init__(self, policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., stripe_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ...) -> None: ...
 
 class Survival(_message.Message):
-    __slots__ = ("disks", "servers", "writable_disks", "writable_servers", "disks_reason", "servers_reason")
+    __slots__ = ("disks", "servers", "writable_disks", "writable_servers", "disks_reason", "servers_reason", "zones", "writable_zones", "zones_reason")
     DISKS_FIELD_NUMBER: _ClassVar[int]
     SERVERS_FIELD_NUMBER: _ClassVar[int]
     WRITABLE_DISKS_FIELD_NUMBER: _ClassVar[int]
     WRITABLE_SERVERS_FIELD_NUMBER: _ClassVar[int]
     DISKS_REASON_FIELD_NUMBER: _ClassVar[int]
     SERVERS_REASON_FIELD_NUMBER: _ClassVar[int]
+    ZONES_FIELD_NUMBER: _ClassVar[int]
+    WRITABLE_ZONES_FIELD_NUMBER: _ClassVar[int]
+    ZONES_REASON_FIELD_NUMBER: _ClassVar[int]
     disks: int
     servers: int
     writable_disks: int
     writable_servers: int
     disks_reason: str
     servers_reason: str
-    def __init__(self, disks: _Optional[int] = ..., servers: _Optional[int] = ..., writable_disks: _Optional[int] = ..., writable_servers: _Optional[int] = ..., disks_reason: _Optional[str] = ..., servers_reason: _Optional[str] = ...) -> None: ...
+    zones: int
+    writable_zones: int
+    zones_reason: str
+    def __init__(self, disks: _Optional[int] = ..., servers: _Optional[int] = ..., writable_disks: _Optional[int] = ..., writable_servers: _Optional[int] = ..., disks_reason: _Optional[str] = ..., servers_reason: _Optional[str] = ..., zones: _Optional[int] = ..., writable_zones: _Optional[int] = ..., zones_reason: _Optional[str] = ...) -> None: ...
 
 class WeakPoint(_message.Message):
     __slots__ = ("node", "disk", "text", "stripe_count")
@@ -662,16 +668,20 @@ class ListPoliciesReply(_message.Message):
     def __init__(self, policies: _Optional[_Iterable[_Union[DirectoryPolicy, _Mapping]]] = ...) -> None: ...
 
 class DirectoryPolicy(_message.Message):
-    __slots__ = ("path", "policy", "disks", "servers")
+    __slots__ = ("path", "policy", "disks", "servers", "zones", "spills")
     PATH_FIELD_NUMBER: _ClassVar[int]
     POLICY_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
     SERVERS_FIELD_NUMBER: _ClassVar[int]
+    ZONES_FIELD_NUMBER: _ClassVar[int]
+    SPILLS_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     policy: _types_pb2.Policy
     disks: int
     servers: int
-    def __init__(self, path: _Optional[bytes] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., disks: _Optional[int] = ..., servers: _Optional[int] = ...) -> None: ...
+    zones: int
+    spills: bool
+    def __init__(self, path: _Optional[bytes] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., disks: _Optional[int] = ..., servers: _Optional[int] = ..., zones: _Optional[int] = ..., spills: _Optional[bool] = ...) -> None: ...
 
 class LocateRequest(_message.Message):
     __slots__ = ("path", "after_index", "limit")

@@ -1,0 +1,58 @@
+"""Six servers in three zones lose a whole zone."""
+
+import json
+import os
+from random import Random
+
+import pytest
+import yaml
+
+from tests.harness import Cluster, wait_until
+
+pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300), pytest.mark.unsampled]
+
+
+def survived_zones(cluster: Cluster) -> int:
+    return json.loads(cluster.wormfs("status", "--json"))["survival"]["zones"]
+
+
+def test_the_loss_of_the_masters_zone_costs_only_a_failover(cluster) -> None:
+    six = cluster(nodes=6, disks=2, policy="2+2", engine="etcd", zones=3)
+    point, random = six.mount(), Random(1)
+    files = {f"f{number}": random.randbytes(random.choice([100_000, 3 << 20])) for number in range(30)}
+    for name, content in files.items():
+        (point / name).write_bytes(content)
+    wait_until(lambda: survived_zones(six) == 1, "status says that a zone may fail")
+    assert "the loss of any 1 zone, of any 1 server, or of any 2 disks" in six.wormfs("status")
+    point, master = six.remount(point), six.master()
+    for node in (master, master + 3):
+        six.stop(node, kill=True)
+    assert [name for name, content in files.items() if (point / name).read_bytes() != content] == []
+    with (point / "new").open("wb") as file:
+        file.write(files["f0"] * 3)
+        file.flush()
+        os.fsync(file.fileno())
+    wait_until(lambda: survived_zones(six) == 0, "status says that no second zone may fail")
+    for node in (master, master + 3):
+        six.start(node)
+    wait_until(lambda: survived_zones(six) == 1, "a zone may fail again", 90)
+    assert (six.remount(point) / "new").read_bytes() == files["f0"] * 3
+    six.fsck(after_kills=True)
+
+
+def test_old_files_are_spread_over_zones_that_are_named_later(cluster) -> None:
+    six = cluster(nodes=6, disks=1, policy="2+1", engine="etcd")
+    point, content = six.mount(), Random(2).randbytes(40 << 20)
+    (point / "old").write_bytes(content)
+    six.unmount(point)
+    for node in range(1, 7):
+        file = six.folder / f"node-{node}" / "node.yaml"
+        file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"zone": f"rack-{node % 3}"}))
+        six.stop(node)
+        six.start(node)
+    wait_until(lambda: survived_zones(six) == 1, "all stripes survive a zone", 120)
+    six.fsck()
+    point = six.mount()
+    for node in (2, 5):
+        six.stop(node, kill=True)
+    assert (point / "old").read_bytes() == content

@@ -1,0 +1,54 @@
+"""What `status` says about zones and about servers with several nodes."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+from wormfs.core.placement.survival import ANY, Part, servers_outlived
+from wormfs.core.placement.topology import Topology
+from wormfs.node.admin.problems import Grade, Problem, host_of
+from wormfs.rpc.v1 import cluster_pb2 as pb
+
+
+def replicas_part(reply: pb.StatusReply, disks: int, holding: int, why: str) -> Part:
+    """What the newest metadata survives. `holding` of the replicas that are online have it."""
+    topology, numbers = Topology.of(reply.map), {node.name: node.number for node in reply.map.nodes}
+    online = [numbers.get(each.name, -at) for at, each in enumerate(reply.replicas) if each.online]
+
+    def outlived(domain_of: Callable[[int], int]) -> int:
+        return min(holding - 1, servers_outlived(Counter(map(domain_of, online)).values(), holding - 1))
+
+    return Part(disks, outlived(topology.server_of), why, zones=outlived(topology.zone_of))
+
+
+def members_part(reply: pb.StatusReply) -> Part:
+    """What etcd's majority survives. A member on no node's host counts as a server and zone of its own."""
+    topology, voters, needed = Topology.of(reply.map), reply.log_members.members, reply.log_members.needed
+    hosts = [each.address.rpartition(":")[0] for each in voters if not each.problem]
+    nodes = [[node.number for node in reply.map.nodes if host_of(node) == host] for host in hosts]
+
+    def outlived(domain_of: Callable[[int], int]) -> int:
+        found = [set(map(domain_of, each)) for each in nodes]
+        counts = Counter(each.pop() if len(each) == 1 else -at - 1 for at, each in enumerate(found))
+        return servers_outlived(counts.values(), len(hosts) - needed) if hosts else 0
+
+    why = f"{len(hosts)} of {len(voters)} members of etcd are up, and {needed} must be"
+    return Part(ANY, outlived(topology.server_of), why, zones=outlived(topology.zone_of))
+
+
+def topology_notes(cluster: pb.ClusterMap) -> Iterator[Problem]:
+    """Where the topology may differ from what the admin has meant."""
+    topology = Topology.of(cluster)
+    nodes = [node for node in cluster.nodes if not node.owner]
+    unnamed = [node.name for node in nodes if not topology.zone_name(node.number)]
+    if topology.has_zones and unnamed:
+        text = f"no zone is set for {', '.join(unnamed)}: each such server counts as a zone of its own"
+        yield Problem(Grade.NOTE, text, "set `zone` in its node.yaml, and restart its node")
+    for server in topology.servers():
+        together = [topology.node(number) for number in topology.nodes_on(server)]
+        names = ", ".join(node.name for node in together)
+        if len({node.zone for node in together} - {""}) > 1:
+            text = f"{names} are one server, but name different zones: {topology.zone_name(server)} counts"
+            yield Problem(Grade.NOTE, text, "give them the same `zone`")
+        elif len(together) > 1 and not together[0].server:
+            text = f"{names} run on one machine, and count as one server"
+            yield Problem(Grade.NOTE, text, "to confirm this, give them the same `server` in node.yaml")
