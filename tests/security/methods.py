@@ -46,6 +46,7 @@ FOR_OTHERS = {
     # Users, who have no certificate, may call most of these for their own account.
     "StorageCredits": "GetBalance Give ListBalances ListPayments ListStatements Purchase SetPayer Transfer",
     "Hosts": "ListHosts Pardon",
+    "Loss": "AcceptLoss CountLoss ListLostFiles",
     "Proofs": "Prove",
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
     "SilenceAlert TestAlert GetWorkers",

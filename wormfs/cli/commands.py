@@ -67,6 +67,7 @@ GROUPS = (
             "credits": ("storage_credits", "show what accounts pay and earn; transfer and buy credits"),
             "fsck": ("fsck", "check the metadata against the chunks, both ways"),
             "repair": ("repair", "rebuild what lost disks held"),
+            "loss": ("loss", "name the files that have lost too many chunks, and accept their loss"),
             "rebalance": ("jobs", "spread chunks over all servers and fill disks evenly"),
             "scrub": ("jobs", "find and rebuild damaged chunks before they are needed"),
             "pack": ("dedup", "move small files out of the metadata, into stripes that they share"),

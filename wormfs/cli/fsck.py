@@ -43,7 +43,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _fsck(arguments: argparse.Namespace) -> int:
     problems: list[dict[str, str]] = []
-    done: dict[str, list[str]] = {"collected": [], "adopted": []}
+    done: dict[str, list[str]] = {"collected": [], "adopted": [], "accepted": []}
     checked = 0
     ended = False
     request = cluster_pb2.FsckRequest(

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import trio
 
 from wormfs.cli.habits import add_json, add_yes, report, report_each
+from wormfs.cli.loss import data_loss_text
 from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import OLDER, Subparsers, command, command_with_actions
@@ -115,8 +116,9 @@ def _recover(arguments: argparse.Namespace) -> int:
         f"These etcd members do not answer: {', '.join(loss.members)}.\n"
         "If their servers can be started again, do that instead: then nothing is lost.\n"
         f"Else cluster {loss.cluster_name} can go on from what is here: entry {loss.sequence} or newer.\n"
-        "What was written in the last second before the loss may be missing, and the members above are\n"
-        "taken out for good: their servers may come back only as new, empty ones.",
+        "Changes that this server has not got are lost: those of the last second, if it ran until the loss.\n"
+        "The members above are taken out for good. Keep their servers' data disks.\n"
+        + data_loss_text(loss.data),
         file=asked,
         flush=True,
     )
@@ -128,7 +130,10 @@ def _recover(arguments: argparse.Namespace) -> int:
         raise InvalidError(f"that is not the cluster's name, {loss.cluster_name}: nothing was changed")
     done = trio.run(recover, config)
     if arguments.json:
-        return report(arguments, {"sequence": done.sequence, "lacking": done.lacking})
+        return report(
+            arguments,
+            {"sequence": done.sequence, "lacking": done.lacking, "lost_files": loss.data.file_count},
+        )
     if done.lacking:
         print(f"entries {done.sequence + 1} to {done.lacking} are lost: this server had not got them yet")
     print(

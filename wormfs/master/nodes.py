@@ -396,18 +396,20 @@ class Nodes:
         if self.is_online(disk):
             raise InvalidError(f"disk {disk} is online: only a lost disk can be forgotten")
 
-    def forget_disk(self, disk: int) -> None:
-        """Remove a lost disk from the cluster. The caller made sure that no file needs it.
+    def forget_disk(self, disk: int, *more: int) -> None:
+        """Remove lost disks from the cluster. No file needs them, or an admin has accepted the loss.
 
         Raises as check_lost().
         """
-        self.check_lost(disk)
-        self._machine.cluster.forget_disk(disk)
-        self._disks.pop(disk, None)
+        gone = (disk, *more)
+        for each in gone:
+            self.check_lost(each)
+        self._machine.cluster.forget_disk(*gone)
+        self._disks = {number: life for number, life in self._disks.items() if number not in gone}
         nodes = {info.number for info in self._machine.cluster.nodes()}
         self._nodes = {number: life for number, life in self._nodes.items() if number in nodes}
         self.touch()
-        log.warning("disk %d is forgotten", disk)
+        log.warning("disk %s is forgotten", ", ".join(map(str, gone)))
 
     # Views
 

@@ -24,6 +24,7 @@ from wormfs.core.errors import ChunkError, NotFoundError, ProtocolError, WormErr
 from wormfs.core.layout.owners import chunk_key
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, NUMBER_MAX
 from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.placement.loss import is_lost
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import counted
 from wormfs.master.links import NodeLinks
@@ -226,6 +227,7 @@ class Fsck:
             result.unreadable += len(missing) - count > each.stripe.m
 
         def tasks_of(page: Page) -> Iterator[Task]:
+            registered = self._machine.cluster.topology().places
             for each in page:
                 if each.stripe.stripe_id >= self._first_new_id:
                     continue
@@ -233,7 +235,7 @@ class Fsck:
                 missing = {index for index, _ in set(enumerate(each.stripe.disks)).difference(found)}
                 if places := [(index, disk) for index, disk in found if index in missing]:
                     yield partial(adopt, each, missing, places)
-                else:
+                elif not is_lost(each.stripe, registered):
                     result.unreadable += len(missing) > each.stripe.m
 
         await work_through(StripeWalk(self._machine), tasks_of, at_once=ADOPTED_AT_ONCE)
@@ -242,10 +244,16 @@ class Fsck:
     async def _compare(self, listed: set[int]) -> AsyncIterator[cluster_pb2.FsckReply]:
         """Mark the chunks that stripes need; report those that a second look does not find either."""
         unlisted: dict[int, int] = {}
+        accepted = 0
         async for page in StripeWalk(self._machine):
             missing = []
             gaps: dict[int, _Gaps] = {}
+            registered = self._machine.cluster.topology().places
             for inode, stripe in page:
+                if is_lost(stripe, registered):
+                    self._keep_last_chunks(inode, stripe)
+                    accepted += 1
+                    continue
                 for index, disk in enumerate(stripe.disks):
                     key = chunk_key(inode, stripe, index)
                     if disk not in listed:
@@ -279,6 +287,14 @@ class Fsck:
             yield self._problem(
                 "offline-disk", f"disk {disk} is offline, and not checked: {counted(count, 'chunk')} on it"
             )
+        if accepted:
+            line = f"the loss of {counted(accepted, 'stripe')} was accepted: see `wormfs loss list`"
+            yield self._problem("accepted", line)
+
+    def _keep_last_chunks(self, inode: int, stripe: Stripe) -> None:
+        """Nothing is deleted of a stripe whose loss is accepted: its other disks may turn up."""
+        self._scratch.run("UPDATE found SET wanted = 1 WHERE stripe_id = ?", (stripe.stripe_id,))
+        self._scratch.run("INSERT OR IGNORE INTO needed VALUES (?)", (stripe.file or inode,))
 
     def _is_committed(self, place: _Place) -> bool:
         stripes = self._machine.content.file_stripes(*place.owner, 1)

@@ -14,6 +14,7 @@ from contextlib import nullcontext
 import trio
 
 from wormfs.core.placement.danger import Danger, danger_from_counts, danger_while_online, total
+from wormfs.core.placement.loss import is_lost
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
@@ -113,7 +114,11 @@ async def count_danger(
     now: defaultdict[int, Danger] = defaultdict(Danger)
     async for page in LayoutWalk(machine, lists=missing, is_urgent=is_urgent):
         for layout, count in page.items():
-            if not missing.isdisjoint(layout.disks):
+            if is_lost(layout, registered):
+                before[layout.policy].stripes += count
+                before[layout.policy].at_the_edge += 0 if layout.m else count
+                now[layout.policy].accepted += count
+            elif not missing.isdisjoint(layout.disks):
                 before[layout.policy].add(layout, servers, count)
                 now[layout.policy].add(layout, node_of, count, zone_of=zones)
     for policy, danger in now.items():

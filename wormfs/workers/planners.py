@@ -8,8 +8,11 @@ from typing import NamedTuple, TypeAlias
 from wormfs.core.events import PolicyGiven
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job, JobKind
+from wormfs.core.model.records import Stripe
 from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.placement.crowding import Crowding
+from wormfs.core.placement.loss import is_lost
+from wormfs.core.placement.moving import Move
 from wormfs.core.placement.policies import (
     has_retained_owner,
     may_convert,
@@ -80,6 +83,12 @@ def _moves(
     spread = job.kind == JobKind.REBALANCE
     found = []
     for each in page:
+        if is_lost(each.stripe, levels.node_of):
+            if moves := _last_chunks(each.stripe, levels, job.target):
+                found.append(
+                    Work(len(moves) * each.stripe.chunk_length_bytes, partial(mover.move, each, moves))
+                )
+            continue
         moves = plan_moves(each.stripe, levels, spread=spread, even=spread and even, target=job.target)
         if not moves:
             continue
@@ -90,6 +99,13 @@ def _moves(
             task = partial(mover.move_or_rewrite, each, moves, least=least)
         found.append(Work(len(moves) * each.stripe.chunk_length_bytes, task))
     return found
+
+
+def _last_chunks(stripe: Stripe, levels: Levels, target: int) -> list[Move]:
+    """A drain also moves what is left of a stripe whose loss is accepted: its other disks may turn up."""
+    left = stripe._replace(disks=tuple(disk for disk in stripe.disks if disk in levels.node_of))
+    moves = plan_moves(left, levels, target=target)
+    return [Move(stripe.disks.index(move.old_disk), move.old_disk, move.new_disk) for move in moves]
 
 
 # Conversion to another policy
@@ -114,11 +130,11 @@ def _give_policy(view: StateView, page: NamePage) -> Decision:
 def _conversions(page: Page, *, machine: Machine, nodes: Nodes, mover: Mover) -> list[Work]:
     """Stripes that were written for another policy than their file has now."""
     wanted = machine.read(lambda view: [wanted_policy(view, *each) for each in page])
-    policies = machine.cluster.policies
+    policies, registered = machine.cluster.policies, machine.cluster.topology().places
     crowding = Crowding(nodes.views(hosted=True), policies)
     found = []
     for each, number in zip(page, wanted, strict=True):
-        if must_convert(each.stripe, number, policies):
+        if must_convert(each.stripe, number, policies) and not is_lost(each.stripe, registered):
             policy = policies[number]
             length_bytes = chunk_length_bytes(each.stripe.coded_bytes, policy.k) * (policy.k + policy.m)
             # Else a conversion while the other servers are full or down would put it on a single one.

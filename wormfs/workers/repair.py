@@ -421,7 +421,7 @@ class Repair:
         elif self._failed:
             now.stuck_reason = self._failure
         leaving = survey.gone | self._nodes.drained
-        empty = (disk for disk in leaving if disk not in survey.used_bytes)
+        empty = (disk for disk in leaving if disk not in survey.used_bytes or disk in survey.needless)
         self.empty_disks = tuple(sorted(disk for disk in empty if not self.comparison.may_need(disk)))
 
     async def _pass(self, walk: StripeWalk, need: Need, spare: int) -> None:

@@ -19,6 +19,7 @@ from wormfs.core.layout.owners import chunk_key
 from wormfs.core.model.jobs import Job, JobKind
 from wormfs.core.model.records import FileStripe
 from wormfs.core.pacing import rest_s
+from wormfs.core.placement.loss import is_lost
 from wormfs.core.types import ChunkKey
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
@@ -47,8 +48,8 @@ FOUND_MAX = 100
 _CONTRADICT = (
     "contradict each other, and none could be singled out and replaced: compare the file with its original"
 )
-_SEEN_BEFORE = {"missing-chunk", "damaged-chunk", "offline-disk"}
-"""Problems that fsck reports again: the scrub has them already, and fsck passes new damage to repair."""
+_SEEN_BEFORE = {"missing-chunk", "damaged-chunk", "offline-disk", "accepted"}
+"""Problems that fsck reports again: the scrub has them already, fsck passes new damage to repair."""
 
 
 class _ExpectedChunk(NamedTuple):
@@ -112,6 +113,8 @@ class Scrub:
 
     async def _check(self, page: Page, job: Job, tally: JobTally) -> None:
         """Check a page of stripes, and have repair rebuild what is wrong with them."""
+        registered = self._machine.cluster.topology().places
+        page = [each for each in page if not is_lost(each.stripe, registered)]
         if job.kind == JobKind.PARITY:
             await self._check_parity(page, job, tally)
             return

@@ -7,6 +7,7 @@ index finds them, so a survey costs what they are, and nothing while all is well
 from collections.abc import Callable, Collection
 
 from wormfs.core.model.records import FileStripe, Stripe
+from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.repair import URGENCY, Need, Situation, need_of, spare_chunks
 from wormfs.core.placement.stripe_counts import ALL, StripeCounts
 from wormfs.metadata.machine.machine import Machine
@@ -77,6 +78,8 @@ class Survey:
         self.degrees: set[tuple[Need, int]] = set()
         """The needs that repair can work on, each with how many more chunks such a stripe may lose."""
         self.work_bytes = 0
+        self.needless: set[int] = set()
+        """Once `run` has ended: the gone disks that have only chunks of stripes whose loss is accepted."""
         registered = self.used_bytes.keys() if situation.registered is None else situation.registered
         self._lost_disks = {disk for disk in self.used_bytes if disk in self.gone or disk not in registered}
         self._narrow_lists = set()
@@ -96,6 +99,7 @@ class Survey:
         """Count the stripes. Raises UnavailableError."""
         situation, lists = self._situation, self._lost_disks | self._narrow_lists
         sound = (situation.registered or frozenset()) - situation.offline - situation.gone
+        needless = set(self.gone)
         async for page in _DamagedFirst(self._machine, self._damage, lists, lambda: True):
             # Stripes that differ only in which sound disks they use have the same need.
             needs: dict[tuple[object, ...], Need] = {}
@@ -105,6 +109,8 @@ class Survey:
                 need = None if damaged else needs.get(kind)
                 if need is None:
                     need = need_of(stripe, situation, damaged)
+                    if situation.registered is None or not is_lost(stripe, situation.registered):
+                        needless.difference_update(stripe.disks)
                     if need in URGENCY:
                         self.degrees.add((need, spare_chunks(stripe, situation, damaged)))
                     if not damaged:
@@ -113,3 +119,4 @@ class Survey:
                 if need in URGENCY:
                     self.work_bytes += stripe.length_bytes
             after_page()
+        self.needless = needless

@@ -152,7 +152,7 @@ def opened(reply: pb.StatusReply) -> None:
             lost_stripe,
             "failed",
             "1 stripe of files cannot be read: too many disks are offline",
-            "bring disks back",
+            "bring disks back; if they are lost for good, `wormfs loss list`, then `wormfs loss accept`",
         ),
         (
             one_copy,

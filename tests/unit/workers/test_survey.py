@@ -77,11 +77,16 @@ async def test_the_danger_from_the_counts_is_that_of_all_stripes(tmp_path: Path)
                 del node_of[disk]
             wanted = defaultdict(Danger)
             for stripe in stripes:
-                wanted[stripe.policy].add(stripe, node_of)
+                if turn % 2 and 1 in stripe.disks and not stripe.m:
+                    wanted[stripe.policy].accepted += 1
+                else:
+                    wanted[stripe.policy].add(stripe, node_of)
             found = await count_danger(machine, node_of)
             assert found.keys() == wanted.keys()
             for policy, danger in wanted.items():
-                if danger.lost:  # then the status promises nothing anyway
+                if danger.accepted:  # such a stripe's m still counts
+                    assert (found[policy].disks, found[policy].servers) == (0, 0)
+                if danger.lost or danger.accepted:  # after a loss the status promises nothing anyway
                     danger.disks, danger.servers = found[policy].disks, found[policy].servers
                 assert found[policy] == danger
 
@@ -114,3 +119,24 @@ def test_danger_of_many_stripes_is_the_total_of_each() -> None:
             each.append(Danger())
             each[-1].add(stripe, node_of)
         assert total([together]) == total(each)
+
+
+@pytest.mark.parametrize("is_indexed", [True, False])
+async def test_a_stripe_whose_loss_is_accepted_weakens_no_figure(tmp_path: Path, is_indexed: bool) -> None:
+    """Its last chunks are on one server, and can never be spread. Disks 7 to 9 are removed."""
+    node_of = {1: 1, 2: 1, 3: 1, 4: 2, 5: 3}
+    stripes = [
+        Stripe(0, 1, 0, 4, 2, 64, 9, 9, (1, 2, 3, 7, 8, 9)),
+        Stripe(1, 2, 0, 1, 2, 64, 9, 9, (1, 4, 5)),
+    ]
+    with closing(open_machine(tmp_path)) as machine:
+        machine.keeper.state.begin()
+        for disk, node in node_of.items():
+            machine.keeper.state.cluster.put_disk(DiskRecord(disk, str(disk), node, "/"))
+        put_all(machine, stripes, is_indexed=is_indexed)
+        assert await count_danger(machine, node_of) == {0: Danger(1, disks=2, servers=2, accepted=1)}
+        gone = frozenset({2, 4})
+        now = Situation(machine.cluster.policies, gone, gone, 3, registered=frozenset(node_of))
+        survey = Survey(machine, now, await count_stripes(machine), Damage())
+        await survey.run()
+    assert (survey.needs[Need.CHUNKS], survey.needless) == (0, {2})

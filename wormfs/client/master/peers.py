@@ -279,7 +279,7 @@ class PeerTable:
             return self._peers[self._nodes_by_disk[disk]]
         except KeyError:
             raise NotFoundError(
-                f"disk {disk} is not in the cluster map; its node never registered it"
+                f"disk {disk} is not in the cluster map; it was removed, or is not registered yet"
             ) from None
 
     def owner_of_disk(self, disk: int) -> str:

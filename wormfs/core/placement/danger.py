@@ -26,6 +26,7 @@ class Danger:
     needed_disks: Counter[int] = field(default_factory=Counter)  # stripes that each disk's loss would cost
     needed_servers: Counter[int] = field(default_factory=Counter)  # the same for servers
     zones: int = ANY
+    accepted: int = 0  # lost for good (loss.py); no other count has them
 
     def add(
         self,
@@ -119,6 +120,7 @@ def total(parts: Iterable[Danger]) -> Danger:
         whole.missing_chunks += part.missing_chunks
         whole.at_the_edge += part.at_the_edge
         whole.lost += part.lost
+        whole.accepted += part.accepted
         whole.disks = min(whole.disks, part.disks)
         whole.servers = min(whole.servers, part.servers)
         whole.zones = min(whole.zones, part.zones)

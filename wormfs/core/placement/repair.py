@@ -15,6 +15,7 @@ from enum import IntEnum
 from wormfs.core.model.records import Stripe
 from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.hosts import widest_k
+from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.survival import Tolerance
 from wormfs.core.types import Policy
 
@@ -115,7 +116,8 @@ def need_of(stripe: Stripe, situation: Situation, damaged: Collection[int] = ())
         return Need.WIDEN if may_widen and stripe.k < situation.full_k(stripe) else Need.NOTHING
     there = readable_chunks(stripe, situation.offline | gone, damaged)
     if len(there) < stripe.k:
-        return Need.CHUNKS
+        is_accepted = situation.registered is not None and is_lost(stripe, situation.registered)
+        return Need.NOTHING if is_accepted else Need.CHUNKS
     if widest_k(1, stripe.m, situation.usable_count, situation.owner_counts if stripe.seal else ()) < 1:
         return Need.DISKS
     return Need.REBUILD_NOW if spare_chunks(stripe, situation, damaged) <= 0 else Need.REBUILD

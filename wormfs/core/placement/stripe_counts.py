@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from wormfs.core.model.records import Stripe
+from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.survival import Tolerance, servers_outlived, zones_outlived
 from wormfs.core.types import Policy
 
@@ -92,6 +93,8 @@ class StripeCounts:
         if zone_of:
             servers |= zones_outlived(disks, nodes, m, zone_of) << _ZONES_SHIFT
         crowds = {disk: on_each[node] for disk, node in zip(disks, nodes, strict=True)}
+        if min(nodes, default=0) < 0 and is_lost(layout, node_of):  # accepted: nothing is to be spread
+            servers, crowds = m | (m << _ZONES_SHIFT if zone_of else 0), dict.fromkeys(disks, 0)
         policy = policies.get(number)
         if policy is not None and k < policy.k and m == policy.m:  # see core.placement.repair.target_policy
             crowds[narrow_list(k)] = 0

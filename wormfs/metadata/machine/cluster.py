@@ -183,13 +183,16 @@ class ClusterRegistry:
         """Remove a node that has no disks."""
         self._change(lambda _: decide_forget_disk(0, node))  # no disk has the number 0
 
-    def forget_disk(self, disk: int) -> None:
-        """Remove a disk from the cluster, with its garbage; with its last disk also the node.
+    def forget_disk(self, disk: int, *more: int) -> None:
+        """Remove disks from the cluster in one entry, with their garbage; with its last disk also a node.
 
-        No stripe may have a chunk on the disk. Raises NotFoundError when it is not registered.
+        Raises NotFoundError when one is not registered.
         """
         nodes = {row.number: row.node for row in self._read(lambda state: state.cluster.disks())}
-        if disk not in nodes:
-            raise NotFoundError(f"disk {disk} is not registered")
-        last = list(nodes.values()).count(nodes[disk]) == 1
-        self._change(lambda _: decide_forget_disk(disk, nodes[disk] if last else 0))
+        events: list[ev.Event] = []
+        for each in (disk, *more):
+            if each not in nodes:
+                raise NotFoundError(f"disk {each} is not registered")
+            node = nodes.pop(each)
+            events += decide_forget_disk(each, 0 if node in nodes.values() else node).events
+        self._change(lambda _: Decision(tuple(events)))

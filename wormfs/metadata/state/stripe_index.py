@@ -170,7 +170,9 @@ class StripeIndex:
         if (old.disk_servers, old.disk_zones) != (new.disk_servers, new.disk_zones):
             self.settle()
             listed = self._execute("SELECT DISTINCT list FROM stripe_counts WHERE list > 0").fetchall()
-            if not old.counts_like(new, [disk for (disk,) in listed]):
+            disks = [disk for (disk,) in listed]
+            came_or_went = old.places.keys() ^ new.places.keys()  # that decides which losses are accepted
+            if not came_or_went.isdisjoint(disks) or not old.counts_like(new, disks):
                 self.distrust()
         self.topology = new
 

@@ -103,7 +103,11 @@ def _online(reply: pb.StatusReply) -> list[pb.DiskInfo]:
 def _lost(reply: pb.StatusReply) -> Iterator[Problem]:
     if reply.stripes_lost:
         text = f"{counted(reply.stripes_lost, 'stripe')} of files cannot be read: too many disks are offline"
-        yield Problem(Grade.FAILED, text, "bring disks back", "DataUnreadable")
+        remedy = "bring disks back; if they are lost for good, `wormfs loss list`, then `wormfs loss accept`"
+        yield Problem(Grade.FAILED, text, remedy, "DataUnreadable")
+    if reply.stripes_accepted_lost:
+        text = f"the loss of {counted(reply.stripes_accepted_lost, 'stripe')} was accepted"
+        yield Problem(Grade.NOTE, text, "restore or remove the files that `wormfs loss list` names")
     if not reply.metadata_disks:
         text = f"no disk of {reply.master} takes the metadata"
         yield Problem(

@@ -70,6 +70,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply.missing_chunk_count = danger.missing_chunks
     reply.stripes_one_loss_from_loss = danger.at_the_edge
     reply.stripes_lost = danger.lost
+    reply.stripes_accepted_lost = danger.accepted
     reply.metadata_disks.extend(map(str, machine.keeper.copy_disks()))
     reply.metadata_copies_wanted = machine.keeper.copies_wanted
     reply.repair.CopyFrom(cluster.repair.status())

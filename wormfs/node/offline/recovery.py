@@ -26,6 +26,7 @@ from wormfs.metadata.etcd_seed import seed
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import TrimmedError
+from wormfs.node.offline.data_loss import NO_LOSS, DataLoss, find_data_loss
 from wormfs.node.offline.migration import disks_of, open_stopped
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.rpc.v1.replication_pb2 import LogHead
@@ -42,6 +43,7 @@ class Loss:
     cluster_name: str
     members: tuple[str, ...]
     sequence: int
+    data: DataLoss = NO_LOSS
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,8 @@ async def find_loss(config: NodeConfig) -> Loss:
         try:
             if not replica.cluster_id:
                 raise DataLossError("this server holds no metadata: recover on one that was up last")
-            return Loss(config.cluster.name, tuple(lost), replica.sequence)
+            data = await find_data_loss(replica.keeper, config.name, {disk.uuid for disk in disks})
+            return Loss(config.cluster.name, tuple(lost), replica.sequence, data)
         finally:
             replica.close()
 

@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -140,6 +140,9 @@ FILESYSTEM_LIST_XATTRS = Method("wormfs.v1.FileSystem/ListXattrs", filesystem_pb
 FILESYSTEM_REMOVE_XATTR = Method("wormfs.v1.FileSystem/RemoveXattr", filesystem_pb2.RemoveXattrRequest, types_pb2.Empty)
 FILESYSTEM_STAT_FS = Method("wormfs.v1.FileSystem/StatFs", filesystem_pb2.StatFsRequest, filesystem_pb2.StatFsReply)
 FILESYSTEM_READ_CHANGES = Method("wormfs.v1.FileSystem/ReadChanges", filesystem_pb2.ReadChangesRequest, filesystem_pb2.ReadChangesReply)
+LOSS_COUNT_LOSS = Method("wormfs.v1.Loss/CountLoss", loss_pb2.LossRequest, loss_pb2.LossCounts)
+LOSS_LIST_LOST_FILES = Method("wormfs.v1.Loss/ListLostFiles", loss_pb2.ListLostFilesRequest, loss_pb2.LostFilesReply, server_streaming=True)
+LOSS_ACCEPT_LOSS = Method("wormfs.v1.Loss/AcceptLoss", loss_pb2.LossRequest, loss_pb2.LossCounts)
 METADATA_OPEN_SESSION = Method("wormfs.v1.Metadata/OpenSession", metadata_pb2.OpenSessionRequest, metadata_pb2.OpenSessionReply)
 METADATA_RENEW_SESSION = Method("wormfs.v1.Metadata/RenewSession", metadata_pb2.RenewSessionRequest, metadata_pb2.RenewSessionReply)
 METADATA_CLOSE_SESSION = Method("wormfs.v1.Metadata/CloseSession", metadata_pb2.CloseSessionRequest, types_pb2.Empty)

@@ -26,6 +26,9 @@ ROUTES = {
     ),
     "integrity": (
         Route("POST /repair", m.CLUSTER_REPAIR_NOW, "Rebuild offline disks now"),
+        Route("GET /loss", m.LOSS_COUNT_LOSS, "Count the stripes that need offline disks", slow=True),
+        Route("GET /loss/files", m.LOSS_LIST_LOST_FILES, "List the files that cannot be read whole"),
+        Route("POST /loss/accept", m.LOSS_ACCEPT_LOSS, "Accept a loss", {"disks": [3, 4, 5]}, slow=True),
         Route("GET /upgrade", m.CLUSTER_LIST_FEATURES, "List the features, and who lacks them"),
         Route("POST /upgrade/finalize", m.CLUSTER_FINALIZE_UPGRADE, "Enable all features, for good"),
         Route("GET /workers", m.CLUSTER_LIST_WORKERS, "List the background workers of all nodes"),
