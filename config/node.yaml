@@ -4,6 +4,8 @@
 # (--set policy.k=4); flags win over variables, variables over this file.
 # `wormfs-node --config FILE --check` names every mistake with its line.
 # docs/reference/values.md has the forms of sizes, durations, rates, addresses and lists.
+# `wormfs config set` changes alerts, oidc, and the master's schedules and rates for all nodes at once
+# (docs/operate/config.md). A value in this file wins over that, even a default: copy only the lines that you need.
 
 # The node's name in the cluster, for people. Unique. Default: the host's name.
 name: node-1
@@ -147,6 +149,8 @@ alerts:
     # ca_file: /etc/wormfs/mail-ca.pem   # default: the CAs that the system trusts
     # user: wormfs
     # password_file: /etc/wormfs/mail-password
+    # Or the password itself, as `wormfs config set` takes it.
+    # password: secret
   # URLs that get a POST with JSON. Keep this file for root only if a URL is secret.
   # webhook: [https://chat.example.org/hooks/KEY]
   # A program with its arguments. It gets the same JSON on its standard input.
@@ -186,6 +190,8 @@ oidc:
   # The client that you registered there. A public client has no secret.
   # client_id: wormfs
   # client_secret_file: /etc/wormfs/oidc-secret
+  # Or the secret itself, as `wormfs config set` takes it.
+  # client_secret: secret
   # The CA of the provider's certificate, PEM. Default: the CAs of this machine.
   # ca_file: /etc/wormfs/company-ca.pem
   # REST takes access tokens that were issued for this audience, which may be the client_id. Without it REST takes none.
@@ -315,6 +321,8 @@ drain: 10s
 repair_after: 5m
 # File bytes that repair rebuilds each second, at most; 0: as many as it can.
 repair_rate: 256MiB/s
+# Read on the master. So often a deep scrub starts by itself, and reads every chunk; 0: never.
+scrub_every: 30d
 # Threads that encrypt, decrypt and copy chunks on their way to and from clients; 0: the node's main thread does it.
 # Default: two fewer than the server has cores, and at most 16.
 # link_threads: 6

@@ -37,7 +37,7 @@ groups:
           description: "Bring disks back, or start the repair with `wormfs repair now`."
 
       - alert: WormFSNodeOffline
-        expr: max by (job, name) (wormfs_cluster_node_online) == 0
+        expr: max by (job, name) (wormfs_cluster_node_online) == 0 unless on (job, name) wormfs_cluster_node_maintenance == 1
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -1,13 +1,15 @@
 """Several servers behind one address, and a change of the provider."""
 
+import json
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
 from tests.admin_site import Site, cookie_of, ok, reconfigure, refused
-from tests.harness import wait_until
+from tests.harness import run_well, wait_until
 from tests.monitoring.watched import free_address
 from tests.oidc.company import Company
 
@@ -80,3 +82,28 @@ def test_users_of_an_earlier_provider_expire_and_the_next_one_is_not_asked(clust
         wait_until(lambda: anna.get("/users").status_code == 401, "she is suspended", 90)
         wait_until(lambda: "not confirmed the user" in site.admin.get("/audit").text, "it is audited")
         assert "oidc, suspended" in server.wormfs("user list")
+
+
+def test_the_provider_is_set_changed_and_removed_without_a_restart(cluster, company):
+    server, settings = cluster(nodes=1, disks=3, policy="2+1", admin=True), company.settings()
+    secret = Path(settings.pop("client_secret_file")).read_text().strip()
+    with Site(server) as site, company.having(redirect_uris=[f"{site.url}/oidc/callback"]):
+        reconfigure(server, 1, oidc={"ca_file": settings.pop("ca_file")})
+        site.wait_ready()
+        settings |= {"client_secret": secret, "groups": json.dumps(settings["groups"])}
+        values = [{"name": f"oidc.{key}", "value": value} for key, value in settings.items()]
+        ok(site.admin.patch("/config", json={"set": values}))
+        assert ok(site.unauthenticated.get("/session/oidc")) == {"label": "Example Corp"}
+        company.employ("carla", "staff")
+        carla = site.client()
+        ok(company.log_in(carla, "carla"))
+        ok(carla.get("/users"))
+        run_well("oidc", "check", "--node-config", server.folder / "node-1/node.yaml")
+        assert secret not in site.admin.get("/config").text + site.admin.get("/audit").text + site.log()
+        refused(site.new_user("vera", "viewer").get("/config"), 403)
+        refused(site.new_user("otto", "operator").patch("/config", json={"remove": ["oidc.label"]}), 403)
+
+        server.wormfs("config set", "oidc.groups", "others: {role: viewer}")
+        wait_until(lambda: carla.get("/users").status_code == 401, "she is suspended")
+        server.wormfs("config remove", "oidc")
+        assert ok(site.unauthenticated.get("/session/oidc")) == {"label": ""}

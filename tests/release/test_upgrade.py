@@ -220,10 +220,15 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
         (old / "note").write_bytes(b"before")
         for node in (1, 2):  # first the master is old, then only the other node
             NEW.run("wormfs", "upgrade", "finalize", "--config", cluster.config, codes=(1,))
+            asked = ("--config", cluster.config)
+            assert "no other server" in NEW.run("wormfs", "node", "ok-to-stop", "node-1", *asked, codes=(1,))
+            NEW.run("wormfs", "node", "maintenance", "on", "node-2", "--yes", *asked, codes=(1,))
+            NEW.run("wormfs", "config", "set", "repair_after=1h", *asked, codes=(1,))
             replace(node, NEW)
             NEW.ask(cluster, "node", "ready", "--wait", "60")
         assert "`wormfs upgrade finalize`: packs, feature-table" in NEW.ask(cluster, "status")
         NEW.ask(cluster, "upgrade", "finalize")
+        assert NEW.ask(cluster, "config", "set", "repair_after=1h") == "repair_after is 1h\n"
         with (old / "note").open("ab") as file:
             file.write(b", after")
         cluster.unmount(old)

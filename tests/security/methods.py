@@ -36,6 +36,8 @@ FOR_OTHERS = {
     "Audit": "Check CheckTrail ReadPast ReadTrail Search",
     "Catalog": "PutCatalogChunk TrimCatalog",
     "Clients": "EvictClient ListClients ListFileLocks",
+    "Config": "ChangeConfig GetOidcLabel ListConfig",
+    "Maintenance": "BeginMaintenance CheckStop EndMaintenance",
     "DiskHealth": "ExchangeDiskRecords",
     "Chunks": "CheckChunks DeleteChunks ListChunks",
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "

@@ -17,9 +17,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 
-_NOBODY = (
-    "nobody is told of alerts: set `alerts:` in node.yaml (email, webhook or command), and restart the node"
-)
+_NOBODY = "nobody is told of alerts: set alerts.email.to or alerts.webhook with `wormfs config set`"
 _INDENT = 10
 _RESOLVED_SHOWN = 10
 

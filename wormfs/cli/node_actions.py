@@ -4,6 +4,7 @@ import argparse
 
 from wormfs.cli.connection import target_of
 from wormfs.cli.jobs import add_job_options, run_job
+from wormfs.cli.node_maintenance import add_maintenance_parsers
 from wormfs.cli.node_ready import add_ready_parser
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.status import add_node_list_parser
@@ -16,6 +17,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     add_node_list_parser(actions)
     _add_drain_parser(actions)
     add_ready_parser(actions)
+    add_maintenance_parsers(actions)
 
 
 def _add_drain_parser(actions: Subparsers) -> None:

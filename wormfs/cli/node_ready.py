@@ -2,7 +2,7 @@
 
 import argparse
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import trio
 
@@ -117,11 +117,17 @@ def _ask(target: Target, names: Sequence[str]) -> list[str]:
         time.sleep(_PAUSE_S)
 
 
-def _ready(arguments: argparse.Namespace) -> int:
-    until_s = time.monotonic() + arguments.wait
-    # The target is read again each time: a node that is joining has no identity yet.
-    while (reasons := _ask(target_of(arguments), arguments.nodes)) and time.monotonic() < until_s:
+def wait_ready(target: Callable[[], Target], names: Sequence[str], wait_s: float) -> list[str]:
+    """Wait until the nodes are ready, for `wait_s` at most. Returns why they are not."""
+    until_s = time.monotonic() + wait_s
+    while (reasons := _ask(target(), names)) and time.monotonic() < until_s:
         time.sleep(_PAUSE_S)
+    return reasons
+
+
+def _ready(arguments: argparse.Namespace) -> int:
+    # The target is read again each time: a node that is joining has no identity yet.
+    reasons = wait_ready(lambda: target_of(arguments), arguments.nodes, arguments.wait)
     if arguments.json:
         print_json({"ready": not reasons, "reasons": reasons})
     else:

@@ -10,6 +10,7 @@ from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.secrets import take_secret
 from wormfs.core.errors import ConfigError, InvalidError
+from wormfs.node.config_copy import ConfigCopy
 from wormfs.settings.node import load_node_config
 
 
@@ -45,9 +46,12 @@ def _check(arguments: argparse.Namespace) -> int:
     token = "" if arguments.token is None else take_secret(arguments.token, "access token")
     if arguments.token is not None and not token:
         raise InvalidError("the access token is empty: give one, or leave --token out")
-    config = load_node_config(arguments.node_config).oidc
+    config = ConfigCopy(load_node_config(arguments.node_config)).current.oidc
     if not config.issuer:
-        raise ConfigError(f"{arguments.node_config} has no oidc settings: add issuer, client_id and groups")
+        raise ConfigError(
+            f"{arguments.node_config} has no oidc settings, and its node has none from the cluster: "
+            "set oidc.issuer, oidc.client_id and oidc.groups"
+        )
     from wormfs.security.oidc.check import Result, check_settings  # noqa: PLC0415 - slow to import
 
     found = trio.run(check_settings, config, arguments.url or "", token)

@@ -179,7 +179,8 @@ def node_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
     rows = [
         [
             node.name,
-            "SUSPECTED" if node.suspected else "online" if node.online else "OFFLINE",
+            ("SUSPECTED" if node.suspected else "online" if node.online else "OFFLINE")
+            + (", maintenance" if any(each.node == node.name for each in reply.maintenance) else ""),
             "master" if node.master else copies.get(node.name, ""),
             f"{node.load:.2f}" if node.online and not old else "",
             next((each.rpartition("@")[2] for each in node.addresses if not each.startswith("unix:")), ""),

@@ -24,6 +24,7 @@ AlertName = Literal[
     "MetadataDamaged",
     "NoMaster",
     "NoRedundancy",
+    "NodeInMaintenance",
     "NodeOffline",
     "OidcFailing",
     "OldClients",

@@ -602,6 +602,21 @@ def _object_changed(_state: State, _event: ev.ObjectChanged, _at: At) -> None:
     """Only the history reads it."""
 
 
+@_applies(ev.ConfigSet)
+def _config_set(state: State, event: ev.ConfigSet, _at: At) -> None:
+    state.config.put(event)
+
+
+@_applies(ev.ConfigRemoved)
+def _config_removed(state: State, event: ev.ConfigRemoved, _at: At) -> None:
+    state.config.delete(event.name)
+
+
+@_applies(ev.NodeMaintenanceSet)
+def _node_maintenance_set(state: State, event: ev.NodeMaintenanceSet, _at: At) -> None:
+    state.config.put_maintenance(event)
+
+
 @_applies(ev.WebhookAdvanced)
 def _webhook_advanced(state: State, event: ev.WebhookAdvanced, _at: At) -> None:
     state.webhooks.put(event)

@@ -220,6 +220,34 @@ class ObjectChanged(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class ConfigSet(Independent):
+    """A setting of the whole cluster has a new value: `text`, or for a secret `encrypted`."""
+
+    name: str
+    text: str = ""
+    encrypted: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigRemoved(Independent):
+    """A setting of the whole cluster has its default again."""
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class NodeMaintenanceSet(Independent):
+    """A node is in maintenance, and repair waits for `disks`. Without `until_ns` it has ended."""
+
+    node: int
+    since_ns: int = 0
+    until_ns: int = 0
+    by: str = ""
+    automatic: bool = False  # a script has begun it
+    disks: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class WebhookAdvanced(Independent):
     """A webhook has got the events of all entries up to `sequence`. It had to skip some `losses` times."""
 

@@ -74,6 +74,8 @@ class Feature(StrEnum):
     S3_RIGHTS = "s3-rights", (0, 6), Needs.FINALIZE, "rights to buckets, key policies and imported keys"
     NOTIFICATIONS = "notifications", (0, 6), Needs.FINALIZE, "bucket notifications"
     TOPOLOGY = "topology", (0, 6), Needs.FINALIZE, "zones and disk classes"
+    CLUSTER_CONFIG = "cluster-config", (0, 6), Needs.FINALIZE, "settings of the whole cluster"
+    MAINTENANCE = "maintenance", (0, 6), Needs.FINALIZE, "nodes in maintenance"
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
     RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
     STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"

@@ -6,7 +6,7 @@ from typing import NamedTuple, Protocol
 from wormfs.core.auth.accounts import Account, Login
 from wormfs.core.auth.rights import AccessTable, ApiKey, Rights
 from wormfs.core.auth.tokens import Certificate, EnrollmentView, Token
-from wormfs.core.events import Event, WebhookAdvanced
+from wormfs.core.events import ConfigSet, Event, NodeMaintenanceSet, WebhookAdvanced
 from wormfs.core.features import Feature
 from wormfs.core.model.bookings import Ledger, LedgerView
 from wormfs.core.model.jobs import Job
@@ -646,6 +646,19 @@ class FeatureView(Protocol):
         """Whether the feature is enabled."""
 
 
+class ConfigTable(Protocol):
+    """The settings of the whole cluster, and the nodes in maintenance."""
+
+    def put(self, setting: ConfigSet) -> None:
+        """Make or replace."""
+
+    def delete(self, name: str) -> None:
+        """An unknown name is ignored."""
+
+    def put_maintenance(self, window: NodeMaintenanceSet) -> None:
+        """Replace a node's maintenance. One without `until_ns` removes it."""
+
+
 class WebhookTable(Protocol):
     """How far the webhooks of bucket notifications have got."""
 
@@ -840,6 +853,10 @@ class State(StateView, Protocol):
     @property
     def quotas(self) -> QuotaTable:
         """Limits for directories and users."""
+
+    @property
+    def config(self) -> ConfigTable:
+        """Settings of the cluster, and nodes in maintenance."""
 
     @property
     def webhooks(self) -> WebhookTable:

@@ -98,6 +98,10 @@ class NodeService:
         reply = pb.HeartbeatReply(known=known, access_version=self._machine.cluster.access.version)
         if request.may_be_master:
             reply.cluster_keys.extend(self._share_keys.missing_at(request.node, request.cluster_keys))
+        if request.HasField("config"):  # never in the heartbeat of a hosted node: the copy has secrets
+            copy = self._share_keys.config.copy()
+            if copy.version != request.config.version:
+                reply.config.CopyFrom(copy)
         return reply
 
     async def _fetch_table(

@@ -28,7 +28,7 @@ from wormfs.master.registration_rules import check_registration, kept_elsewhere,
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import policy_message
 from wormfs.rpc.relay_choice import name_relays
-from wormfs.rpc.v1 import cluster_pb2, s3_gateways_pb2
+from wormfs.rpc.v1 import cluster_pb2, config_pb2, s3_gateways_pb2
 from wormfs.system.clocks import wall_time_ns
 
 log = logging.getLogger(__name__)
@@ -137,6 +137,7 @@ class Nodes:
         self.failing_workers: dict[int, tuple[cluster_pb2.FailingWorker, ...]] = {}
         self.s3_gateways: dict[int, s3_gateways_pb2.S3Gateway] = {}
         self.metadata_places: dict[int, cluster_pb2.MetadataPlace] = {}
+        self.config_reports: dict[int, config_pb2.ConfigReport] = {}
         self._spaces: dict[tuple[Policy, bool], tuple[float, int]] = {}  # computed when, and bytes
 
     def adopt(self, seen: cluster_pb2.ClusterMap) -> None:
@@ -301,6 +302,8 @@ class Nodes:
         self.failing_workers[request.node] = tuple(request.failing_workers)
         self.s3_gateways[request.node] = request.s3
         self.metadata_places[request.node] = request.metadata_place
+        if request.HasField("config"):
+            self.config_reports[request.node] = request.config
         missing = {disk.path: disk.problem for disk in request.missing}
         if self._missing.get(request.node, {}) != missing:
             self._missing[request.node] = missing

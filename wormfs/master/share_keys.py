@@ -1,6 +1,6 @@
 """The master's part in encrypted shares: makes keys, and gives them to clients that may use the share.
 
-The same cluster keys protect the secrets of S3 keys.
+The same cluster keys protect the secrets of S3 keys and of the cluster's settings.
 """
 
 import logging
@@ -19,6 +19,7 @@ from wormfs.core.repeats import RepeatFilter
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key, with_inherited
 from wormfs.core.state import Decision
 from wormfs.master.admission import SessionAdmission
+from wormfs.master.config import StoredConfig
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
@@ -49,6 +50,7 @@ class ShareKeyService:
         self._admission = admission
         self._exclusive = exclusive
         self._cluster_keys = cluster_keys
+        self.config = StoredConfig(machine, cluster_keys)
         self._held: dict[int, frozenset[int]] = {}  # by node that may be master: the cluster keys it has
         self._heard = trio.Event()  # a node has reported its keys
         self._unreadable = RepeatFilter()
@@ -121,9 +123,8 @@ class ShareKeyService:
     def _needed_numbers(self) -> set[int]:
         """The cluster keys that encrypt something."""
         credentials = map(credential_of, s3_keys(self._machine.cluster.access))
-        return {wrapped_by(key.wrapped) for key in self._all()} | {
-            wrapped_by(each.wrapped) for each in credentials
-        }
+        wrapped = [*(key.wrapped for key in self._all()), *(each.wrapped for each in credentials)]
+        return {*map(wrapped_by, wrapped), *self.config.key_numbers()}
 
     def _new_key(self, number: int) -> bytes:
         """A random share key with this number, wrapped."""
@@ -155,6 +156,7 @@ class ShareKeyService:
             self._set(key._replace(wrapped=self._cluster_keys.wrap(key.number, secret)))
         for s3_key in s3_keys(self._machine.cluster.access):
             self._rewrap(s3_key)
+        self.config.encrypt_again()
         return newest
 
     # Cluster keys on the other nodes that may be master

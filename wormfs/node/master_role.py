@@ -27,6 +27,7 @@ from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.metadata import replica_digests
 from wormfs.node.admin.operations import Cluster, register_operations
+from wormfs.node.handover import resign_when
 from wormfs.node.monitoring.receivers import post_events
 from wormfs.node.oidc.service import OidcService
 from wormfs.node.parts import NodeParts
@@ -39,6 +40,7 @@ from wormfs.rpc.access_copy import changes_after_restore
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
 from wormfs.system.worker import NodeWorker, Worker, listing_workers
 from wormfs.workers import mover, space_work
@@ -64,6 +66,14 @@ from wormfs.workers.stripe_checks import StripeChecks
 from wormfs.workers.stripe_copier import StripeCopier
 
 SWEEP_S = 0.5
+_PACED_BY = {
+    "compaction": "fold_after_s",
+    "dedup": "dedup_after_s",
+    "inline-packing": "pack_inline_after_s",
+    "packing": "pack_after_s",
+    "repacking": "pack_after_s",
+}
+"""Workers whose pause follows a setting. A change of it wakes them."""
 log = logging.getLogger(__name__)
 
 
@@ -84,9 +94,11 @@ class MasterRole:
         `replication`: for `status`, of an engine with replicas on other nodes. `resign`: as in Cluster.
         """
         self._parts = parts
+        self._config = parts.settings.current
         self._machine = machine
         self._replication = replication
         self._resign = resign
+        self._handing_over = trio.Event()
         self._workers: dict[str, Worker] = {}
         self._registered: list[Disk] = []
         self.nodes = Nodes(
@@ -153,6 +165,8 @@ class MasterRole:
         parts, machine, nodes = self._parts, self._machine, self.nodes
         async with trio.open_nursery() as nursery:
             cluster = self._make_parts(nursery)
+            parts.settings.take(cluster.master.share_keys.config.copy())
+            self._configure(cluster, parts.settings.current)
             webhooks = self._make_webhooks(cluster)
             cluster = replace(cluster, webhooks=webhooks)
             cluster = replace(cluster, hosting=parts.hosting.lead(parts.config, registry, cluster))
@@ -169,7 +183,9 @@ class MasterRole:
             )
             register_operations(registry, cluster)
             LoginService(cluster).register(registry)
-            oidc = OidcService(cluster, parts.config.oidc, ClusterKeys(parts.config.security_folder))
+            oidc = OidcService(
+                cluster, parts.settings.current.oidc, ClusterKeys(parts.config.security_folder)
+            )
             oidc.register(registry)
             nursery.start_soon(witness.run, cluster)
             if cluster.past is not None:
@@ -179,7 +195,11 @@ class MasterRole:
             task_status.started()
             self._start_maintenance(cluster, nursery)
             nursery.start_soon(oidc.run)
+            nursery.start_soon(parts.settings.follow, partial(self._configure, cluster))
+            nursery.start_soon(parts.settings.follow, lambda config: oidc.configure(config.oidc))
             webhooks.start(nursery)
+            if self._resign is not None:
+                nursery.start_soon(resign_when, self._handing_over, catch_up, self._resign)
 
     def _make_parts(self, nursery: trio.Nursery) -> Cluster:
         parts, machine, nodes = self._parts, self._machine, self.nodes
@@ -233,8 +253,25 @@ class MasterRole:
             complete_status=parts.monitoring.complete_status,
             form_ca=partial(form_ca, parts.config, machine.cluster.id),
             resign=self._resign,
+            hand_over=self._handing_over.set,
             workers=self._workers,
         )
+
+    def _configure(self, cluster: Cluster, config: NodeConfig) -> None:
+        """Give the parts the settings that can change while the node runs."""
+        assert cluster.retention is not None
+        assert cluster.disk_watch is not None
+        before, self._config = self._config, config
+        cluster.repair.configure(after_s=config.repair_after_s, rate_bytes=config.repair_rate_bytes)
+        cluster.retention.keep_s = config.backup_keep_s
+        cluster.disk_watch.config = config.disk_health
+        cluster.master.inline.bound_bytes = config.inline_buffer_bytes if self._drain_after_s() else 0
+        for name, field in _PACED_BY.items():
+            if name in self._workers and getattr(config, field) != getattr(before, field):
+                self._workers[name].wake()
+
+    def _drain_after_s(self) -> float:
+        return min(self._config.pack_inline_after_s, self._config.pack_after_s)
 
     def _make_webhooks(self, cluster: Cluster) -> Webhooks:
         config, feed = self._parts.config.s3, None
@@ -262,8 +299,8 @@ class MasterRole:
         nursery.start_soon(cluster.savings.run)
         nursery.start_soon(OldInline(machine, master, partial(replica_digests, cluster)).run)
         nursery.start_soon(Lifecycle(machine, master, parts.config.s3.lifecycle_day_s).run)
-        nursery.start_soon(Compactor(machine, master, parts.seeds).run, parts.config.fold_after_s)
-        nursery.start_soon(Routine(machine, nodes, cluster.jobs).run)
+        nursery.start_soon(Compactor(machine, master, parts.seeds).run, lambda: self._config.fold_after_s)
+        nursery.start_soon(Routine(machine, nodes, cluster.jobs, lambda: self._config.scrub_every_s).run)
         copies = cluster.repair.mover.copies
         collector = Collector(
             machine,
@@ -276,7 +313,7 @@ class MasterRole:
             catalog=cluster.catalog,
         )
         nursery.start_soon(collector.run)
-        nursery.start_soon(self._watch_disks)
+        nursery.start_soon(self._watch_disks, master)
         nursery.start_soon(self._sweep)
         purpose = "records enrolled machines, and retires an old CA"
         trust = Worker("trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))
@@ -296,20 +333,17 @@ class MasterRole:
     def _start_saving(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         """Start packing and dedup, and let them do their jobs."""
         master, links, jobs = cluster.master, cluster.links, cluster.jobs
-        machine, config, connect = self._machine, self._parts.config, space_work.connector(self._parts.seeds)
+        machine, connect = self._machine, space_work.connector(self._parts.seeds)
         packing = Packer(machine, self.nodes, master, connect)
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
-        nursery.start_soon(packing.run, config.pack_after_s)
+        nursery.start_soon(packing.run, lambda: self._config.pack_after_s)
         repacker = Repacker(machine, self.nodes, master, connect)
-        nursery.start_soon(repacker.run, config.pack_after_s)
-        drain_after_s = min(config.pack_inline_after_s, config.pack_after_s)
-        master.inline.bound_bytes = config.inline_buffer_bytes if drain_after_s else 0
-        if drain_after_s:
-            nursery.start_soon(InlineDrain(machine, self.nodes, master, connect).run, drain_after_s)
-        nursery.start_soon(dedup.run, config.dedup_after_s)
+        nursery.start_soon(repacker.run, lambda: self._config.pack_after_s)
+        nursery.start_soon(InlineDrain(machine, self.nodes, master, connect).run, self._drain_after_s)
+        nursery.start_soon(dedup.run, lambda: self._config.dedup_after_s)
 
-    async def _watch_disks(self) -> None:
+    async def _watch_disks(self, master: MasterService) -> None:
         """Send the master's own heartbeat; report failed and usable disks to the metadata's keeper."""
         parts = self._parts
         told: dict[Disk, bool] = {}  # whether the disk was online at the last report
@@ -324,6 +358,8 @@ class MasterRole:
                 s3=parts.s3.report(),
                 place=parts.fast_disks.report(),
             )
+            parts.settings.take(master.share_keys.config.copy())
+            request.config.CopyFrom(parts.settings.report)
             known = self.nodes.heartbeat(request)
             if not known or must_register(parts.disks, self._registered):
                 await self.register_self()

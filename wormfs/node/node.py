@@ -241,6 +241,7 @@ class _Node:
             finds_master=True,
             access=parts.access,
             s3=parts.s3.report,
+            settings=parts.settings,
         )
         registration.register(parts.registry)
         parts.found_damaged = registration.note_damaged

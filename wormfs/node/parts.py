@@ -22,6 +22,7 @@ from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.own_disks import OwnDisksService
 from wormfs.node.chunks.service import ChunkService
+from wormfs.node.config_copy import ConfigCopy
 from wormfs.node.gateways import Gateways
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.monitoring.service import MonitoringService
@@ -73,6 +74,10 @@ class NodeParts:
         self.store: ChunkStore | None = None
         self.drain = Drain()
         self.registry = Registry(trail)
+        self.settings = ConfigCopy(
+            config, next((disk.cluster_id for disk in self.disks if disk.cluster_id), "")
+        )
+        self.settings.register(self.registry)
         self.admission = Admission()
         self.access = AccessCopy(self.admission)
         self.people = People(self.registry, self.access)
@@ -90,7 +95,9 @@ class NodeParts:
         OwnDisksService(disks, self.registry).register()
         self.own_files = OwnFiles(config, self.disks)
         self.own_files.register(self.registry)
-        self.monitoring = MonitoringService(config, self.registry, self.access, chunks.counts, self.disks)
+        self.monitoring = MonitoringService(
+            self.settings.current, self.registry, self.access, chunks.counts, self.disks
+        )
         self.s3 = s3 or S3Figures(config)
         self.s3.register(self.registry)
         if config.s3.listen:
@@ -110,6 +117,10 @@ class NodeParts:
 
     def _note_damaged(self, disk: int, key: ChunkKey) -> None:
         self.found_damaged(disk, key)
+
+    def _configure(self, config: NodeConfig) -> None:
+        self.monitoring.configure(config)
+        self.fast_disks.repair_after_s = config.repair_after_s
 
     def new_cluster_id(self) -> str:
         """The id for a cluster that has no metadata yet: its CA chose one."""
@@ -140,6 +151,8 @@ class NodeParts:
         if self.log_members is not None:
             nursery.start_soon(self.log_members.run)
         await self.monitoring.start(nursery)
+        nursery.start_soon(self.settings.keep_saved)
+        nursery.start_soon(self.settings.follow, self._configure)
         self.disk_records.start(nursery)
         nursery.start_soon(self.own_files.run)
         streams = partial(serve_streams, admission=self.admission, threads=self.config.link_threads)

@@ -30,6 +30,7 @@ from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
 from wormfs.metrics.workers import failing_workers
 from wormfs.node.admin.forwarding import forwarded
 from wormfs.node.admin.operations import is_operation, permission_of
+from wormfs.node.config_copy import ConfigCopy
 from wormfs.node.master_contact import MasterContact
 from wormfs.node.space import shortages
 from wormfs.node.trust.file_records import hand_over
@@ -159,11 +160,13 @@ class NodeRegistration:
         access: AccessCopy | None = None,
         s3: Callable[[], S3Gateway | None] = lambda: None,
         place: Callable[[], pb.MetadataPlace | None] = lambda: None,
+        settings: ConfigCopy | None = None,
     ) -> None:
         """`addresses`: of the master; with `finds_master` of any nodes, because the master may change.
 
         `missing`: see heartbeat_message(). `cluster_keys`: only of a node that may be master, which gets from
         the master what it lacks. `access`: the node's copy of the access table; it follows the master's.
+        So does `settings`.
         """
         self._cluster_keys = cluster_keys
         self._access = access or AccessCopy()
@@ -172,6 +175,7 @@ class NodeRegistration:
         self._own = own
         self._s3 = s3
         self._place = place
+        self._settings = settings
         self._disks = disks
         self._missing = missing
         self.cluster_id = next((disk.cluster_id for disk in disks if disk.cluster_id), "")
@@ -333,6 +337,8 @@ class NodeRegistration:
         )
         damaged = list(islice(self._damaged, DAMAGED_AT_ONCE))
         request.damaged.extend(damaged_message(disk, key) for disk, key in damaged)
+        if self._settings is not None:
+            request.config.CopyFrom(self._settings.report)
         if self._cluster_keys is not None:
             request.may_be_master = True
             with suppress(ConfigError):  # an unreadable file: `wormfs status` shows the missing keys
@@ -343,6 +349,8 @@ class NodeRegistration:
         if self._cluster_keys is not None and reply.message.cluster_keys:
             with suppress(ConfigError, InvalidError):
                 self._cluster_keys.add(reply.message.cluster_keys)
+        if self._settings is not None and reply.message.HasField("config"):
+            self._settings.take(reply.message.config)
         if reply.message.access_version != self._access.table.version:
             await self._fetch_access()
             del request.damaged[:]

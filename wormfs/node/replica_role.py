@@ -42,6 +42,7 @@ from wormfs.metadata.log.evacuation import evacuate
 from wormfs.metadata.log.replica_table import ReplicaTable
 from wormfs.metadata.log.stand_in import standing_in
 from wormfs.metadata.replica import Replica, TrimmedError, read_floor
+from wormfs.node.handover import leaves_to_others
 from wormfs.node.master_role import MasterRole
 from wormfs.node.not_master import naming, say_goodbye, serve_as_not_master
 from wormfs.node.parts import NodeParts
@@ -256,6 +257,7 @@ class ReplicaRole:
                 access=parts.access,
                 s3=parts.s3.report,
                 place=parts.fast_disks.report,
+                settings=parts.settings,
             )
             if self._seen is not None:  # the map names the new master even before this node has joined it
                 registration.map = naming(self._seen, leader.name)
@@ -360,6 +362,8 @@ class ReplicaRole:
             await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
         if self._health.is_cut_off:
             await trio.sleep(_HEAD_START_S)
+        if await leaves_to_others(replica.keeper, parts.info.number, self._client, self._keys):
+            return
         await self._name_replica()
         candidate = replication_pb2.LeaderRecord(
             name=parts.config.name, addresses=parts.info.addresses, machine_id=parts.info.machine_id

@@ -116,7 +116,13 @@ class StandingRole:
         node = cluster_pb2.NodeInfo(addresses=leader.addresses, machine_id=leader.machine_id)
         addresses = usable_addresses(node)
         registration = NodeRegistration(
-            addresses, parts.info, parts.disks, missing=parts.missing, access=parts.access, s3=parts.s3.report
+            addresses,
+            parts.info,
+            parts.disks,
+            missing=parts.missing,
+            access=parts.access,
+            s3=parts.s3.report,
+            settings=parts.settings,
         )
         parts.found_damaged = registration.note_damaged
         serve_as_not_master(parts, f"{leader.name} is", registration)

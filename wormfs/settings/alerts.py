@@ -12,6 +12,7 @@ from wormfs.core.values.addresses import complete_address
 from wormfs.settings.kinds import (
     FULL_TEXT,
     PATH,
+    SECRET,
     address,
     choice,
     duration,
@@ -20,7 +21,7 @@ from wormfs.settings.kinds import (
     list_of,
     optional,
 )
-from wormfs.settings.loader import section, setting
+from wormfs.settings.loader import read_secret, section, setting
 
 _DAY_S = 86400.0
 _MAILBOX = re.compile(r"[^\s@<>,;]+@[^\s@<>,;]+")
@@ -29,6 +30,7 @@ _ALERT = replace(
     expected="names of alerts, such as SpaceLow",
 )
 _BETWEEN_URLS = re.compile(r",\s+")  # a URL may hold a comma, but no space
+_URLS = replace(list_of(FULL_TEXT, _BETWEEN_URLS.split), is_secret=True)
 
 
 def _muted(value: object) -> str:
@@ -50,6 +52,7 @@ class EmailConfig:
     ca_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009 - it makes a field
     user: str = setting(optional(FULL_TEXT), default="")
     password_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
+    password: str = setting(SECRET, default="")
 
     def __post_init__(self) -> None:
         for name in ("ca_file", "password_file"):
@@ -61,10 +64,17 @@ class EmailConfig:
             raise ConfigError("server is host:port")
         port = 465 if self.security == "tls" else 587 if self.user else 25
         object.__setattr__(self, "server", complete_address(self.server, port))
-        if bool(self.user) != (self.password_file is not None):
-            raise ConfigError("user and password_file belong together: give both or none")
+        if self.password and self.password_file:
+            raise ConfigError("give password or password_file, not both")
+        if bool(self.user) != bool(self.password or self.password_file):
+            raise ConfigError("user and password (or password_file) belong together: give both or none")
         if self.user and self.security == "plain" and not is_loopback(self.server):
             raise ConfigError("`security: plain` would show the password to the network: use starttls or tls")
+
+    def read_password(self) -> str:
+        """The password, from the setting or from its file. Raises ConfigError."""
+        file = self.password_file
+        return read_secret(file, "alerts.email.password_file") if file else self.password
 
     @property
     def chosen_security(self) -> str:
@@ -79,7 +89,7 @@ class AlertsConfig:
     """`alerts:`."""
 
     email: EmailConfig = section(EmailConfig)  # noqa: RUF009 - it makes a field
-    webhook: tuple[str, ...] = setting(list_of(FULL_TEXT, _BETWEEN_URLS.split), default=())
+    webhook: tuple[str, ...] = setting(_URLS, default=())
     command: str = setting(optional(FULL_TEXT), default="")
     mute: tuple[str, ...] = setting(list_of(replace(_ALERT, parse=_muted)), default=())
     interval_s: float = setting(duration(0.1, 600), default=5.0)

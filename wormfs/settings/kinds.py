@@ -131,6 +131,7 @@ def _network(value: object) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
 PROXY = ValueKind("an IP address or a network, such as 10.0.0.5 or 10.1.0.0/16", _network)
 TEXT = ValueKind("text", _text)
 FULL_TEXT = ValueKind("text that is not empty", _full_text)
+SECRET = ValueKind("text", _text, is_secret=True)
 BOOLEAN = ValueKind("true or false", _boolean)
 PATH = ValueKind("a path", _path)
 ADDRESS = address(NODE_PORT)

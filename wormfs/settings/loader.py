@@ -26,6 +26,7 @@ _REQUIRED = "wormfs.required"
 _SECTION = "wormfs.section"
 _SHORT = "wormfs.short"
 _KEYS = "wormfs.keys"
+_ORIGINS = "wormfs.origins"
 _NO_BREAK_SPACE = re.compile(r"^[ -]*(?:\w+: *)?\xa0", re.MULTILINE)
 _YAML_1_1_NUMBER = re.compile(r"[-+]?(0[0-9_]+|.*:.*)")
 """PyYAML would read 010 as 8, and 1:30 as 90. The kinds get such numbers as they were typed."""
@@ -47,12 +48,18 @@ def setting(
     `keys`: for a setting that was renamed, its current key and then the old ones, which stay valid.
     """
     metadata = {_KIND: kind, _REQUIRED: required or default is MISSING, _KEYS: keys}
-    return field(default=() if kind.many and default is MISSING else default, metadata=metadata)
+    default = () if kind.many and default is MISSING else default
+    return field(default=default, repr=not kind.is_secret, metadata=metadata)
 
 
 def section(schema: type[Any], short: Short | None = None) -> Any:
     """A field that is a nested mapping, itself a schema whose fields all have defaults."""
     return field(default_factory=schema, metadata={_SECTION: schema, _SHORT: short})
+
+
+def origins() -> Any:
+    """A field that is no setting. It gets the dotted name of each given setting, and where it was given."""
+    return field(default=(), compare=False, repr=False, metadata={_ORIGINS: True})
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +170,72 @@ def key_of(name: str) -> str:
     return name.removesuffix("_bytes").removesuffix("_s")
 
 
+def setting_names(schema: type[Any]) -> list[str]:
+    """The dotted names of all settings."""
+    return [_dotted(path) for path, _ in _leaves(schema, ())]
+
+
+def current_name(schema: type[Any], name: str) -> str:
+    """The dotted name of a setting that may have been renamed."""
+    path = tuple(name.split("."))
+    return _dotted(_old_paths(schema).get(path, path))
+
+
+def kind_of(schema: type[Any], name: str) -> ValueKind:
+    """The kind of the setting with this dotted name."""
+    key, _, rest = name.partition(".")
+    metadata = _field(schema, key).metadata
+    kind: ValueKind = kind_of(metadata[_SECTION], rest) if rest else metadata[_KIND]
+    return kind
+
+
+def field_of(config: object, name: str) -> tuple[str, Any]:
+    """The field's name and the value of the setting with this dotted name."""
+    key, _, rest = name.partition(".")
+    item = _field(type(config), key)
+    value = getattr(config, item.name)
+    return field_of(value, rest) if rest else (item.name, value)
+
+
+def parsed(schema: type[Any], name: str, value: object) -> Any:
+    """The value of one setting, read as that of a flag. Raises ConfigError."""
+    kind = kind_of(schema, name)
+    try:
+        return kind.parse(_as_list(kind, value))
+    except (ValueError, TypeError) as error:
+        raise ConfigError(f"{name}: {kind.complaint(value, error)}") from None
+
+
+def overlaid(
+    config: Schema, values: Mapping[str, object], path: tuple[str, ...] = ()
+) -> tuple[Schema, list[str]]:
+    """A copy with some results of `parsed`, by dotted name, and the problems.
+
+    A section that would break a rule over several settings stays as it was, and is a problem.
+    """
+    changes, problems = {}, []
+    for item in _fields(type(config)):
+        here = (*path, _keys_of(item)[0])
+        if _dotted(here) in values:
+            changes[item.name] = values[_dotted(here)]
+        elif any(name.startswith(f"{_dotted(here)}.") for name in values):
+            changes[item.name], found = overlaid(getattr(config, item.name), values, here)
+            problems += found
+    try:
+        return dataclasses.replace(config, **changes) if changes else config, problems  # type: ignore[type-var]
+    except ConfigError as error:
+        return config, [*problems, f"{_name(path)}{error.message}"]
+
+
+def _fields(schema: type[Any]) -> list[dataclasses.Field[Any]]:
+    """Its settings and sections."""
+    return [item for item in dataclasses.fields(schema) if _ORIGINS not in item.metadata]
+
+
+def _field(schema: type[Any], key: str) -> dataclasses.Field[Any]:
+    return next(item for item in _fields(schema) if _keys_of(item)[0] == key)
+
+
 def _keys_of(item: dataclasses.Field[Any]) -> tuple[str, ...]:
     """The current key of a field, then its old ones."""
     return item.metadata.get(_KEYS) or (key_of(item.name),)
@@ -171,7 +244,7 @@ def _keys_of(item: dataclasses.Field[Any]) -> tuple[str, ...]:
 def _old_paths(schema: type[Any], path: tuple[str, ...] = ()) -> dict[tuple[str, ...], tuple[str, ...]]:
     """The current path of each setting that was renamed, by its old path."""
     found: dict[tuple[str, ...], tuple[str, ...]] = {}
-    for item in dataclasses.fields(schema):
+    for item in _fields(schema):
         key, *old = _keys_of(item)
         found |= {(*path, each): (*path, key) for each in old}
         if _SECTION in item.metadata:
@@ -187,7 +260,7 @@ def _as_list(kind: ValueKind | Short, value: object) -> object:
 
 
 def _leaves(schema: type[Any], path: tuple[str, ...]) -> Iterable[tuple[tuple[str, ...], ValueKind | Short]]:
-    for item in dataclasses.fields(schema):
+    for item in _fields(schema):
         if _SECTION in item.metadata:
             if item.metadata[_SHORT]:
                 yield (*path, _keys_of(item)[0]), item.metadata[_SHORT]
@@ -224,7 +297,7 @@ def _compose(file: Path, sources: _Sources) -> yaml.Node | None:
 def _walk(node: yaml.Node, schema: type[Any], path: tuple[str, ...], sources: _Sources) -> None:
     file = sources.file
     where = f"{file}:{node.start_mark.line + 1}"
-    fields = {_keys_of(item)[0]: item for item in dataclasses.fields(schema)}
+    fields = {_keys_of(item)[0]: item for item in _fields(schema)}
     if not isinstance(node, yaml.MappingNode):
         if isinstance(node, yaml.ScalarNode) and node.tag.endswith(":null"):
             return
@@ -315,7 +388,7 @@ def _read_environment(
 def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Schema | None:
     values: dict[str, Any] = {}
     sound = True
-    for item in dataclasses.fields(schema):  # type: ignore[arg-type]
+    for item in _fields(schema):
         here = (*path, _keys_of(item)[0])
         if _SECTION in item.metadata:
             values[item.name] = _build(item.metadata[_SECTION], here, sources)
@@ -339,10 +412,16 @@ def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Sc
                 sound = False
     if not sound:
         return None
+    for item in dataclasses.fields(schema):  # type: ignore[arg-type]
+        if _ORIGINS in item.metadata:
+            found = sources.found.items()
+            values[item.name] = tuple(
+                (_dotted(key), each.where) for key, each in found if each.value is not None
+            )
     try:
         return schema(**values)
     except ConfigError as error:  # a rule over several settings, raised by __post_init__
-        keys = [(*path, _keys_of(item)[0]) for item in dataclasses.fields(schema) if item.name in values]  # type: ignore[arg-type]
+        keys = [(*path, _keys_of(item)[0]) for item in _fields(schema) if item.name in values]
         places = [sources.found[key].where for key in keys if key in sources.found]
         where = places[0] if places and path not in sources.lines else sources.place(path)
         named = sources.found.get((*path, re.split("[: ]", error.message)[0]))

@@ -52,7 +52,7 @@ from wormfs.settings.kinds import (
     rate,
     size,
 )
-from wormfs.settings.loader import Override, Short, load, read_secret, section, setting
+from wormfs.settings.loader import Override, Short, load, origins, read_secret, section, setting
 from wormfs.settings.metrics import MetricsConfig
 from wormfs.settings.oidc import OidcConfig
 from wormfs.settings.s3 import S3Config
@@ -331,6 +331,7 @@ class NodeConfig:
     silent_after_s: float = setting(duration(1, 600), default=3.0)
     drain_s: float = setting(duration(0, 600), default=10.0)
     repair_after_s: float = setting(duration(1, 30 * 86400), default=300.0)
+    scrub_every_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
     fold_after_s: float = setting(
         duration(1, 30 * 86400), default=600.0, keys=("compact_after", "fold_after")
     )
@@ -345,6 +346,7 @@ class NodeConfig:
     zone: str = setting(optional(LABEL), default="")
     server: str = setting(optional(LABEL), default="")
     disk_classes: tuple[tuple[Path, str], ...] = setting(FOLDER_CLASSES, default=())
+    origins: tuple[tuple[str, str], ...] = origins()
 
     def __post_init__(self) -> None:
         if not self.name:

@@ -9,7 +9,17 @@ import yaml
 from wormfs.core.auth.oidc import GroupRule
 from wormfs.core.auth.rights import Role
 from wormfs.core.errors import ConfigError
-from wormfs.settings.kinds import BOOLEAN, FULL_TEXT, PATH, ValueKind, choice, duration, list_of, optional
+from wormfs.settings.kinds import (
+    BOOLEAN,
+    FULL_TEXT,
+    PATH,
+    SECRET,
+    ValueKind,
+    choice,
+    duration,
+    list_of,
+    optional,
+)
 from wormfs.settings.loader import read_secret, setting
 
 GROUPS_MAX = 1000
@@ -61,7 +71,7 @@ def _rule(group: object, given: object) -> GroupRule:
 def _rules(value: object) -> tuple[GroupRule, ...]:
     try:
         groups = yaml.safe_load(value) if isinstance(value, str) else value  # text: of a variable or flag
-    except yaml.YAMLError:
+    except (yaml.YAMLError, RecursionError):
         groups = None
     if not isinstance(groups, dict) or len(groups) > GROUPS_MAX:
         raise ValueError
@@ -95,10 +105,13 @@ class OidcConfig:
     groups_claim: tuple[str, ...] = setting(list_of(FULL_TEXT, lambda text: [text]), default=("groups",))
     recheck_s: float = setting(duration(1, 86400), default=300.0)
     suspend_after_s: float = setting(duration(2, 366 * 86400), default=86400.0)
+    client_secret: str = setting(SECRET, default="")
 
     def __post_init__(self) -> None:
         for name in ("client_secret_file", "ca_file"):
             object.__setattr__(self, name, getattr(self, name) or None)
+        if self.client_secret and self.client_secret_file:
+            raise ConfigError("give client_secret or client_secret_file, not both")
         missing = [name for name in ("issuer", "client_id", "groups") if not getattr(self, name)]
         if len(missing) == 3:
             return
@@ -112,6 +125,16 @@ class OidcConfig:
             raise ConfigError("groups_claim must name a claim")
         if self.suspend_after_s < 2 * self.recheck_s:
             raise ConfigError("suspend_after must be at least twice as long as recheck")
+
+    @property
+    def has_secret(self) -> bool:
+        """False for a public client."""
+        return bool(self.client_secret or self.client_secret_file)
+
+    def read_client_secret(self) -> str:
+        """The secret, from the setting or from its file. Raises ConfigError."""
+        file = self.client_secret_file
+        return read_secret(file, "oidc.client_secret_file") if file else self.client_secret
 
     def check_files(self) -> None:
         """Raise ConfigError if a file cannot be read. Otherwise that shows only once the node is master."""

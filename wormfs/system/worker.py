@@ -36,6 +36,8 @@ FORGET_ITEM_S = 600.0
 FAILED_ITEMS_MAX = 1000
 
 ErrorTypes: TypeAlias = tuple[type[Exception], ...]
+Seconds: TypeAlias = float | Callable[[], float]
+"""A time, or a function for one that may change."""
 T = TypeVar("T")
 _listed: ContextVar[tuple[dict[str, "Worker"], ...]] = ContextVar("workers", default=())
 _current: ContextVar["Worker | None"] = ContextVar("worker", default=None)
@@ -163,12 +165,12 @@ class Worker:
     async def run(
         self,
         work: Callable[[], object],
-        every_s: float | Callable[[], float] = inf,
+        every_s: Seconds = inf,
         retry_s: float = 0.0,
         share: float = 1.0,
         *,
         at_once: bool = False,
-        rest_s: float | Callable[[], float] = 0.0,
+        rest_s: Seconds = 0.0,
         backoff_max_s: float = BACKOFF_MAX_S,
     ) -> None:
         """Pause for `every_s` or until `wake`, and do a round; until cancelled, stopped or no longer master.
@@ -180,15 +182,15 @@ class Worker:
         self._unlist()
         self._listing = next(iter(listings()), self._listing)
         self._listing[self.name] = self
-        least_s, most_s = 0.0, 0.0 if at_once else _seconds(every_s)
+        least_s, most_s = 0.0, 0.0 if at_once else seconds_of(every_s)
         try:
             while await self._pause(least_s, most_s):
                 before_s = self.busy_s
                 with self.round():
                     if isawaitable(working := work()):
                         await working
-                least_s = max(_seconds(rest_s), (self.busy_s - before_s) * (1 / share - 1))
-                most_s = _seconds(every_s)
+                least_s = max(seconds_of(rest_s), (self.busy_s - before_s) * (1 / share - 1))
+                most_s = seconds_of(every_s)
                 if self._failure.times:
                     least_s = max(least_s, retry_s)
                     if self._failure.is_bug or (most_s in (0, inf) and not least_s):
@@ -329,5 +331,6 @@ def due(items: Iterable[T], key: Callable[[T], Hashable] = lambda each: each) ->
     return (each for each in items if is_due(key(each)))
 
 
-def _seconds(given: float | Callable[[], float]) -> float:
+def seconds_of(given: Seconds) -> float:
+    """The time as it is now."""
     return given() if callable(given) else given

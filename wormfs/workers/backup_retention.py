@@ -80,7 +80,7 @@ class BackupRetention:
         self._machine = machine
         self._nodes = nodes
         self._records = records
-        self._keep_ns = round(keep_s * 1e9)
+        self.keep_s = keep_s
         self._repair = repair
         self._generation = machine.epoch // EPOCH_STEP
         self._older = _OlderGarbage()
@@ -145,8 +145,8 @@ class BackupRetention:
     def kept_until_ns(self) -> int:
         """Until when the chunks of the newest backup are kept; 0 if they are not."""
         record = self._records.backup
-        until_ns = record.taken_ns + self._keep_ns
-        is_kept = self._keep_ns and self._is_tracked(record) and self._machine.now_ns() < until_ns
+        until_ns = record.taken_ns + round(self.keep_s * 1e9)
+        is_kept = self.keep_s and self._is_tracked(record) and self._machine.now_ns() < until_ns
         return until_ns if is_kept else 0
 
     # For the collector
@@ -167,7 +167,7 @@ class BackupRetention:
 
     def _kept_through(self, disk: int) -> int:
         """The highest stripe id whose garbage stays on this disk."""
-        is_writing = self._keep_ns and trio.current_time() < self._writing_until_s
+        is_writing = self.keep_s and trio.current_time() < self._writing_until_s
         if not (is_writing or self.kept_until_ns) or why_no_space(self._machine, self._nodes, disk):
             return 0
         return NUMBER_MAX if is_writing else self._records.backup.next_stripe_id - 1

@@ -25,7 +25,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker, item
+from wormfs.system.worker import Seconds, Worker, item
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +82,7 @@ class Compactor:
         self._seen: set[_Page] = set()
         self._settled: dict[int, int] = {}  # `change`, by inode
 
-    async def run(self, after_s: float) -> None:
+    async def run(self, after_s: Seconds) -> None:
         """Compact files that have not changed for `after_s`, until cancelled or no longer master."""
         await Worker("compaction", "merges the overlays of cold files into their stripes", log).run(
             self.look, after_s

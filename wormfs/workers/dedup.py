@@ -43,7 +43,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker, item
+from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.compaction import compact_stripes, would_decrypt
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
@@ -149,10 +149,10 @@ class Dedup:
             for do in ((count, count_tail), (self._dedup, self._dedup_tail)):
                 await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, *do)
 
-    async def run(self, after_s: float) -> None:
+    async def run(self, after_s: Seconds) -> None:
         """Look at files with `dedup: on` that have not changed for `after_s`, until no longer master."""
         worker = Worker("dedup", "stores equal stripes once", log)
-        await worker.run(partial(self.look, after_s), after_s, share=0.5)
+        await worker.run(lambda: self.look(seconds_of(after_s)), after_s, share=0.5)
 
     async def look(self, after_s: float) -> None:
         """One pass of `run`."""

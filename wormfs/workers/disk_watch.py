@@ -56,7 +56,7 @@ class DiskWatch:
         self._links = links
         self._repair = repair
         self._jobs = jobs
-        self._config = config
+        self.config = config
         self._histories: dict[int, pb.DiskHistory] = {}
         self._verdicts: dict[int, DiskVerdict] = {}
         self._left_in: dict[int, str] = {}
@@ -66,14 +66,14 @@ class DiskWatch:
 
     def start(self, nursery: trio.Nursery) -> None:
         """Watch in the background, if that is turned on."""
-        if self._config.every_s:
+        if self.config.every_s:
             worker = Worker("disk-health", "judges disks, and drains those that fail", log)
-            nursery.start_soon(worker.run, self.look, self._config.every_s)
+            nursery.start_soon(worker.run, self.look, self.config.every_s)
 
     def verdicts(self) -> list[pb.DiskVerdict]:
         """For GetStatus; by disk. Known faults of an offline disk still count, but it is never `good`."""
         taken_out = {job.disks[0] for job in self._own_drains() if job.holds}
-        watched = {node.number for node in self._nodes.trusted()} if self._config.every_s else set()
+        watched = {node.number for node in self._nodes.trusted()} if self.config.every_s else set()
         disks = (disk.number for disk in self._nodes.map().disks if disk.node in watched)
         offline = {disk for disk in disks if not self._nodes.is_online(disk)}
         found = []
@@ -148,7 +148,7 @@ class DiskWatch:
         known = self._machine.cluster.policies
         policies = [self._machine.cluster.policy, *(known[number] for number in self._repair.used_policies)]
         hindrances = {
-            "`disk_health.take_out` is false": not self._config.take_out,
+            "`disk_health.take_out` is false": not self.config.take_out,
             "an administrator has cancelled its drain": self._machine.now_ns() < kept_ns + KEPT_DAYS * DAY_NS,
             "it is offline, so repair rebuilds its chunks": not self._nodes.is_online(disk),
             "a node runs a release without drains": self._nodes.blocking(Feature.JOBS),

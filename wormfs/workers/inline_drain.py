@@ -33,7 +33,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.content import written_stripe
 from wormfs.metadata.state.convert import extent_messages
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.system.worker import Worker, item
+from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.inline_plan import Part, Way, page_around, plan_file, plan_kept
 from wormfs.workers.packing import may_pack, pack_kind, pack_whole_files
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, Shift, shift
@@ -86,15 +86,18 @@ class InlineDrain:
         self._later: set[int] = set()
         self._found: list[int] = []  # by the scan, or due again; they wait for space in the buffer
 
-    async def run(self, after_s: float) -> None:
+    async def run(self, after_s: Seconds) -> None:
         """Work until cancelled or no longer master. Without pressure, inline data stays for `after_s`."""
         self._buffer.on_pressure = self._worker.wake
-        look_s = min(after_s, LOOK_S)
         watcher = Worker("inline-watch", "keeps count of the inline data", log, level=logging.DEBUG)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(partial(watcher.run, at_once=True), self.watch, WATCH_S)
-                await self._worker.run(partial(self.look, after_s), look_s, RETRY_S)
+                await self._worker.run(
+                    lambda: self.look(seconds_of(after_s)),
+                    lambda: min(seconds_of(after_s) or LOOK_S, LOOK_S),
+                    RETRY_S,
+                )
                 nursery.cancel_scope.cancel()
         finally:
             self._unwatch()
@@ -102,7 +105,7 @@ class InlineDrain:
     def watch(self) -> None:
         """Have the state report changes. What another state had, or what could not leave, needs a scan."""
         keeper = self._machine.keeper
-        if not may_pack(self._machine, self._master):
+        if not self._buffer.bound_bytes or not may_pack(self._machine, self._master):
             self._unwatch()
         elif self._watched != (keeper.state, self._relocates):
             self._watched, self._scan_s = (keeper.state, self._relocates), -inf
@@ -127,7 +130,7 @@ class InlineDrain:
         buffer.note_drain(works=not self._worker.failures_in_a_row)
         try:
             async with shift(self._machine, self._connect) as work:
-                while await self._round(after_s, work):
+                while buffer.bound_bytes and await self._round(after_s, work):
                     await trio.lowlevel.checkpoint()
         except Exception:
             buffer.note_drain(works=False)

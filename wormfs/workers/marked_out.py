@@ -1,6 +1,10 @@
-"""Decides which disks are marked out: those offline for too long, and those that an admin names sooner."""
+"""Decides which disks are marked out: those offline for too long, and those that an admin names sooner.
 
-from collections.abc import Callable
+The disks of a node in maintenance are not marked out before it ends. That holds only while no disk of another
+node is missing: after such a second fault, they are marked out like any other disk.
+"""
+
+from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
 import trio
@@ -19,10 +23,19 @@ class MarkedOutDisks:
     """The disks that the master gave up. A disk that comes back is not marked out any more."""
 
     def __init__(
-        self, nodes: Nodes, after_s: float, clock_s: Callable[[], float] = trio.current_time
+        self,
+        nodes: Nodes,
+        after_s: float,
+        clock_s: Callable[[], float] = trio.current_time,
+        *,
+        planned: Callable[[], Mapping[int, float]] = dict,
+        empty: Callable[[], Collection[int]] = tuple,
     ) -> None:
+        """`planned`: disks in maintenance, with the seconds left. `empty`: lost disks without chunks."""
+        self._planned = planned
+        self._empty = empty
         self._nodes = nodes
-        self._after_s = after_s
+        self.after_s = after_s
         self._clock_s = clock_s
         self._speculative: dict[int, float] = {}  # marked out by an admin: disk -> when it went offline
 
@@ -31,14 +44,32 @@ class MarkedOutDisks:
         early = (
             self._speculative.items() & self._nodes.offline().items()
         )  # without disks that came back since
-        return frozenset(self._nodes.offline(self._after_s)) | {disk for disk, _ in early}
+        late = self._nodes.offline(self.after_s).keys()
+        return frozenset(late - self.held().keys() if late else ()) | {disk for disk, _ in early}
+
+    def held(self) -> dict[int, float]:
+        """The offline disks for which repair waits because of a maintenance, with the seconds left."""
+        nodes, offline = self._nodes, self._nodes.offline()
+        held = {disk: left_s for disk, left_s in self._planned().items() if left_s > 0 and disk in offline}
+        if not held:
+            return held
+        servers = set(map(nodes.node_of, held))
+        # Hosted disks come and go all the time.
+        faults = (offline.keys() - nodes.hosted.keys()) | nodes.offline(self.after_s).keys()
+        return {} if any(nodes.node_of(disk) not in servers for disk in faults - {*self._empty()}) else held
+
+    def deadlines_s(self) -> list[float]:
+        """The times, also past ones, at which an offline disk may be marked out."""
+        offline, now_s = self._nodes.offline(), self._clock_s()
+        ends_s = [now_s + left_s for disk, left_s in self._planned().items() if disk in offline]
+        return [*(since_s + self.after_s for since_s in offline.values()), *ends_s]
 
     def pending(self) -> list[PendingDisk]:
         """Offline disks that are not marked out yet."""
         now_s = self._clock_s()
-        gone = self.disks()
+        gone, held = self.disks(), self.held()
         return [
-            PendingDisk(disk, max(0.0, since_s + self._after_s - now_s))
+            PendingDisk(disk, max(held.get(disk, 0.0), since_s + self.after_s - now_s))
             for disk, since_s in sorted(self._nodes.offline().items())
             if disk not in gone
         ]

@@ -40,7 +40,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker, item
+from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.compaction import compact_stripes, would_decrypt
 from wormfs.workers.space_work import Connect, FilesBelow, Shift, shift
 from wormfs.workers.tally import JobTally
@@ -283,14 +283,18 @@ class Packer:
             await work.rest()
         await packing.finish()
 
-    async def run(self, after_s: float) -> None:
+    async def run(self, after_s: Seconds) -> None:
         """Work until cancelled or no longer master. Files are cold after `after_s`; 0: never."""
         foreign = self._master.foreign_packs
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._serve, "file-separation", foreign.files, self._separate_files)
             nursery.start_soon(self._serve, "share-separation", foreign.directories, self._separate_share)
             worker = Worker("packing", "packs cold files, and rewrites packs that are mostly garbage", log)
-            await worker.run(partial(self.look, after_s), min(after_s or LOOK_MAX_S, LOOK_MAX_S), share=0.5)
+            await worker.run(
+                lambda: self.look(seconds_of(after_s)),
+                lambda: min(seconds_of(after_s) or LOOK_MAX_S, LOOK_MAX_S),
+                share=0.5,
+            )
 
     async def look(self, after_s: float) -> None:
         """Pack cold files, and those of worn packs. Does nothing until packs are enabled."""

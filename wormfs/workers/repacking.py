@@ -35,7 +35,7 @@ from wormfs.metadata.operations.saving_space import MERGE_PACKS
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Worker, item
+from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.packing import may_pack
 from wormfs.workers.space_work import Connect, Shift, shift
 
@@ -118,11 +118,11 @@ class Repacker:
         self._scan_after: int | None = None  # a stripe id; None: no scan is under way
         self._scan_s = -inf
 
-    async def run(self, cold_s: float) -> None:
+    async def run(self, cold_s: Seconds) -> None:
         """Work until cancelled or no longer master. Rounds are no rarer than files get cold; 0: never."""
-        every_s = min(cold_s or LOOK_S, LOOK_S)
+        worker = Worker("repacking", "merges packs of which much is garbage", log)
         try:
-            await Worker("repacking", "merges packs of which much is garbage", log).run(self.look, every_s)
+            await worker.run(self.look, lambda: min(seconds_of(cold_s) or LOOK_S, LOOK_S))
         finally:
             if self._watched is not None and self._watched.stripe_notes.on_released == self._note:
                 self._watched.stripe_notes.on_released = None

@@ -1,6 +1,7 @@
 """Repair: rebuilds lost and damaged chunks, and widens narrow stripes, by itself.
 
-A disk that is offline for `after_s` is marked out: its chunks count as lost. Work goes in rounds: a survey
+A disk that is offline for `after_s` is marked out (marked_out.py): its chunks count as lost.
+Work goes in rounds: a survey
 (survey.py) counts what there is to do, and one pass for each degree of urgency (the stripes with the fewest
 chunks left first) works at it, `AT_ONCE` tasks side by side. Passes do not wait for a long survey: they begin
 with what it has found, and give way if it finds something more urgent. Memory holds only the counts and the
@@ -24,6 +25,7 @@ import trio
 from wormfs.core.batches import BatchLimit, batches
 from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.features import Feature
+from wormfs.core.maintenance import left_s
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.pacing import REPAIR_SHARE, rest_s
 from wormfs.core.placement.domains import FailureDomains
@@ -98,9 +100,11 @@ class Repair:
         self._master = master
         self.mover = Mover(machine, nodes, master, links, random)
         self._rebuilder = Rebuilder(machine, nodes, links, self.mover)
-        self._after_s = after_s
-        self._marked_out = MarkedOutDisks(nodes, after_s)
+        self._marked_out = MarkedOutDisks(
+            nodes, after_s, planned=self._planned, empty=lambda: self.empty_disks
+        )
         self._rate_bytes = rate_bytes
+        self._rate_changed = trio.Event()
         self._worker = Worker(
             "repair",
             "rebuilds lost and damaged chunks",
@@ -149,15 +153,25 @@ class Repair:
         )
         nodes.listen(self._note_change, by_host=self._note_hosted_change)
 
+    def configure(self, *, after_s: float, rate_bytes: int) -> None:
+        """Use other settings from now on."""
+        if rate_bytes != self._rate_bytes:
+            self._rate_bytes, self._next_start_s = rate_bytes, 0.0
+            self._rate_changed.set()
+            self._rate_changed = trio.Event()
+        if after_s != self._marked_out.after_s:
+            self._marked_out.after_s = after_s
+            self.wake()
+
     def _note_change(self) -> None:
         self._changed_s = trio.current_time()
-        self._wake()
+        self.wake()
 
     def _note_hosted_change(self) -> None:
         """A host that flaps delays the widening of stripes half of the time at most."""
         if trio.current_time() >= self._changed_s + 2 * self._settle_s():
             self._changed_s = trio.current_time()
-        self._wake()
+        self.wake()
 
     def note_damaged(self, disk: int, key: ChunkKey, index: int = -1, *, is_forged: bool = False) -> None:
         """A chunk was found missing or damaged; ignored unless a file needs it.
@@ -178,7 +192,7 @@ class Repair:
         self.bad_chunks[disk] += 1
         self.on_damaged(disk, is_forged)
         log.warning("chunk %d of stripe %d on disk %d is to be rebuilt", key.index, key.stripe_id, disk)
-        self._wake()
+        self.wake()
 
     def status(self) -> cluster_pb2.RepairStatus:
         """For GetStatus."""
@@ -201,12 +215,28 @@ class Repair:
             spread=self.spreader.status(),
         )
 
+    @property
+    def is_held(self) -> bool:
+        """Whether repair waits for offline disks because their nodes are in maintenance."""
+        return bool(self._marked_out.held())
+
+    def _planned(self) -> dict[int, float]:
+        now_ns = self._machine.now_ns()
+        return {
+            disk: left_s(each, now_ns) for each in self._machine.cluster.maintenance for disk in each.disks
+        }
+
+    def damaged_stripes(self) -> list[tuple[Stripe, Collection[int]]]:
+        """The stripes with chunks that wait for their rebuild, each with the indexes of these."""
+        found = self._damage.stripes(self._machine, list(self.damaged))
+        return [(each.stripe, self.damaged[each.stripe.stripe_id]) for each in found]
+
     def start_now(self) -> list[int]:
         """Rebuild the chunks of all offline disks now; returns the disks that were still waited for."""
         disks = self._marked_out.give_up_now()
         if disks:
             log.warning("marked out now, as asked: disk %s", ", ".join(map(str, disks)))
-            self._wake()
+            self.wake()
         return disks
 
     async def mend(self, chunks: Iterable[tuple[int, ChunkKey, int]]) -> None:
@@ -265,12 +295,13 @@ class Repair:
             self._pause_s = min(self._next_look_s(began_s), self._retry_s if left else AGAIN_S)
             self.round_ended()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Look at the stripes again."""
         self._retry_s = RETRY_MIN_S
         self._worker.wake()
 
     def _settle_s(self) -> float:
-        return min(SETTLE_S, self._after_s)
+        return min(SETTLE_S, self._marked_out.after_s)
 
     def _next_look_s(self, began_s: float) -> float:
         """Seconds until time alone makes new work: a disk is marked out, or the disks have settled.
@@ -278,9 +309,7 @@ class Repair:
         Almost 0 if that happened after `began_s`: the round may have looked before.
         """
         now_s = trio.current_time()
-        times = [since_s + self._after_s for since_s in self._nodes.offline().values()] + [
-            self._changed_s + self._settle_s()
-        ]
+        times = [*self._marked_out.deadlines_s(), self._changed_s + self._settle_s()]
         return min((max(0.0, each - now_s) + 0.05 for each in times if each > began_s), default=float("inf"))
 
     def _situation(self) -> Situation:
@@ -559,7 +588,8 @@ class Repair:
         if self._rate_bytes:
             start_s = max(self._next_start_s, trio.current_time())
             self._next_start_s = start_s + length_bytes / self._rate_bytes
-            await trio.sleep_until(start_s)
+            with trio.move_on_at(start_s):
+                await self._rate_changed.wait()
 
 
 def _length_bytes(each: FileStripe) -> int:

@@ -1,4 +1,4 @@
-"""Jobs that start by themselves: new disks are filled, and rot is looked for every month."""
+"""Jobs that start by themselves: new disks are filled, and rot is looked for regularly."""
 
 import logging
 
@@ -8,7 +8,7 @@ from wormfs.core.features import Feature
 from wormfs.core.model.jobs import JobKind
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Seconds, Worker, seconds_of
 from wormfs.workers.jobs import Jobs
 
 log = logging.getLogger(__name__)
@@ -22,7 +22,11 @@ SCRUB_EVERY_S = 30 * 86400.0
 class Routine:
     """Starts rebalances and deep scrubs."""
 
-    def __init__(self, machine: Machine, nodes: Nodes, jobs: Jobs) -> None:
+    def __init__(
+        self, machine: Machine, nodes: Nodes, jobs: Jobs, scrub_every_s: Seconds = SCRUB_EVERY_S
+    ) -> None:
+        """`scrub_every_s` 0: no scrub starts by itself."""
+        self._scrub_every_s = scrub_every_s
         self._machine = machine
         self._nodes = nodes
         self._jobs = jobs
@@ -67,5 +71,5 @@ class Routine:
         times_ns = [job.began_ns for job in scrubs if job.deep] + [root.birth_ns if root else 0]
         now_ns = self._machine.now_ns()
         last_ns = max((each for each in times_ns if each <= now_ns), default=0)  # others: of a wrong clock
-        if now_ns - last_ns > SCRUB_EVERY_S * 1e9:
+        if 0 < seconds_of(self._scrub_every_s) * 1e9 < now_ns - last_ns:
             self._jobs.start(JobKind.SCRUB, deep=True)

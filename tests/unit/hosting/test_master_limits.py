@@ -133,3 +133,9 @@ async def test_no_chunk_is_copied_to_a_host_that_was_slow_just_now(tmp_path: Pat
         moves = [Move(0, 1, HOSTED_DISK)]
         with pytest.raises(PutFailedError, match="disk 5 was too slow just now"):
             await world.copier.copy(inode, world.stripes(inode)[0], moves, 2 * CHUNK_BYTES)
+
+
+def test_a_hosted_node_cannot_ask_for_the_settings_and_their_secrets() -> None:
+    request = cluster_pb2.HeartbeatRequest()
+    request.config.version = "old"
+    assert not believed_heartbeat(HOST, request, {HOSTED_DISK}).HasField("config")

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -16,9 +17,11 @@ MANUAL = Path(__file__).parents[3] / "docs/operate/oidc.md"
 
 
 def example_with(folder, **changes):
-    file = folder / "node.yaml"
-    file.write_text("disks: [/a]\n" + re.findall("```yaml\n(.*?)```", MANUAL.read_text(), re.DOTALL)[0])
-    variables = {f"WORMFS_NODE_OIDC_{name.upper()}": value for name, value in changes.items()}
+    words = shlex.split(re.findall("wormfs config set (.*?)```", MANUAL.read_text(), re.DOTALL)[0])
+    given = dict(word.removeprefix("oidc.").split("=", 1) for word in words if "=" in word)
+    (file := folder / "node.yaml").write_text("disks: [/a]\n")
+    given |= {"client_secret": "", **changes}
+    variables = {f"WORMFS_NODE_OIDC_{name.upper()}": value for name, value in given.items()}
     return load_node_config(file, environment=variables).oidc
 
 

@@ -90,11 +90,10 @@ async def test_a_scrub_that_is_dated_years_ahead_does_not_put_the_next_ones_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(routine, "LOOK_S", 0.01)
-    monkeypatch.setattr(routine, "SCRUB_EVERY_S", 0.0)
     async with one_node(tmp_path) as world:
         ahead = Job(1, JobKind.SCRUB, state=JobState.DONE, deep=True, began_ns=2 * world.machine.now_ns())
         world.machine.change(lambda _: Decision((JobSet(ahead),)))
         jobs = Jobs(world.machine, world.nodes, world.links, world.repair())
         with trio.move_on_after(0.2):
-            await routine.Routine(world.machine, world.nodes, jobs).run()
+            await routine.Routine(world.machine, world.nodes, jobs, 1e-9).run()
         assert [job.kind for job in world.machine.jobs() if job.runs] == [JobKind.SCRUB]

@@ -242,9 +242,8 @@ async def test_a_month_after_the_last_one_a_deep_scrub_starts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(routine, "LOOK_S", 0.02)
-    monkeypatch.setattr(routine, "SCRUB_EVERY_S", 0.5)
     async with one_node(tmp_path) as world, working(world) as jobs:
-        world.nursery.start_soon(routine.Routine(world.machine, world.nodes, jobs).run)
+        world.nursery.start_soon(routine.Routine(world.machine, world.nodes, jobs, 0.5).run)
         await until(world.machine.jobs, "a job has started", timeout_s=60)
         (job,) = world.machine.jobs()
         assert (job.kind, job.deep) == (JobKind.SCRUB, True)

@@ -4,6 +4,8 @@ from pathlib import Path
 
 from tests.unit.node.serving import join, open_machine
 from tests.unit.node.test_members import Clock, beat
+from wormfs.core.events import NodeMaintenanceSet
+from wormfs.core.maintenance import in_maintenance
 from wormfs.master.nodes import Nodes
 from wormfs.workers.marked_out import MarkedOutDisks, PendingDisk
 
@@ -31,3 +33,36 @@ def test_the_wait_for_an_offline_disk_is_counted_down_and_may_be_cut_short(tmp_p
     beat(nodes, 1, 2, online=False)  # the countdown starts again
     assert given_up.pending() == [PendingDisk(2, AFTER_S)]
     machine.close()
+
+
+def test_a_maintenance_holds_back_repair_until_it_expires_or_another_server_has_a_fault(
+    tmp_path: Path,
+) -> None:
+    machine, clock, empty = open_machine(tmp_path), Clock(), []
+    nodes, end_s = Nodes(machine, silent_after_s=1e9, clock_s=clock), clock.now_s + 3600
+    marked = MarkedOutDisks(
+        nodes, AFTER_S, clock, planned=lambda: {1: end_s - clock.now_s}, empty=lambda: empty
+    )
+    join(nodes, "a", ["u1", "u2"])
+    join(nodes, "b", ["u3"])
+    beat(nodes, 1, 1, online=False)
+    beat(nodes, 1, 2, online=False)  # it had failed before the maintenance
+    clock.now_s += 600
+    assert (marked.disks(), marked.pending()) == ({2}, [PendingDisk(1, 3000)])
+    assert end_s in marked.deadlines_s()
+
+    beat(nodes, 2, 3, online=False)
+    assert (marked.disks(), marked.held()) == ({1, 2}, {})
+    clock.now_s += 600
+    empty.append(3)  # its chunks are rebuilt
+    assert marked.disks() == {2, 3}
+
+    clock.now_s = end_s
+    assert marked.disks() == {1, 2, 3}
+    machine.close()
+
+
+def test_a_clock_that_is_set_back_does_not_prolong_a_maintenance() -> None:
+    hour_ns = 3600 * 10**9
+    window = NodeMaintenanceSet(1, since_ns=10 * hour_ns, until_ns=12 * hour_ns)
+    assert [hour for hour in range(20) if in_maintenance([window], hour * hour_ns)] == [9, 10, 11]

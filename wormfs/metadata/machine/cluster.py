@@ -58,6 +58,16 @@ class ClusterRegistry:
         """Who may do what."""
         return self._keeper.identity.access.table
 
+    @property
+    def settings(self) -> Mapping[str, ev.ConfigSet]:
+        """The settings of the whole cluster, by name."""
+        return self._keeper.identity.config.settings
+
+    @property
+    def maintenance(self) -> list[ev.NodeMaintenanceSet]:
+        """The last maintenance of each node that nobody has ended. It may have expired."""
+        return self._keeper.identity.config.maintenance()
+
     def renew_capability_key(self, now_ns: int) -> None:
         """Make the next key of capabilities if it is time (core/auth/capabilities.py)."""
         access = self._keeper.identity.access

@@ -32,6 +32,7 @@ _NEWER = frozenset(
         "features",
         "inherited_keys",
         "webhooks",
+        "maintenance",
         "joins_used",
         "old_inline_left",
         "inline_xattrs_used",
@@ -69,6 +70,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "features": "",  # the enabled ones, sorted, with spaces between them
     "inherited_keys": "",  # words such as `9,4,7`: share 9 also uses the keys of the removed shares 4 and 7
     "webhooks": "",  # JSON: see webhooks.py
+    "maintenance": "",  # JSON: see config.py
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know
     "compressed_from_bytes": 0,  # sums over the table compressed_stripes
     "compressed_to_bytes": 0,

@@ -523,6 +523,15 @@ CREATE TABLE IF NOT EXISTS key_limits (
 ) WITHOUT ROWID;
 """
 
+SCHEMA_CONFIG = """
+-- This runs at each start, and is empty without the feature cluster-config. See settings/cluster.py.
+CREATE TABLE IF NOT EXISTS config (
+    name      TEXT PRIMARY KEY,            -- as in node.yaml, with dots
+    text      TEXT NOT NULL,               -- the value as it was typed; empty for a secret
+    encrypted BLOB NOT NULL                -- the value of a secret, encrypted by a cluster key
+);
+"""
+
 SCHEMA_UNCHECKED = """
 -- This runs at each start, and is empty without the feature long-delegated. See master/unflushed_stripes.py.
 CREATE TABLE IF NOT EXISTS unchecked_stripes (
@@ -672,6 +681,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ),
     ("", "SELECT * FROM share_keys ORDER BY number"),
     ("", "SELECT * FROM quotas ORDER BY subject"),
+    ("", "SELECT * FROM config ORDER BY name"),
     ("", "SELECT * FROM retention_rules ORDER BY 1"),
     ("", "SELECT * FROM retention_locks ORDER BY 1"),
     ("", "SELECT * FROM retention_pins ORDER BY 1, 2"),
@@ -731,5 +741,13 @@ def migrate(connection: sqlite3.Connection) -> None:
         connection.executescript(
             f"BEGIN; {MIGRATIONS[step]} INSERT INTO migrations VALUES ({step + 1}); COMMIT;"
         )
-    scripts = (*NEW_FORMAT, *DERIVED, SCHEMA_RETENTION, SCHEMA_S3_RIGHTS, SCHEMA_TOPOLOGY, SCHEMA_UNCHECKED)
+    scripts = (
+        *NEW_FORMAT,
+        *DERIVED,
+        SCHEMA_RETENTION,
+        SCHEMA_S3_RIGHTS,
+        SCHEMA_TOPOLOGY,
+        SCHEMA_CONFIG,
+        SCHEMA_UNCHECKED,
+    )
     connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

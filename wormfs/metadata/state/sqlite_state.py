@@ -19,6 +19,7 @@ from wormfs.metadata.state.access import SqliteAccess
 from wormfs.metadata.state.accounts import SqliteAccounts
 from wormfs.metadata.state.allocations import SqliteAllocations
 from wormfs.metadata.state.cluster import SqliteCluster
+from wormfs.metadata.state.config import ConfigRows
 from wormfs.metadata.state.content import SqliteContent
 from wormfs.metadata.state.enrollment import SqliteEnrollment
 from wormfs.metadata.state.features import SqliteFeatures
@@ -149,6 +150,7 @@ class SqliteState:
         self.sessions = SqliteSessions(connection, self.head)
         self.jobs = JobRows(connection)
         self.webhooks = WebhookPositions(self.head)
+        self.config = ConfigRows(connection, self.head)
         self.enrollment = SqliteEnrollment(connection)
         self.space_settings = SpaceSettingRows(connection)
         self.shares = SqliteShares(connection, self.head)
@@ -175,6 +177,7 @@ class SqliteState:
         self.names.load()
         self.totals.load()
         self.quotas.load()
+        self.config.load()
         self.retention.load()
         self.ledger.load()
         self.sessions.load()

@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
+import trio
 from google.protobuf.message import Message
 
 from wormfs.audit.records import RecordKind
@@ -102,6 +103,9 @@ class Cluster:
     """Gives an older cluster a CA, and the master's node an identity. Blocks."""
     resign: Callable[[str], None] | None = None
     """Ends the mastership, for the reason given. None: no other node can be master."""
+    hand_over: Callable[[], None] = lambda: None
+    """As `resign`, for a maintenance: the request under way still gets its reply."""
+    maintenance_lock: trio.Lock = field(default_factory=trio.Lock)
     oidc: OidcStatus = field(default_factory=OidcStatus)
     """Kept up to date by node/oidc."""
     webhooks: Webhooks | None = None

@@ -15,10 +15,12 @@ from wormfs.core.placement.survival import ANY, Part, new_stripes, survival
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
+from wormfs.node.admin.config import config_problems
 from wormfs.node.admin.damaged_metadata import damaged_metadata
 from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
+from wormfs.node.admin.maintenance_status import with_maintenance
 from wormfs.node.admin.metadata_places import add_metadata_places
 from wormfs.node.admin.notifications import webhook_problems
 from wormfs.node.admin.old_clients import add_old_clients
@@ -121,10 +123,12 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += add_metadata_places(cluster.nodes, reply)
     problems += gateway_problems(reply.s3_gateways)
     problems += worker_problems(cluster.nodes)
+    problems += config_problems(cluster)
     problems += webhook_problems(reply.webhooks, cluster.machine.now_ns())
     problems += running_out(cluster, reply)
     problems += relayed_clients(cluster, reply.master)
     problems += add_old_clients(cluster, reply)
+    problems = with_maintenance(cluster, reply, problems)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)
     for problem in problems:
         reply.problems.add(

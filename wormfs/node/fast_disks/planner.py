@@ -58,6 +58,7 @@ class FastDisks:
 
     def __init__(self, config: NodeConfig, disks: Sequence[Disk]) -> None:
         self._config = config
+        self.repair_after_s = config.repair_after_s
         self._disks = disks
         self._data_paths = {path.absolute() for path in config.disks}
         self._changed = trio.Event()
@@ -281,7 +282,7 @@ class FastDisks:
             return min(REPLICA_COPIES, len(self._disks))
         if not config.catalog_every_s:  # the data disks would have no metadata at all
             return REPLICA_COPIES
-        if self._many_replicas_s is None or now_s > self._many_replicas_s + config.repair_after_s:
+        if self._many_replicas_s is None or now_s > self._many_replicas_s + self.repair_after_s:
             return REPLICA_COPIES
         are_chosen = bool(config.metadata.fast_folders)
         return min(REPLICA_COPIES, max(1, sum(are_chosen or each in self._data_paths for each in usable)))

@@ -54,10 +54,7 @@ class Alerts:
         self._judge = Judge(config.after_s)
         self._busy: set[str] = set()  # receivers with a message under way, or in the pause after a failure
         self._failures: dict[str, int] = {}  # in a row, by receiver
-
-    async def run(self) -> None:
-        """Do a round in each interval, until cancelled."""
-        worker = NodeWorker(
+        self._worker = NodeWorker(
             "alerts",
             "checks and sends alerts",
             log,
@@ -65,7 +62,20 @@ class Alerts:
             errors=(WormError, sqlite3.Error),
             failing="alerts are not checked",
         )
-        await worker.run(self._take_turn, self._config.interval_s, backoff_max_s=self._config.interval_s)
+
+    async def run(self) -> None:
+        """Do a round in each interval, until cancelled."""
+        await self._worker.run(
+            self._take_turn, lambda: self._config.interval_s, backoff_max_s=self._config.interval_s
+        )
+
+    def configure(self, config: AlertsConfig) -> None:
+        """Use other settings from now on."""
+        before, self._config = self._config, config
+        if config.after_s != before.after_s:
+            self._judge = Judge(config.after_s)
+        if config.interval_s < before.interval_s:
+            self._worker.wake()
 
     async def _take_turn(self) -> None:
         if trio.current_time() - self._shared.senior_heard_s > SILENT_ROUNDS * self._config.interval_s:

@@ -53,7 +53,7 @@ def of_status(status: StatusReply, config: AlertsConfig, now_s: float) -> Iterat
         worst = status.problems[0]  # of a master with an older program, which names no alerts
         severity = CRITICAL if status.health == "failed" else WARNING
         yield Alert(name="Unhealthy", severity=severity, text=worst.text, remedy=worst.remedy)
-    if count := stripes_at_risk(status):
+    if (count := stripes_at_risk(status)) and not status.repair_held:  # else the stop was planned
         text = f"the loss of one more disk can make {counted(count, 'stripe')} of files unreadable"
         remedy = "bring disks back, or start the repair: `wormfs repair now`"
         yield Alert(name="NoRedundancy", severity=CRITICAL, text=text, remedy=remedy)

@@ -117,6 +117,8 @@ def _add_health(page: MetricsPage, status: StatusReply) -> None:
     names = {node.number: node.name for node in status.map.nodes}
     for node in status.map.nodes:
         page.gauge("cluster_node_online", "1 if the master hears the node.", node.online, name=node.name)
+        is_planned = any(each.node == node.name for each in status.maintenance)
+        page.gauge("cluster_node_maintenance", "1 if the node is in maintenance.", is_planned, name=node.name)
     for disk in status.map.disks:
         labels = {"disk": str(disk.number), "name": names.get(disk.node, "")}
         page.gauge(

@@ -89,6 +89,14 @@ class MonitoringService:
         registry.add(m.MONITORING_DELIVER, self._deliver)
         registry.add(m.MONITORING_GET_WORKERS, self._get_workers)
 
+    def configure(self, config: NodeConfig) -> None:
+        """Use other settings for alerts from now on."""
+        before, self._config = self._config.alerts, config
+        if config.alerts != before:
+            self._receivers = Receivers(config.alerts)
+            self._shared.receivers = self._receivers.described()
+            self._alerts.configure(config.alerts)
+
     def _cluster_id(self) -> str:
         return next((disk.cluster_id for disk in self._disks if disk.cluster_id), "")
 

@@ -39,7 +39,7 @@ class SharedLedger:
     ) -> None:
         """`receivers`: this node's. `cluster_id`: of the node's disks; empty before the node has joined."""
         self._neighbours = neighbours
-        self._receivers = receivers
+        self.receivers = receivers
         self._file = file
         self._cluster_id = cluster_id
         self._started_ns = wall_time_ns()
@@ -114,7 +114,7 @@ class SharedLedger:
             ledger=self.ledger,
             node=self._neighbours.own,
             started_ns=self._started_ns,
-            receivers=self._receivers,
+            receivers=self.receivers,
             certificate_ends_s=min(credentials.ends_s().values()) if credentials else 0,
         )
 

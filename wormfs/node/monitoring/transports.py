@@ -28,7 +28,6 @@ from wormfs.core.errors import WormError
 from wormfs.node.monitoring.messages import json_of, status_of, text_of, title_of
 from wormfs.rpc.v1.monitoring_pb2 import DeliverRequest
 from wormfs.settings.alerts import EmailConfig
-from wormfs.settings.loader import read_secret
 from wormfs.settings.node import ENVIRONMENT_PREFIX, host_of
 
 _VARIABLE_MAX = 30_000  # characters; the kernel refuses a variable of more than 128 KiB
@@ -61,8 +60,8 @@ def send_email(config: EmailConfig, to: str, message: DeliverRequest, timeout_s:
         ) as server:
             if security == "starttls":
                 server.starttls(context=tls)
-            if config.password_file is not None:
-                server.login(config.user, read_secret(config.password_file, "alerts.email.password_file"))
+            if config.user:
+                server.login(config.user, config.read_password())
             server.send_message(mail)
             with suppress(OSError):  # the server has taken the message
                 server.quit()

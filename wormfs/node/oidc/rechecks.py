@@ -37,6 +37,11 @@ class Rechecks:
         self._client = client
         self._failures: dict[str, tuple[float, str]] = {}  # by account: when to try again, and the problem
         self._doubts = Doubts(config.recheck_s)
+        self._is_stopped = False
+
+    def stop(self) -> None:
+        """Begin with no further account: the settings have changed."""
+        self._is_stopped = True
 
     async def round(self) -> None:
         """Look at each account once. Raises ProviderError with the problem that `status` shows."""
@@ -68,6 +73,8 @@ class Rechecks:
     async def _work_on(self, accounts: Iterator[Account]) -> None:
         for account in accounts:
             await trio.lowlevel.checkpoint()
+            if self._is_stopped:
+                return
             with self._noting_failure(account):
                 await self._recheck_if_due(account)
             with self._noting_failure(account):

@@ -4,6 +4,7 @@ import logging
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -37,6 +38,7 @@ _EXCHANGES_MAX = 16
 """Anybody can send a code, and each takes a connection to the provider."""
 _WAIT_S = FORWARD_TIMEOUT_S - 2
 """A node that gets no reply in time drops its connection to the master."""
+_LOOK_S = 0.05
 _TOKEN_KEPT_S = 60.0
 """A node has a token checked again after this time: its key may be withdrawn."""
 log = logging.getLogger(__name__)
@@ -53,10 +55,12 @@ class OidcService:
 
     def __init__(self, cluster: Cluster, config: OidcConfig, keys: ClusterKeys) -> None:
         self._cluster = cluster
+        self._keys = keys
         self._config = config
         self._users = OidcUsers(cluster, config, keys)
         self._client: OidcClient | None = None
-        self._loaded = trio.Event()
+        self._loaded = trio.Event()  # users and client are those of `_config`
+        self._changed = trio.Event()
         self._exchanges = trio.CapacityLimiter(_EXCHANGES_MAX)
 
     def register(self, registry: Registry) -> None:
@@ -66,28 +70,57 @@ class OidcService:
         registry.add(m.OIDC_FINISH_LOGIN, confirming(machine, self._finish_login))
         registry.add(m.OIDC_CHECK_TOKEN, confirming(machine, self._check_token))
 
+    def configure(self, config: OidcConfig) -> None:
+        """Use other settings from now on."""
+        if config != self._config:
+            self._config = config
+            self._changed.set()
+            if self._loaded.is_set():
+                self._loaded = trio.Event()
+
     async def run(self) -> None:
         """Keep the accounts in step with the provider, until cancelled."""
-        if self._config.issuer:
-            self._client = await trio.to_thread.run_sync(_new_client, self._config, abandon_on_cancel=True)
-        self._loaded.set()
+        while True:
+            config, client, self._changed = self._config, None, trio.Event()
+            if config.issuer:
+                client = await trio.to_thread.run_sync(_new_client, config, abandon_on_cancel=True)
+            if self._changed.is_set():
+                continue
+            self._client, self._users = client, OidcUsers(self._cluster, config, self._keys)
+            self._loaded.set()
+            await self._recheck_until_changed(config)
+
+    async def _recheck_until_changed(self, config: OidcConfig) -> None:
+        self._cluster.oidc.problem = ""
+        del self._cluster.oidc.missing_shares[:]
         with suppress(WormError):  # then the worker reports it
             if self._client is None and not self._users.all():
-                return
-        rechecks = Rechecks(self._cluster, self._config, self._users, self._client)
+                return await self._changed.wait()
+        rechecks = Rechecks(self._cluster, config, self._users, self._client)
         purpose = "asks the OpenID Connect provider about its users"
         # No answer of a provider, however odd, may end the master.
         worker = Worker("oidc", purpose, log, level=logging.WARNING, errors=(Exception,))
-        await worker.run(rechecks.round, min(ROUND_S, self._config.recheck_s), at_once=True)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(
+                partial(worker.run, at_once=True), rechecks.round, min(ROUND_S, config.recheck_s)
+            )
+            await self._changed.wait()
+            # Not at once: the provider replaces a refresh token, and the new one must be stored.
+            rechecks.stop()
+            nursery.cancel_scope.deadline = trio.current_time() + _WAIT_S
+            while worker.began_s is not None:  # noqa: ASYNC110 - a round has no event for its end
+                await trio.sleep(_LOOK_S)
+            nursery.cancel_scope.cancel()
 
     @asynccontextmanager
-    async def _asking(self) -> AsyncIterator["OidcClient"]:
-        await self._loaded.wait()
-        if self._client is None:
-            raise RefusedError(NO_SETTINGS)
+    async def _asking(self) -> AsyncIterator[tuple["OidcClient", OidcUsers]]:
+        """A client, and the users of the same issuer."""
         try:
             with trio.fail_after(_WAIT_S):
-                yield self._client
+                await self._loaded.wait()
+                if self._client is None:
+                    raise RefusedError(NO_SETTINGS)
+                yield self._client, self._users
         except trio.TooSlowError:
             raise ProviderError(
                 "the provider is too slow: try again later, or log in as a local user"
@@ -97,7 +130,7 @@ class OidcService:
         self, _: RequestContext, request: pb.BeginOidcLoginRequest, __: object
     ) -> pb.BeginOidcLoginReply:
         secret = secrets.token_urlsafe(_SECRET_BYTES)
-        async with self._asking() as client:
+        async with self._asking() as (client, _users):
             return pb.BeginOidcLoginReply(
                 url=await client.login_url(secret, request.redirect_uri), secret=secret
             )
@@ -105,9 +138,9 @@ class OidcService:
     async def _finish_login(
         self, _: RequestContext, request: pb.FinishOidcLoginRequest, __: object
     ) -> LogInReply:
-        cluster, users = self._cluster, self._users
+        cluster = self._cluster
         try:
-            async with self._asking() as client, self._exchanges:
+            async with self._asking() as (client, users), self._exchanges:
                 user, grant = await client.redeem(request.secret, request.redirect_uri, request.query)
             await cluster.master.share_keys.ensure_cluster_key()
             account = users.account_for(user)
@@ -139,9 +172,9 @@ class OidcService:
 
     async def _owner_of(self, token: str) -> tuple[Account, float]:
         """The account, and when the token ends: seconds since 1970 UTC."""
-        async with self._asking() as client:
+        async with self._asking() as (client, users):
             claims = await client.tokens.access_token(token)
-        users, user, issued_ns = self._users, client.tokens.user_in(claims), int(claims["iat"]) * 10**9
+        user, issued_ns = client.tokens.user_in(claims), int(claims["iat"]) * 10**9
         account = users.account_for(user)
         known = users.membership(account)
         # A token without the claim may only lack a scope, so it changes nothing.

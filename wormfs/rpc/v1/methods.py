@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, config_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, maintenance_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -64,9 +64,15 @@ BUCKETS_READ_EVENTS = Method("wormfs.v1.Buckets/ReadEvents", buckets_pb2.ReadEve
 CLIENTS_LIST_CLIENTS = Method("wormfs.v1.Clients/ListClients", clients_pb2.ListClientsRequest, clients_pb2.ListClientsReply)
 CLIENTS_EVICT_CLIENT = Method("wormfs.v1.Clients/EvictClient", clients_pb2.EvictClientRequest, clients_pb2.EvictClientReply)
 CLIENTS_LIST_FILE_LOCKS = Method("wormfs.v1.Clients/ListFileLocks", clients_pb2.ListFileLocksRequest, clients_pb2.ListFileLocksReply)
+CONFIG_LIST_CONFIG = Method("wormfs.v1.Config/ListConfig", config_pb2.ListConfigRequest, config_pb2.ConfigReply)
+CONFIG_CHANGE_CONFIG = Method("wormfs.v1.Config/ChangeConfig", config_pb2.ChangeConfigRequest, config_pb2.ConfigReply)
+CONFIG_GET_OIDC_LABEL = Method("wormfs.v1.Config/GetOidcLabel", config_pb2.GetOidcLabelRequest, config_pb2.OidcLabel)
 CATALOG_PUT_CATALOG_CHUNK = Method("wormfs.v1.Catalog/PutCatalogChunk", chunk_pb2.PutChunkRequest, chunk_pb2.PutChunkReply)
 CATALOG_TRIM_CATALOG = Method("wormfs.v1.Catalog/TrimCatalog", disk_care_pb2.TrimCatalogRequest, disk_care_pb2.TrimCatalogReply)
 DISKHEALTH_EXCHANGE_DISK_RECORDS = Method("wormfs.v1.DiskHealth/ExchangeDiskRecords", disk_care_pb2.DiskRecordsRequest, disk_care_pb2.DiskRecordsReply)
+MAINTENANCE_CHECK_STOP = Method("wormfs.v1.Maintenance/CheckStop", maintenance_pb2.CheckStopRequest, maintenance_pb2.StopVerdict)
+MAINTENANCE_BEGIN_MAINTENANCE = Method("wormfs.v1.Maintenance/BeginMaintenance", maintenance_pb2.BeginMaintenanceRequest, maintenance_pb2.MaintenanceReply)
+MAINTENANCE_END_MAINTENANCE = Method("wormfs.v1.Maintenance/EndMaintenance", maintenance_pb2.EndMaintenanceRequest, maintenance_pb2.MaintenanceReply)
 OIDC_BEGIN_LOGIN = Method("wormfs.v1.Oidc/BeginLogin", oidc_pb2.BeginOidcLoginRequest, oidc_pb2.BeginOidcLoginReply)
 OIDC_FINISH_LOGIN = Method("wormfs.v1.Oidc/FinishLogin", oidc_pb2.FinishOidcLoginRequest, accounts_pb2.LogInReply)
 OIDC_CHECK_TOKEN = Method("wormfs.v1.Oidc/CheckToken", oidc_pb2.CheckOidcTokenRequest, accounts_pb2.Login)

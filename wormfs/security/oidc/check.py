@@ -66,7 +66,7 @@ async def _provider(client: OidcClient) -> _Outcome:
 
 async def _client(client: OidcClient, config: OidcConfig) -> _Outcome:
     """Providers authenticate the client before they refuse a made-up grant. Entra ID may not."""
-    if client.provider.dialect is ENTRA and config.client_secret_file:
+    if client.provider.dialect is ENTRA and config.has_secret:
         answer = await client.ask_for_tokens("client_credentials", scope=f"{config.client_id}/.default")
     else:
         answer = await client.ask_for_tokens("refresh_token", refresh_token=secrets.token_hex())
@@ -74,7 +74,7 @@ async def _client(client: OidcClient, config: OidcConfig) -> _Outcome:
         raise ProviderError(
             f"the token endpoint fails (status {answer.status}, {reason_of(answer.json)}): check its log"
         )
-    what = "its secret" if config.client_secret_file else "that it has no secret"
+    what = "its secret" if config.has_secret else "that it has no secret"
     return Result.OK, f"the provider does not object to the client {config.client_id}, or {what}"
 
 

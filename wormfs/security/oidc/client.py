@@ -18,7 +18,6 @@ from wormfs.security.oidc.dialects import Json
 from wormfs.security.oidc.failures import Fault, fault_of, reason_of
 from wormfs.security.oidc.provider import Answer, Provider
 from wormfs.security.oidc.tokens import Tokens
-from wormfs.settings.loader import read_secret
 from wormfs.settings.oidc import OidcConfig
 
 _FRESH_S = 60.0
@@ -146,11 +145,11 @@ class OidcClient:
         return answer
 
     def _credentials(self) -> ClientAuth:
-        client_id, file = self._config.client_id, self._config.client_secret_file
-        if file is None:
+        client_id = self._config.client_id
+        if not self._config.has_secret:
             return ClientAuth(client_id, None, "none")
         try:
-            secret = read_secret(file, "oidc.client_secret_file")
+            secret = self._config.read_client_secret()
         except ConfigError as error:
             self.problem = error.message
             raise ProviderError(error.message) from None

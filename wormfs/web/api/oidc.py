@@ -1,14 +1,16 @@
 """The page's login by OpenID Connect. The master talks to the provider, and decides (node/oidc)."""
 
+from contextlib import suppress
 from typing import Annotated
 
 from fastapi import APIRouter, Request, Response
 from pydantic import BaseModel, Field
 
 from wormfs.core.auth.oidc import CALLBACK_PATH, TOKEN_MAX_BYTES
-from wormfs.core.errors import NotFoundError
+from wormfs.core.errors import NotFoundError, WormError
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import oidc_pb2 as pb
+from wormfs.rpc.v1.config_pb2 import GetOidcLabelRequest
 from wormfs.web.api.callers import OPEN, Parts, address_of, check_origin
 from wormfs.web.api.people import Session, start_session
 from wormfs.web.models import Input
@@ -16,6 +18,7 @@ from wormfs.web.models import Input
 router = APIRouter(tags=["session"])
 _COOKIE = "__Host-wormfs-oidc"
 _LOGIN_S = 600
+_LABEL_S = 5.0
 
 
 class OidcOffer(BaseModel):
@@ -36,10 +39,18 @@ class OidcAnswer(Input):
     query: Annotated[str, Field(max_length=TOKEN_MAX_BYTES, examples=["code=abc&state=def"])]
 
 
-def _redirect_uri(request: Request, services: Parts) -> str:
+async def _label(services: Parts) -> str:
+    """The node knows the cluster's settings. This process has only the node's own."""
+    own = services.config.oidc
+    with suppress(WormError):
+        return (await services.node.call(m.CONFIG_GET_OIDC_LABEL, GetOidcLabelRequest(), _LABEL_S)).label
+    return own.label if own.issuer else ""
+
+
+async def _redirect_uri(request: Request, services: Parts) -> str:
     """The client chooses the header Host, but the provider accepts only registered addresses."""
     check_origin(request)
-    if not services.config.oidc.issuer:
+    if not await _label(services):
         raise NotFoundError("this server has no oidc settings: log in with a password")
     return f"https://{request.headers.get('host')}{CALLBACK_PATH}"
 
@@ -47,14 +58,13 @@ def _redirect_uri(request: Request, services: Parts) -> str:
 @router.get("/session/oidc", openapi_extra=OPEN)
 async def get_oidc(services: Parts) -> OidcOffer:
     """Whether this server offers a login by OpenID Connect. The provider is not asked."""
-    config = services.config.oidc
-    return OidcOffer(label=config.label if config.issuer else "")
+    return OidcOffer(label=await _label(services))
 
 
 @router.post("/session/oidc", openapi_extra=OPEN)
 async def begin_oidc_login(request: Request, response: Response, services: Parts) -> OidcRedirect:
     """Begin a login at the provider. A cookie ties it to this browser for ten minutes."""
-    asked = pb.BeginOidcLoginRequest(redirect_uri=_redirect_uri(request, services))
+    asked = pb.BeginOidcLoginRequest(redirect_uri=await _redirect_uri(request, services))
     reply = await services.node.call(m.OIDC_BEGIN_LOGIN, asked)
     response.set_cookie(_COOKIE, reply.secret, _LOGIN_S, secure=True, httponly=True, samesite="strict")
     return OidcRedirect(url=reply.url)
@@ -66,7 +76,7 @@ async def finish_oidc_login(
 ) -> Session:
     """Finish the login, on any server, and set its cookie."""
     asked = pb.FinishOidcLoginRequest(
-        redirect_uri=_redirect_uri(request, services),
+        redirect_uri=await _redirect_uri(request, services),
         secret=request.cookies.get(_COOKIE, ""),
         query=body.query,
         address=address_of(request),

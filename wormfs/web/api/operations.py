@@ -16,11 +16,15 @@ _SILENCE = {"name": "NodeOffline", "for_s": 7200}
 _TOKEN = {"kind": "client", "valid_s": 86400}
 _PURCHASE = {"units": 754974720, "request_id": "order-17"}
 _PAYMENT = {"to": "ben", **_PURCHASE}
+_HOUR = {"nodes": ["server-2"], "for_s": 3600}
 _MEMBER = {"address": "10.0.0.4:2379"}
 
 ROUTES = {
     "cluster": (
         Route("DELETE /disks/{disk}", m.CLUSTER_FORGET_DISK, "Forget a lost disk"),
+        Route("GET /ok-to-stop", m.MAINTENANCE_CHECK_STOP, "Check whether nodes may stop", slow=True),
+        Route("POST /maintenance", m.MAINTENANCE_BEGIN_MAINTENANCE, "Begin a maintenance", _HOUR, slow=True),
+        Route("DELETE /maintenance", m.MAINTENANCE_END_MAINTENANCE, "End a maintenance"),
         Route("POST /members", m.CLUSTER_ADD_LOG_MEMBER, "Add an etcd member", _MEMBER, slow=True),
         Route("DELETE /members/{address}", m.CLUSTER_REMOVE_LOG_MEMBER, "Remove an etcd member", slow=True),
     ),
@@ -41,6 +45,10 @@ ROUTES = {
         Route("GET /clients", m.CLIENTS_LIST_CLIENTS, "List the connected mounts and programs"),
         Route("DELETE /clients/{id}", m.CLIENTS_EVICT_CLIENT, "Evict a client", slow=True),
         Route("GET /locks", m.CLIENTS_LIST_FILE_LOCKS, "List the holders and waiters of file locks"),
+    ),
+    "config": (
+        Route("GET /config", m.CONFIG_LIST_CONFIG, "List the settings of the cluster"),
+        Route("PATCH /config", m.CONFIG_CHANGE_CONFIG, "Change settings of the cluster", slow=True),
     ),
     "policies": (
         Route("GET /policies", m.CLUSTER_LIST_POLICIES, "List policies"),

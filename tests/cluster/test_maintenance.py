@@ -1,0 +1,96 @@
+"""Planned stops of real nodes, under a mount."""
+
+import json
+from random import Random
+
+import pytest
+
+from tests.cluster.files import KnownFiles
+from tests.harness import Cluster, run, wait_until
+from tests.monitoring.watched import ask
+from wormfs.rpc import methods as m
+
+pytestmark = pytest.mark.cluster
+
+
+def node(cluster: Cluster, *words: str) -> tuple[int, str]:
+    done = run("node", *words, "--cluster", cluster.addresses)
+    return done.returncode, done.stdout + done.stderr
+
+
+def status(cluster: Cluster) -> dict:
+    return json.loads(cluster.wormfs("status", "--json"))
+
+
+def alerts(found: dict) -> set[str]:
+    return {f"{each['alert']} {each['subject']}" for each in found["problems"] if each["alert"]}
+
+
+def test_the_master_is_rebooted_without_a_repair(cluster) -> None:
+    servers = cluster(nodes=3, policy="2+1", engine="etcd")
+    servers.wormfs("config set", "repair_after=1s", "alerts.interval=300ms", "alerts.after=0")
+    known = KnownFiles.write(point := servers.mount(), Random(1), {3 << 20: 2})
+    old = servers.master()
+    name, other = f"node-{old}", f"node-{old % 3 + 1}"
+    code, text = node(servers, "ok-to-stop", name, other)
+    assert (code != 0, "stripes of files could not be read" in text, "quorum" in text) == (True, True, True)
+
+    own = f"--node-config={servers.folder}/{name}/node.yaml"
+    done = run("node", "maintenance", "on", "--for", "1h", "--wait", "60", own)
+    assert (done.returncode, "is the master now" in done.stdout) == (0, True), done
+    assert servers.master() != old
+    code, text = node(servers, "maintenance", "on", other)
+    assert (code, f"{name} is in maintenance" in text) == (4, True)
+    assert f"{name} is in maintenance until" in node(servers, "maintenance", "off", name, "--automatic")[1]
+
+    servers.stop(old)
+    known.add(point / "meanwhile", Random(2).randbytes(3 << 20))
+
+    def is_only_the_maintenance_told() -> bool:
+        firing = {each.name for each in ask(servers, old % 3 + 1, m.MONITORING_LIST_ALERTS).firing}
+        return firing - {"SpaceLow", "EtcdMemberDown"} == {"NodeInMaintenance"}  # all members have one host
+
+    wait_until(
+        lambda: "OFFLINE, maintenance" in servers.wormfs("status"), "it is offline"
+    )  # 3 s: > repair_after
+    wait_until(is_only_the_maintenance_told, "one alert fires", 60)
+    found = status(servers)
+    assert (found["repair"]["rebuilt_stripes"], found["repair_held"]) == (0, True)
+    assert found["repair"]["pending"][0]["starts_in_s"] > 3000
+    servers.start(old)
+    assert node(servers, "maintenance", "off", name, "--wait", "60") == (0, f"{name} is not in maintenance\n")
+    assert node(servers, "ok-to-stop", other, "--wait", "60") == (0, f"ok to stop {other}\n")
+    known.check()
+
+
+@pytest.mark.unsampled
+def test_repair_begins_at_a_second_fault_and_when_the_maintenance_expires(cluster) -> None:
+    servers = cluster(nodes=7, policy="2+2")
+    servers.wormfs("config set", "repair_after", "1s")
+    known = KnownFiles.write(servers.mount(), Random(1), {3 << 20: 12})
+    assert node(servers, "ok-to-stop", "node-2", "node-3")[0] == 0
+    assert node(servers, "maintenance", "on", "node-1")[0] == 1
+    assert node(servers, "maintenance", "on", "node-2", "node-9")[0] == 1
+    assert node(servers, "maintenance", "on", "node-2", "--for", "8d")[0] == 2
+    assert status(servers)["maintenance"] == []
+
+    assert node(servers, "maintenance", "on", "node-2")[0] == 0
+    servers.stop(2)
+    servers.stop(1, kill=True)
+    servers.start(1)
+    wait_until(lambda: alerts(status(servers)) == {"NodeInMaintenance node-2"}, "the others are back")
+    wait_until(lambda: status(servers)["repair_held"], "repair waits")
+    servers.wormfs("config set", "repair_after", "1h")
+    servers.stop(3, kill=True)
+    assert node(servers, "ok-to-stop", "node-4", "node-5", "node-6")[0] == 4
+    wait_until(lambda: "repair does not wait" in str(status(servers)["problems"]), "the second fault counts")
+    servers.wormfs("config set", "repair_after", "1s")
+    wait_until(lambda: len(status(servers)["repair"]["empty_disks"]) >= 1, "a disk is rebuilt", 90)
+    wait_until(lambda: not status(servers)["stripes_one_loss_from_loss"], "no stripe is at risk", 90)
+
+    assert node(servers, "maintenance", "on", "node-4", "--for", "15s", "--wait", "60")[0] == 0
+    assert node(servers, "maintenance", "off", "node-2")[0] == 0
+    servers.stop(4)
+    wait_until(lambda: len(status(servers)["repair"]["empty_disks"]) == 3, "all are rebuilt", 90)
+    assert "NodeOffline node-4" in alerts(status(servers))
+    known.check()

@@ -1,0 +1,45 @@
+"""A node in maintenance leaves the master's role to the others."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import trio
+
+from wormfs.core.errors import UnavailableError
+from wormfs.core.maintenance import in_maintenance
+from wormfs.etcd.client import EtcdClient
+from wormfs.metadata.keeper import StateKeeper
+from wormfs.metadata.log.election import current_leader
+from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.system.clocks import wall_time_ns
+
+HEAD_START_S = 8.0
+"""A node in maintenance runs for master only if no other one has won in this time."""
+_REPLY_S = 0.2
+_LOOK_S = 0.1
+
+
+async def resign_when(
+    asked: trio.Event, before: Callable[[], Awaitable[None]], resign: Callable[[str], None]
+) -> None:
+    """End the mastership when it is asked for, once the reply to that request is on its way."""
+    await asked.wait()
+    await trio.sleep(_REPLY_S)
+    await before()
+    resign("it is in maintenance")
+
+
+async def leaves_to_others(keeper: StateKeeper, node: int, client: EtcdClient, keys: EtcdKeys) -> bool:
+    """Before a campaign: True if this node is in maintenance, and another one has become master.
+
+    Raises UnavailableError when etcd does not answer.
+    """
+    windows = []
+    with suppress(UnavailableError):
+        windows = keeper.identity.config.maintenance()
+    if node in in_maintenance(windows, wall_time_ns()):
+        with trio.move_on_after(HEAD_START_S):
+            while (await current_leader(client, keys))[0] is None:  # noqa: ASYNC110 - only for some seconds
+                await trio.sleep(_LOOK_S)
+            return True
+    return False
