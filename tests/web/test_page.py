@@ -328,6 +328,19 @@ def test_disks_are_located_drained_and_replaced(tab: Tab) -> None:
         expect(tile).to_contain_text("free")
 
 
+@pytest.mark.unsampled
+def test_a_server_goes_into_maintenance_if_it_is_ok_to_stop(tab: Tab) -> None:
+    first, second = (f"node-{node}" for node in {1, 2, 3} - {tab.site.cluster.master()})
+    assert ok(tab.site.admin.get("/ok-to-stop", params={"nodes": first}))["ok"]
+    tab.go("nodes")
+    tab.do(f"Maintenance of {first}", {"Expires after": "900"})
+    expect(tab.page.get_by_role("region", name=first)).to_contain_text("In maintenance until")
+    expect(tab.submit(f"Maintenance of {second}")).to_contain_text(f"{first} is in maintenance")
+    tab.close_dialog()
+    tab.button(f"End maintenance of {first}").click()
+    expect(tab.main).not_to_contain_text("In maintenance until")
+
+
 def test_the_page_follows_while_servers_die(tab: Tab, mount: Path) -> None:
     cluster = tab.site.cluster
     cluster.unmount(mount)

@@ -1,6 +1,6 @@
 // The map of servers and disks, and where a failure would hurt.
 import { api, may, session } from "../core/api.js";
-import { byName, bytes, duration } from "../core/format.js";
+import { byName, bytes, date, duration } from "../core/format.js";
 import { live } from "../core/live.js";
 import { html } from "../core/view.js";
 import { act, ask, show } from "../ui/dialogs.js";
@@ -9,6 +9,7 @@ import { Badge, Button, Card, Facts, Notice, Page, SpaceMeter, Table } from "../
 import { createToken } from "./access-machines.js";
 import { showChunks } from "./file-details.js";
 import { RepairNow } from "./integrity.js";
+import { MaintenanceButton } from "./node-maintenance.js";
 
 const DRAINING = "All chunks move to other disks, and new chunks stay away. Files can be used all the time.";
 
@@ -32,6 +33,7 @@ export function serversOf({ status, nodes, disks, jobs, lost, problem }) {
     ...node,
     ...judged(node.online, node.number, 0),
     ...(node.suspected && known ? { tone: "warn", word: "silent" } : {}),
+    maintenance: status.maintenance.find((each) => each.node === node.name),
     address: node.addresses.find((address) => !address.startsWith("unix:"))?.split("@").at(-1),
     disks: disks.filter((disk) => disk.node === node.number).map(diskOf),
   }));
@@ -136,7 +138,8 @@ function Server({ server, hasMetadata }) {
       </header>
       <div class="disks">${disks.map((disk) => html`<${Disk} key=${disk.number} server=${server} disk=${disk} />`)}</div>
       <footer>
-        <${Icon} name=${tone} /><small>${outlook[tone]}</small>
+        <${Icon} name=${tone} /><small>${server.maintenance ? `In maintenance until ${date(server.maintenance.until_ns)}.` : outlook[tone]}</small>
+        <${MaintenanceButton} server=${server} />
         <${Button} needs="operate" kind="small" id="action-of-${name}" label="${verb} ${name}"
           onClick=${() => run(name, { node: name })}>
           ${verb}
