@@ -65,7 +65,7 @@ add_help() {
 add_control() {
   local libfuse  # the package of the library that pyfuse3 was built with: libfuse3-3 or libfuse3-4
   libfuse=$(objdump -p "$root$private"/lib/*/site-packages/pyfuse3/*.so | sed -n 's/^ *NEEDED *libfuse3\.so\./libfuse3-/p')
-  install -D -m 755 -t "$root/DEBIAN" $here/{postinst,prerm,postrm}
+  install -D -m 755 -t "$root/DEBIAN" $here/{preinst,postinst,prerm,postrm}
   sed -e "s/@VERSION@/$full_version/; s/@ARCHITECTURE@/$architecture/; s/@PYTHON@/python3.$minor/" \
     -e "s/@LIBC@/$(getconf GNU_LIBC_VERSION | cut -d' ' -f2)/; s/@SIZE_KIB@/$(du -sk "$root" | cut -f1)/" \
     -e "s/@LIBFUSE@/$libfuse/" $here/control >"$root/DEBIAN/control"

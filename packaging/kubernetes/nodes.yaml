@@ -20,7 +20,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false  # their variables would begin with WORMFS_, too
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 90
       securityContext:
         seccompProfile: {type: RuntimeDefault}
       affinity:
@@ -45,6 +45,12 @@ spec:
             - {name: WORMFS_NODE_POLICY_K, value: "2"}
             - {name: WORMFS_NODE_POLICY_M, value: "1"}
             - {name: WORMFS_NODE_ADMIN_START, value: "false"}
+            - {name: WORMFS_END_MAINTENANCE, value: "true"}
+          # The master's role moves away, and repair waits for the next pod. This one stops in any case.
+          lifecycle:
+            preStop:
+              exec:
+                command: [bash, -c, 'timeout 30 wormfs node maintenance on "$POD" --for 15m --automatic --yes || true']
           ports:
             - {name: streams, containerPort: 7400}
             - {name: grpc, containerPort: 7401}

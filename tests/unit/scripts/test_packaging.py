@@ -1,6 +1,7 @@
 """What the packages are made from: one version everywhere, and a man page for everything."""
 
 import re
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -50,3 +51,27 @@ def test_services_answer_while_no_pod_is_ready() -> None:
     objects = [each for file in files for each in yaml.safe_load_all(file.read_text())]
     services = [each for each in objects if each.get("kind") == "Service"]
     assert {each["spec"].get("publishNotReadyAddresses") for each in services} == {True}
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("active", "maintenance", "check", "calls", "code"),
+    [(0, 0, 9, 1, 0), (0, 4, 9, 1, 1), (0, 1, 4, 2, 1), (0, 1, 1, 2, 0), (0, 2, 2, 2, 0), (3, 4, 4, 0, 0)],
+    ids=["ok", "another is away", "not finalized", "single server", "release 0.5.0", "stopped"],
+)
+def test_an_upgrade_is_refused_only_if_waiting_helps(tmp_path, active, maintenance, check, calls, code):
+    asked = tmp_path / "asked"
+    asked.touch()
+    wormfs = f'echo "$2" >>{asked}; echo why; [ "$2" = maintenance ] && exit {maintenance}; exit {check}'
+    for name, text in (("systemctl", f"exit {active}"), ("wormfs", wormfs)):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    command = ["/bin/sh", ROOT / "packaging/deb/preinst", "upgrade"]
+    done = subprocess.run(
+        command, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, capture_output=True, check=False
+    )
+    assert (len(asked.read_text().split()), done.returncode, b"why" in done.stderr) == (
+        calls,
+        code,
+        bool(code),
+    )
