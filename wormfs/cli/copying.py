@@ -34,7 +34,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _cp(arguments: argparse.Namespace) -> int:
     cluster, (*sources, target) = places_of(arguments, [*arguments.source, arguments.target])
-    with open_tree(cluster) as tree, Progress("cp", total=0) as progress:
+    with open_tree(cluster, fails_over=True) as tree, Progress("cp", total=0) as progress:
         copier = TreeCopier(CopyObserver(progress), recursive=arguments.recursive)
         check_target(tree.locate(target), arguments.target, len(sources))
         for source in sources:

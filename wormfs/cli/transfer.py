@@ -63,7 +63,7 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def _put(arguments: argparse.Namespace) -> int:
     cluster, (target,) = places_of(arguments, [arguments.target])
-    with open_tree(cluster) as tree, Progress("put", total=0) as progress:
+    with open_tree(cluster, fails_over=True) as tree, Progress("put", total=0) as progress:
         observer = CopyObserver(progress)
         copier = TreeCopier(observer, recursive=arguments.recursive)
         into = tree.locate(target)
@@ -94,7 +94,7 @@ def _get(arguments: argparse.Namespace) -> int:
     if len(arguments.source) > 1 and not to_stdout and not target.is_dir():
         raise NotDirectoryError(f"{target}: must be a directory to take several files")
     cluster, sources = places_of(arguments, arguments.source)
-    with open_tree(cluster) as tree, Progress("get", total=0) as progress:
+    with open_tree(cluster, fails_over=True) as tree, Progress("get", total=0) as progress:
         observer = CopyObserver(progress)
         for source in sources:
             holder, entry = cluster_source(tree, source)

@@ -46,8 +46,11 @@ class RemoteBackend:
         if self._connection is None or self._connection.closed.is_set():
             async with self._connecting:
                 if self._connection is None or self._connection.closed.is_set():
-                    self._connection = await self._peers.reach_master()
+                    self._connection = await self._reach()
         return self._connection
+
+    async def _reach(self) -> StreamConnection:
+        return await self._peers.reach_master()
 
     async def call(self, method: Method[Request, Reply], request: Request, timeout_s: float = 0.0) -> Reply:
         """One request. It is not repeated after a lost connection, because it may have been done."""
@@ -235,12 +238,14 @@ def _refuse(condition: Condition | None) -> None:
 
 
 @asynccontextmanager
-async def open_remote(addresses: Sequence[str], deadline_s: float) -> AsyncIterator[RemoteBackend]:
+async def open_remote(
+    addresses: Sequence[str], deadline_s: float, kind: type[RemoteBackend] = RemoteBackend
+) -> AsyncIterator[RemoteBackend]:
     """Connect through any of `addresses`. Raises UnavailableError."""
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         peers = PeerTable(addresses, nursery, ClientOptions(connect_s=min(SEARCH_S, deadline_s)))
-        backend = RemoteBackend(peers, deadline_s)
+        backend = kind(peers, deadline_s)
         try:
             await backend.connect()
             nursery.start_soon(backend.keep_alive)

@@ -11,7 +11,15 @@ from typing import Any, Protocol, TypeVar
 
 from wormfs.client.calls import Target
 from wormfs.client.content.entries import DirPage
-from wormfs.core.errors import ExistsError, InvalidError, NoDataError, NotDirectoryError, WormError
+from wormfs.core.errors import (
+    BadHandleError,
+    ExistsError,
+    InvalidError,
+    NoDataError,
+    NotDirectoryError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.namespace.paths import split_path
@@ -19,8 +27,9 @@ from wormfs.core.namespace.replacement import Destination
 from wormfs.core.times import pack_time
 from wormfs.fs.backend import Handle
 from wormfs.fs.event_loop import EventLoopThread
+from wormfs.fs.failover import FailoverBackend
 from wormfs.fs.namespace import Location, Namespace, is_directory
-from wormfs.fs.remote import open_remote
+from wormfs.fs.remote import RemoteBackend, open_remote
 from wormfs.fs.replacing import NewFile
 from wormfs.rpc.v1.types_pb2 import Attributes
 
@@ -79,13 +88,27 @@ class Tree:
         self.backend = namespace.backend
         self.run = run
 
+    def persist(self, step: Callable[[], T]) -> T:
+        """Do a step. If the tree fails over meanwhile and the step fails, do it again."""
+        backend = self.backend
+        if not isinstance(backend, FailoverBackend):
+            return step()
+        while True:
+            count = backend.failover_count
+            try:
+                return step()
+            except WormError as error:
+                if not self.run(backend.has_failed_over, count, error):
+                    raise
+
     def resolve(self, path: str | bytes, *, follow: bool = True) -> Attributes:
         """As Namespace."""
         return self.run(partial(self.namespace.resolve, absolute_path(path), follow=follow))
 
     def locate(self, path: str | bytes, *, follow: bool = True, to_write: bool = False) -> Location:
         """As Namespace."""
-        return self.run(partial(self.namespace.locate, absolute_path(path), follow=follow, to_write=to_write))
+        locate = partial(self.namespace.locate, absolute_path(path), follow=follow, to_write=to_write)
+        return self.persist(partial(self.run, locate))
 
     def entry(self, path: str | bytes) -> Location:
         """As Namespace."""
@@ -138,14 +161,15 @@ class Tree:
 
     def sync(self) -> None:
         """Return when all that was answered is durable."""
-        self.run(self.backend.sync)
+        self.persist(partial(self.run, self.backend.sync))
 
     @contextmanager
     def _released(self, handle: Handle) -> Iterator[Handle]:
         try:
             yield handle
         finally:
-            self.run(self.backend.release, handle)
+            with suppress(UnavailableError, BadHandleError):  # its node is lost, and nothing was written
+                self.run(self.backend.release, handle)
 
     @contextmanager
     def opened(self, inode: int) -> Iterator[Handle]:
@@ -153,14 +177,18 @@ class Tree:
         with self._released(self.run(self.backend.open, inode, os.O_RDONLY)) as handle:
             yield handle
 
-    def read_file(self, inode: int, size_bytes: int, *, holes: bool = False) -> Generator[Piece, None, None]:
-        """A file in pieces, in order; up to the size or the end, whichever comes first.
+    def read_file(
+        self, inode: int, size_bytes: int, *, holes: bool = False, offset: int = 0
+    ) -> Generator[Piece, None, None]:
+        """A file from `offset` on in pieces, in order; up to the size or the end, whichever comes first.
 
         `holes`: find them, instead of reading their zeros.
         """
         with self.opened(inode) as handle:
             yield from (
-                self._read_sparse(inode, handle, size_bytes) if holes else self._read(handle, 0, size_bytes)
+                self._read_sparse(inode, handle, offset, size_bytes)
+                if holes
+                else self._read(handle, offset, size_bytes)
             )
 
     def _read(self, handle: Handle, offset: int, end: int) -> Iterator[bytes]:
@@ -171,11 +199,10 @@ class Tree:
             offset += len(piece)
             yield piece
 
-    def _read_sparse(self, inode: int, handle: Handle, size_bytes: int) -> Iterator[Piece]:
+    def _read_sparse(self, inode: int, handle: Handle, offset: int, size_bytes: int) -> Iterator[Piece]:
         def seek(offset: int, *, hole: bool) -> int:
             return min(size_bytes, self.run(partial(self.backend.seek, handle, offset, hole=hole)))
 
-        offset = 0
         while offset < size_bytes:
             try:
                 start = seek(offset, hole=False)
@@ -218,9 +245,13 @@ class Tree:
 
 
 @contextmanager
-def open_tree(target: Target) -> Iterator[Tree]:
-    """The cluster as a node shows it to the user of this process. Raises UnavailableError."""
-    loop = EventLoopThread(partial(open_remote, target.addresses, target.deadline_s))
+def open_tree(target: Target, *, fails_over: bool = False) -> Iterator[Tree]:
+    """The cluster as a node shows it to the user of this process. Raises UnavailableError.
+
+    `fails_over`: copies go on through the next master if that node is lost.
+    """
+    kind = FailoverBackend if fails_over else RemoteBackend
+    loop = EventLoopThread(partial(open_remote, target.addresses, target.deadline_s, kind))
     try:
         yield Tree(Namespace(loop.value, os.getuid(), os.getgid()), loop.call)
     finally:

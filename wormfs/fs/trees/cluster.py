@@ -50,12 +50,20 @@ class ClusterDirectory(Directory):
         A node lets an ordinary user name only the inodes that the user has looked up lately. After a large
         subtree it has forgotten those above, so the path is looked up once more before a refusal counts.
         """
-        with self.naming(name):
+
+        def ask() -> _T:
             try:
                 return request()
             except AccessDeniedError:
                 self._tree.locate(self.path(name), follow=False)
                 return request()
+
+        with self.naming(name):
+            return self.persist(ask)
+
+    def persist(self, step: Callable[[], _T]) -> _T:
+        """As Directory."""
+        return self._tree.persist(step)
 
     def listing(self) -> Iterator[tuple[bytes, types_pb2.Attributes]]:
         """The names and their attributes, a page in memory at a time."""
@@ -104,18 +112,25 @@ class ClusterDirectory(Directory):
     def pieces(self, entry: TreeEntry, *, holes: bool) -> Generator[Piece, None, None]:
         """All of a file, or an error if it was cut meanwhile. The caller closes the generator."""
         holes = holes and entry.allocated_bytes < entry.size_bytes
+        copied = 0
+        rest: Generator[Piece, None, None] | None = None
 
-        def begin() -> tuple[Piece, Generator[Piece, None, None]]:
-            pieces = self._tree.read_file(entry.inode, entry.size_bytes, holes=holes)
-            return next(pieces, b""), pieces
+        def take() -> Piece | None:
+            """After an error, the next call opens the file again where it has stopped."""
+            nonlocal rest
+            pieces = rest or self._tree.read_file(entry.inode, entry.size_bytes, holes=holes, offset=copied)
+            rest = None
+            piece, rest = next(pieces, None), pieces
+            return piece
 
-        first, rest = self.call(entry.name, begin)
-        with self.naming(entry.name), closing(rest):
-            yield first
-            copied = len(first)
-            for piece in rest:
-                yield piece
-                copied += len(piece)
+        with self.naming(entry.name):
+            try:
+                while (piece := self.call(entry.name, take)) is not None:
+                    yield piece
+                    copied += len(piece)
+            finally:
+                if rest is not None:
+                    rest.close()
             if copied != entry.size_bytes:
                 raise WormError(
                     f"it ended after {copied} of {entry.size_bytes} bytes: "

@@ -88,9 +88,15 @@ class TreeCopier:
                 made.set_mode_and_times(mode, None, {ACCESS_ACL: joined_acl(mode, acls)})
 
     def _copy_file(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> None:
-        self._observer.begin_file(name, entry.size_bytes)
-        with source.reading(entry, self._observer.advance) as content:
-            self.write(content, target, name)
+        def copy() -> None:
+            self._observer.begin_file(name, entry.size_bytes)
+            with source.reading(entry, self._observer.advance) as content:
+                self.write(content, target, name)
+
+        if stat.S_ISREG(entry.mode):
+            target.persist(copy)
+        else:  # a pipe cannot be read twice
+            copy()
 
     def _copy_files(self, source: Directory, entries: list[TreeEntry], target: Directory) -> None:
         """Copy these files, and empty the list. After an error, those under way are finished."""
@@ -110,7 +116,7 @@ class TreeCopier:
     def _copy_directory(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> Visit:
         """Merges into a directory that is there. Its mode comes last: it may forbid writing."""
         self._refuse_own_copy(source, entry)
-        made = _writable_directory(target, name)
+        made = target.persist(lambda: _writable_directory(target, name))
         self._top = self._top or (target, made)
         with source.enter(entry) as inside, target.enter(made) as into:
             uploads, short = into.is_remote and not inside.is_remote, list[TreeEntry]()

@@ -10,10 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from typing import Protocol, Self
+from typing import Protocol, Self, TypeVar
 
 from wormfs.fs.errors import naming, shown
 from wormfs.fs.tree import Piece
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +104,10 @@ class Directory(ABC):
             if "path" not in vars(error):
                 vars(error)["path"] = error.filename = self.shown(name)
             raise
+
+    def persist(self, step: Callable[[], _T]) -> _T:
+        """Do a step that may be done twice: a cluster does it again after a failover."""
+        return step()
 
     @abstractmethod
     def inline_xattrs(self) -> bytes:

@@ -19,8 +19,8 @@ function waitedFor({ blocked_locks, recall_wait_s }) {
 
 const CLIENTS = {
   Id: (client) => client.id,
-  Client: ({ name, hard, identity, address }) => html`
-    ${wrapped(hard ? `${name} (hard)` : name)}<br /><small class="muted">${[identity, address].filter(Boolean).join(" · ")}</small>`,
+  Client: ({ name, hard }) => wrapped(hard ? `${name} (hard)` : name),
+  Identity: ({ identity, address }) => [identity, address].filter(Boolean).join(" at ") || "–",
   Share: (client) => client.share || "–",
   State: ({ state }) => html`<${Badge} tone=${TONES[state]}>${state}<//>`,
   "Open files": (client) => client.open_files,
