@@ -31,6 +31,7 @@ BODIES = {
     "/account/password": {"old_password": "a wrong password", "password": PASSWORD},
     "/uploads": {"path": "/x", "size_bytes": 1},
     "/links": {"path": "/x"},
+    "/files/undelete": {"path": "/x"},
     "/files/mkdir": {"path": "/x"},
     "/files/move": {"path": "/x", "to": "/y"},
     "/files/copy": {"path": "/x", "to": "/y"},

@@ -492,3 +492,26 @@ def test_a_gateway_notices_that_a_bucket_is_another_share_now(s3, boto):
     put(boto, "renewed", "k", data := randbytes(192_000))
     assert get(boto, "renewed", "k") == data
     assert not s3.has_on_a_disk(data)
+
+
+def test_deleted_objects_come_back_from_the_trash_but_no_part_and_no_older_version(s3, boto, bucket):
+    def asked(command, *arguments):
+        return json.loads(s3.cluster.wormfs(command, *arguments, "--share", bucket, "--json"))
+
+    if shortage := asked("trash set", "1h")["shortage"]:
+        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    put(boto, bucket, "a/k", b"first")
+    put(boto, bucket, "a/k", b"second", Metadata={"colour": "red"})
+    boto.delete_object(Bucket=bucket, Key="a/k")
+    upload = {"Bucket": bucket, "Key": "long"}
+    upload["UploadId"] = boto.create_multipart_upload(**upload)["UploadId"]
+    boto.upload_part(**upload, PartNumber=1, Body=b"part")
+    boto.abort_multipart_upload(**upload)
+    assert asked("undelete", "/a")["paths"][0]["restored"] == 2
+    found = boto.get_object(Bucket=bucket, Key="a/k")
+    assert (found["Body"].read(), found["Metadata"]) == (b"second", {"colour": "red"})
+    boto.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    put(boto, bucket, "a/k", b"third")
+    boto.delete_object(Bucket=bucket, Key="a/k", VersionId="null")
+    assert [each["size_bytes"] for each in asked("trash list")["entries"]] == [len(b"first")]
+    assert asked("trash empty", "--yes") == {"removed": 1}

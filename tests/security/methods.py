@@ -10,6 +10,8 @@ FOR_BOUND_MACHINES = {
     "Chunks": "Echo FlushChunks GetChunk PutChunk",
     # Addresses, disks and free space: clients need them to reach the chunks.
     "Cluster": "GetClusterMap",
+    # node/admin/trash.py begins at the root of a granted share, and shows only that share's entries.
+    "Trash": "ListTrash Undelete",
     # A link to a hosted node, which asks for capabilities as every node does.
     "Relays": "Reach",
     # A gateway has a session for each of these machines. The master checks its requests, as those below.
@@ -59,6 +61,7 @@ FOR_OTHERS = {
     "S3Gateways": "AddS3Counts NoteS3Refusal",
     "S3Keys": "CreateOwnS3Key CreateS3Key FindS3Key ListOwnS3Keys ListS3Keys RevokeOwnS3Key RevokeS3Key",
     "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
+    "Trash": "EmptyTrash GetTrashStatus SetTrash",
     "Quotas": "ListQuotas SetQuota",
     "Retention": "Adopt ChangeLock GetRetention ListRules ListSealed SetRule",
     "Rebuilds": "ReadChunks RebuildChunks",

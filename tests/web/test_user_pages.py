@@ -159,3 +159,27 @@ def test_a_user_without_a_role_makes_a_key_and_changes_the_password(tab, site):
         tab.do("Revoke ben/laptop")
     tab.shows("You have no API keys")
     site.logged_in("ben", "another long password")
+
+
+def test_a_folder_comes_back_from_the_trash(tab, site):
+    tab.go("snapshots")
+    tab.do("Change the time", {"Time": "24h"})
+    if shortage := ok(site.admin.get("/trash"))["shortage"]:
+        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    mkdir(site.admin, "/work/drafts")
+    ok(put(site.admin, "/work/drafts/note.txt", b"first"))
+    tab.go("files/work")
+    tab.do("Delete drafts")
+    tab.button("Deleted files").click()
+    expect(tab.button("Restore drafts from the trash")).to_be_visible()
+    picture(tab, "trash")
+    tab.do("Restore drafts from the trash")
+    tab.shows("The trash has nothing of this folder")
+    tab.close_dialog()
+    assert ok(get(site.admin, "/work/drafts/note.txt")) == b"first"
+    tab.do("Delete drafts")
+    tab.go("snapshots")
+    expect(tab.card("Trash")).to_contain_text("24 hours")
+    picture(tab, "trash-card")
+    tab.do("Empty the trash")
+    tab.shows("2 entries removed")

@@ -50,19 +50,7 @@ def follow_copy(
     as_json: bool,
 ) -> int:
     """Run a clone or a restore, show how it goes, and return the exit code. `done`: the verb for the end."""
-    last = pb.CopyProgress()
-    problems: list[str] = []
-    with Progress("copying", unit="paths") as progress:
-        for report in gateway.stream(method, request, timeout_s=REPLY_TIMEOUT_S):
-            if report.before != last.before and not as_json:
-                print(f"the snapshot {report.before} keeps all files as they were before", flush=True)
-            last = report
-            progress.update(report.compared)
-            problems += report.problems
-            for problem in report.problems:
-                print(f"wormfs: {printable(problem.encode())}", file=sys.stderr)
-    if not last.end:
-        raise UnavailableError(f"the copy ended after {counted(last.changed, 'path')}, and is not complete")
+    last, problems = run_copy(gateway, method, request, is_quiet=as_json)
     if as_json:
         print_json(
             {"compared": last.compared, "changed": last.changed, "problems": problems, "before": last.before}
@@ -71,3 +59,23 @@ def follow_copy(
         failed = f"; {counted(len(problems), 'path')} failed" if problems else ""
         print(f"{done} {counted(last.changed, 'path')}{failed}")
     return 1 if problems else 0
+
+
+def run_copy(
+    gateway: GrpcConnection, method: Method[Request, pb.CopyProgress], request: Request, *, is_quiet: bool
+) -> tuple[pb.CopyProgress, list[str]]:
+    """Run a clone or a restore with a progress bar. Returns its last report, and all problems."""
+    last = pb.CopyProgress()
+    problems: list[str] = []
+    with Progress("copying", unit="paths") as progress:
+        for report in gateway.stream(method, request, timeout_s=REPLY_TIMEOUT_S):
+            if report.before != last.before and not is_quiet:
+                print(f"the snapshot {report.before} keeps all files as they were before", flush=True)
+            last = report
+            progress.update(report.compared)
+            problems += report.problems
+            for problem in report.problems:
+                print(f"wormfs: {printable(problem.encode())}", file=sys.stderr)
+    if not last.end:
+        raise UnavailableError(f"the copy ended after {counted(last.changed, 'path')}, and is not complete")
+    return last, problems

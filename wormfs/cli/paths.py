@@ -18,12 +18,14 @@ class ClusterPath:
 
     path: str
     cluster: str = ""
+    share: str = ""
+    """If it is set, the path begins at this share."""
 
 
-def without_mount(given: str) -> ClusterPath:
+def without_mount(given: str, *, in_share: bool = False) -> ClusterPath:
     """Convert a given path to a path from the cluster's root. Does not access the mount, which may hang.
 
-    Raises InvalidError for a path in a mount that shows a share only.
+    Raises InvalidError for a path in a mount that shows a share only, unless `in_share`.
     """
     mounts = {str(mount.point): mount for mount in kernel_mounts()}
     try:
@@ -33,14 +35,14 @@ def without_mount(given: str) -> ClusterPath:
     for point in (whole, *whole.parents):
         if str(point) in mounts:
             mount, record = mounts[str(point)], read_record(point)
-            if mount.share:
+            if mount.share and not in_share:
                 # Some commands would see the share as the root, others the cluster.
                 raise InvalidError(
                     f"{given} is in a mount of the share {mount.share}: "
                     "give the path that `wormfs ls /` shows"
                 )
             source = record.cluster if record is not None else mount.source
-            return ClusterPath(str(Path(mount.root, whole.relative_to(point))), source)
+            return ClusterPath(str(Path(mount.root, whole.relative_to(point))), source, mount.share)
     return ClusterPath(given)
 
 
@@ -51,6 +53,19 @@ def places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Targ
     ConfigError, InvalidError, UnavailableError.
     """
     found = [without_mount(path) for path in given]
+    return _target_for(arguments, given, found), [each.path for each in found]
+
+
+def share_places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Target, str, list[str]]:
+    """As `places_of`, with the share at which the paths begin: that of their mount, or of `--share`."""
+    found = [without_mount(path, in_share=True) for path in given]
+    shares = {each.share for each in found if each.cluster} | {arguments.share} - {""}
+    if len(shares) > 1:
+        raise InvalidError(f"{', '.join(given)}: these paths do not all begin at the same share")
+    return _target_for(arguments, given, found), next(iter(shares), ""), [each.path for each in found]
+
+
+def _target_for(arguments: argparse.Namespace, given: Sequence[str], found: Sequence[ClusterPath]) -> Target:
     clusters = {each.cluster for each in found if each.cluster}
     if len(clusters) > 1:
         raise InvalidError(
@@ -66,4 +81,4 @@ def places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Targ
             raise InvalidError(
                 f"{', '.join(given)}: in a mount of another cluster than the one that the options name"
             )
-    return target, [each.path for each in found]
+    return target

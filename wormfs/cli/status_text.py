@@ -160,6 +160,8 @@ def _repair_text(reply: cluster_pb2.StatusReply) -> str:
     if 0 < reply.inline.bound_bytes < 4 * reply.inline.waiting_bytes:
         waiting, bound = human_bytes(reply.inline.waiting_bytes), human_bytes(reply.inline.bound_bytes)
         done.append(f"{waiting} of inline data to be drained (bound: {bound})")
+    if reply.trash_bytes:
+        done.append(f"{human_bytes(reply.trash_bytes)} in the trash")
     if reply.garbage_chunk_count:
         done.append(f"{counted(reply.garbage_chunk_count, 'chunk')} to be deleted")
     return ", ".join(done)

@@ -53,11 +53,13 @@ from wormfs.core.namespace.space_settings import hand_to_file
 from wormfs.core.namespace.unnamed import unnamed_inode
 from wormfs.core.retention.effects import apply_retention
 from wormfs.core.state import At, ContentChange, State
+from wormfs.core.trash.keeping import apply_trash
 
 E = TypeVar("E", bound=ev.Event)
 Apply = Callable[Concatenate[State, E, At, ...], None]
 APPLY: dict[type[ev.Event], Apply[Any]] = {
-    kind: apply_retention for kind in ev.EVENTS if issubclass(kind, ev.RetentionEvent)
+    **{kind: apply_retention for kind in ev.EVENTS if issubclass(kind, ev.RetentionEvent)},
+    **{kind: apply_trash for kind in ev.EVENTS if issubclass(kind, ev.TrashEvent)},
 }
 """By kind of event, the function that applies it. Filled by the decorator below."""
 

@@ -46,6 +46,12 @@ class RetentionEvent(Event):
     __slots__ = ()
 
 
+class TrashEvent(Event):
+    """Belongs to core/trash."""
+
+    __slots__ = ()
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterFormed(Event):
     """The cluster got its identity."""
@@ -195,7 +201,10 @@ class EntryLinked(Event):
 
 @dataclass(frozen=True, slots=True)
 class EntryRemoved(Event):
-    """A name is gone; at zero links, or for a directory, the inode becomes an orphan."""
+    """A name is gone; at zero links, or for a directory, the inode becomes an orphan.
+
+    The trash may keep the name instead (core/trash/keeping.py).
+    """
 
     parent: int
     name: bytes
@@ -507,6 +516,49 @@ class OrphanFreed(Maintenance):
     """An orphan that nobody holds open is gone for good."""
 
     inode: int
+
+
+@dataclass(frozen=True, slots=True)
+class TrashSet(TrashEvent):
+    """A share, or with 0 the cluster, keeps deleted files for another time."""
+
+    share: int
+    keep_s: int
+    inherits: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TrashDropped(TrashEvent, Maintenance):
+    """Entries leave the trash for good. An inode without a name becomes an orphan with its last entry."""
+
+    numbers: tuple[int, ...]
+    is_asked: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class TrashRestoreBegun(TrashEvent):
+    """The new directory `inode` stands for a deleted one, whose entries from `since_ns` on come back next."""
+
+    number: int
+    inode: int
+    since_ns: int
+    mtime_ns: int  # before the first of them was deleted
+
+
+@dataclass(frozen=True, slots=True)
+class TrashMoved(TrashEvent):
+    """Entries stay in the trash, as those of `directory`. Those from before `since_ns` are passed over."""
+
+    numbers: tuple[int, ...]
+    directory: int
+    since_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class TrashRestored(TrashEvent):
+    """An entry leaves the trash, because it is back."""
+
+    number: int
 
 
 @dataclass(frozen=True, slots=True)

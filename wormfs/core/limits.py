@@ -88,3 +88,6 @@ NEW_FILE_RESERVATION_BYTES = INLINE_MAX_BYTES
 
 TRASH_KEEP_MAX_S = 365 * 86400
 """The longest time for which the trash keeps a deleted file."""
+TRASH_ENTRIES_MAX = 10_000_000
+"""Beyond so many deleted names the trash drops the oldest: checkpoints and backups grow with them."""
+TRASH_LIST_MAX = 10_000

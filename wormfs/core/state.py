@@ -37,6 +37,7 @@ from wormfs.core.model.retention_tables import RetentionTable, RetentionView
 from wormfs.core.model.sealing import ExtentBytes
 from wormfs.core.model.stripe_notes import StripeNotes, StripeNotesView
 from wormfs.core.model.totals import Totals
+from wormfs.core.model.trash import TrashTable, TrashView
 from wormfs.core.types import Policy
 
 
@@ -105,7 +106,7 @@ class Inodes(InodesView, Protocol):
         """Remove all of an inode."""
 
     def add_orphan(self, inode: int) -> None:
-        """Remember an inode out of the namespace."""
+        """Remember an inode out of the namespace, unless the trash has it."""
 
     def delete_orphan(self, inode: int) -> None:
         """Forget one."""
@@ -755,6 +756,10 @@ class StateView(Protocol):
         """Retention rules and locks."""
 
     @property
+    def trash(self) -> TrashView:
+        """Deleted names."""
+
+    @property
     def quotas(self) -> QuotasView:
         """Limits for directories and users."""
 
@@ -849,6 +854,10 @@ class State(StateView, Protocol):
     @property
     def retention(self) -> RetentionTable:
         """Retention rules and locks."""
+
+    @property
+    def trash(self) -> TrashTable:
+        """Deleted names."""
 
     @property
     def quotas(self) -> QuotaTable:

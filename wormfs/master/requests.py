@@ -41,6 +41,7 @@ from wormfs.master.exclusive import Exclusive
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.gates import Gates
 from wormfs.master.recalls import Recalls
+from wormfs.master.space_waits import SpaceWaits
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Machine, Outcome
 from wormfs.metadata.operations import names
@@ -70,6 +71,7 @@ class Requests:
         self._formats = formats
         self._unpaid = unpaid
         self._recalls = recalls
+        self.space_waits = SpaceWaits(machine)
         self._holder_ahead = exclusive.holder_ahead
         self._recall_exclusive = exclusive.recall_for
 
@@ -97,10 +99,17 @@ class Requests:
                 await admission.admit(session, connection)
             exclusive = exclusive_inode(request) if exclusive_inode is not None else 0
             if self._recall_exclusive(session, request) or self._meets_leases(session, request, exclusive):
-                return await self._perform_in_turn(operation, session, connection, request, exclusive)
+                try:
+                    return await self._perform_in_turn(operation, session, connection, request, exclusive)
+                except WormError as error:
+                    if await self.space_waits.for_metadata(error):
+                        return await handle(context, request, None)
+                    raise
             try:
                 reply, owed = perform(operation, session, request, exclusive)
-            except WormError:
+            except WormError as error:
+                if await self.space_waits.for_metadata(error):
+                    return await handle(context, request, None)
                 await self._wait_untold(session, request)
                 raise
             if owed:

@@ -7,6 +7,7 @@ of their own.
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from random import Random
 from typing import Any, cast
 
@@ -30,6 +31,7 @@ from wormfs.core.placement.runs import Run
 from wormfs.core.shares.membership import share_with
 from wormfs.core.shares.share_keys import is_encrypted
 from wormfs.core.state import Touch
+from wormfs.core.trash.keeping import totals
 from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.capabilities import Capabilities
@@ -177,6 +179,7 @@ class MasterService:
         self._requests = Requests(
             machine, self.leases, self._admission, gates, recalls, self._exclusive, self.formats, self._unpaid
         )
+        self.space_waits = self._requests.space_waits
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._open_plain = self._requests.handler(content.OPEN_FILE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
@@ -267,10 +270,14 @@ class MasterService:
         await self.admit()
         await self._exclusive.recall_all()
 
-    async def admit_to_content(self) -> None:
-        """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far."""
+    async def admit_to_delegated(self) -> None:
+        """As `admit`, and wait until the state has all changes of names that mounts have answered so far."""
         await self.admit()
         await self._exclusive.wait_delegated_commands()
+
+    async def admit_to_content(self) -> None:
+        """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far."""
+        await self.admit_to_delegated()
         now_s = trio.current_time()
         owed: set[int] = set()
         for inode in list(self.leases.writers):
@@ -400,9 +407,9 @@ class MasterService:
                 owners = self._machine.read(lambda state: state.content.owners(worn_id, 1))
                 placed = place_over(self._nodes, owners[0].stripe if owners else None, request)
             else:
-                placed = await place(
-                    self._nodes, policy, request, self._random, runs=self._runs, hosted=self._is_hosted(inode)
-                )
+                how = self._nodes, policy, request, self._random
+                attempt = partial(place, *how, runs=self._runs, hosted=self._is_hosted(inode))
+                placed = await self.space_waits.for_disks(attempt)
             for stripe in placed:
                 stripe.policy = number
             # A retry may have been served while this request waited for disks.
@@ -459,7 +466,9 @@ class MasterService:
             if self._machine.keeper.short_of_space
             else self._nodes.available_bytes(policy, hosted=hosted),
         )
-        if not request.without_quotas:
+        if request.without_quotas:  # fallocate asks, and must not fail for space that the trash gives up
+            reply.free_bytes += totals(self._machine.keeper.identity).size_bytes
+        else:
             await self.figures.narrow(request.inode or ROOT_INODE, reply)
         return reply
 

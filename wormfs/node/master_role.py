@@ -64,6 +64,7 @@ from wormfs.workers.savings import ClusterSavings
 from wormfs.workers.share_marker import ShareMarker
 from wormfs.workers.stripe_checks import StripeChecks
 from wormfs.workers.stripe_copier import StripeCopier
+from wormfs.workers.trash import TrashKeeper
 
 SWEEP_S = 0.5
 _PACED_BY = {
@@ -242,6 +243,9 @@ class MasterRole:
             disk_watch=disk_watch,
             share_marker=share_marker,
             snapshots=SnapshotKeeper(machine, master),
+            trash=TrashKeeper(
+                machine, nodes, master, self._replication.low_followers if self._replication else dict
+            ),
             savings=ClusterSavings(machine),
             engine=parts.config.metadata.engine,
             own_disk_count=lambda: len(parts.disks) + len(parts.missing()),
@@ -313,6 +317,8 @@ class MasterRole:
             catalog=cluster.catalog,
         )
         nursery.start_soon(collector.run)
+        assert cluster.trash is not None  # only tests make a Cluster without it
+        nursery.start_soon(cluster.trash.run)
         nursery.start_soon(self._watch_disks, master)
         nursery.start_soon(self._sweep)
         purpose = "records enrolled machines, and retires an old CA"

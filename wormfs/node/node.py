@@ -296,7 +296,8 @@ class _Node:
             ) from error
         if not machine.cluster.id:
             cluster_id, closed = self.parts.new_cluster_id(), self.parts.credentials is not None
-            machine.cluster.form(cluster_id, self.config.cluster.name, policy, enforced=closed)
+            given = self.config.cluster
+            machine.cluster.form(cluster_id, given.name, policy, enforced=closed, trash_s=given.trash_s)
             log.info("formed cluster %s with policy %s", machine.cluster.id, policy)
         elif owner is None and places.fast:
             log.warning(

@@ -476,6 +476,7 @@ class ReplicaRole:
                     parts.config.cluster.name,
                     parts.config.policy.policy(),
                     enforced=parts.credentials is not None,
+                    trash_s=parts.config.cluster.trash_s,
                 )
             status = ReplicationStatus(
                 table, trimmer, lambda: entries.durable_sequence, lambda: guard.low, followers.space.low

@@ -26,6 +26,7 @@ from wormfs.web.api import (
     operations,
     people,
     registration,
+    trash,
     uploads,
 )
 from wormfs.web.api.callers import COOKIE
@@ -42,6 +43,7 @@ _MODULES = (
     cluster,
     files,
     folders,
+    trash,
     downloads,
     links,
     archives,

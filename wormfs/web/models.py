@@ -67,6 +67,7 @@ _TYPED: dict[str, Any] = {
     "valid_s": Seconds,
     "period_s": Seconds,
     "quiet_s": Seconds,
+    "keep_s": Seconds,
     "until_ns": TimeNs,
 }
 """Fields of requests that also take the forms of docs/reference/values.md."""

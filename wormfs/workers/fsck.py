@@ -454,7 +454,7 @@ class Fsck:
         )
         names = " = ".join(shown(row[0]) for row in rows if self._may_name(row[0]))
         if not names:
-            return f"inode {inode}" if rows else unnamed(inode)
+            return f"inode {inode}" if rows else unnamed(inode, self._machine)
         return f"{names} (inode {inode})"
 
     def _unreadable(self) -> Iterator[cluster_pb2.FsckReply]:

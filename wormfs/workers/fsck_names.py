@@ -19,10 +19,12 @@ async def paths_of(machine: Machine, wanted: Callable[[int], bool]) -> AsyncIter
                 yield entry.inode, page.path + b"/" + entry.name
 
 
-def unnamed(inode: int) -> str:
+def unnamed(inode: int, machine: Machine | None = None) -> str:
     """What to call an inode for which `paths_of` finds no name."""
     if inode >= MADE_UP:
         return f"an old version of inode {real_inode(inode)}, which only snapshots have"
+    if machine is not None and (entry := machine.read(lambda state: state.trash.of_inode(inode))):
+        return f"inode {inode}, which has the id {entry.number} in the trash"
     return f"inode {inode}, which has no name"
 
 

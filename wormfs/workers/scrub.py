@@ -212,7 +212,7 @@ class Scrub:
         if files:
             async for inode, path in paths_of(self._machine, files.__contains__):
                 names.setdefault(inode, path)
-        return lambda inode: shown(names[inode]) if inode in names else unnamed(inode)
+        return lambda inode: shown(names[inode]) if inode in names else unnamed(inode, self._machine)
 
     def _skip(self, tally: JobTally, disk: int, why: str) -> None:
         """Report once that a scrub could not check a disk, or not all of it."""

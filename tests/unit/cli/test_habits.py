@@ -59,7 +59,7 @@ def _breaches(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
     for flag in flags & OTHER_FLAGS:
         if f"{name} {flag}" not in EXCEPTIONS:
             yield f"confirm with --yes (habits.add_yes), not with {flag}"
-    if ("--json" in flags) == (name in REPORT_NOTHING) and name != "undelete":
+    if ("--json" in flags) == (name in REPORT_NOTHING):
         yield "it needs --json (habits.add_json), or else a place in REPORT_NOTHING"
     ids = [each for each in parser._actions if not each.option_strings]
     if verb in ("remove", "drain", "evict", "grant", "revoke") and ids[-1].nargs not in ("+", "*"):

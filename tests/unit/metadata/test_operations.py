@@ -12,7 +12,7 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
 from wormfs.core.auth.access import Permission
 from wormfs.fs.sessions import SessionKey
-from wormfs.metadata.operations import cloning, content, delegated, retention, saving_space
+from wormfs.metadata.operations import cloning, content, delegated, retention, saving_space, trash
 from wormfs.metadata.operations.index import BY_REQUEST, OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.node.gateway import Gateway
@@ -25,6 +25,7 @@ INTERNAL = {
     content.COMPACT_PATCHES,
     cloning.CLONE_STEP,
     retention.LOCK_STEP,
+    trash.UNDELETE_STEP,
     delegated.DELEGATED_COMMAND,
 }
 """Operations that no client can ask for."""
@@ -115,6 +116,7 @@ OTHER_NUMBERS = frozenset(
         "change",
         "file",
         "revision",
+        "bound_share",
         "period_s",
         "change",
     ]

@@ -41,6 +41,7 @@ from wormfs.rpc.v1 import (
     snapshots_pb2,
     space_pb2,
     storage_credits_pb2,
+    trash_pb2,
     types_pb2,
 )
 
@@ -49,6 +50,7 @@ FILES: tuple[FileDescriptor, ...] = tuple(
     module.DESCRIPTOR
     for module in (
         audit_pb2,
+        trash_pb2,
         monitoring_pb2,
         access_pb2,
         accounts_pb2,

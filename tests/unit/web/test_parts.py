@@ -27,7 +27,7 @@ def test_every_admin_operation_has_a_route() -> None:
     listed = {route.method for routes in ROUTES.values() for route in routes}
     others = {each.name.rpartition("/")[2] for each in METHODS if is_operation(each) and each not in listed}
     with_own_code = {"GetStatus", "Fsck", "Search", "AddAccount", "SetPassword", "SetOwnPassword"}
-    with_own_code |= {"AddOwnLink", "ListLinks"}
+    with_own_code |= {"AddOwnLink", "ListLinks", "ListTrash", "Undelete"}
     for_machines = {"Join", "Renew", "AddEnrolled", "GetPolicy", "DiffFile", "FindS3Key", "GetBucket"}
     for_machines |= {"GetEventSource", "ReadEvents"}
     assert others == with_own_code | for_machines

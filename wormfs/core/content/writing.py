@@ -237,13 +237,18 @@ def decide_abandon(view: StateView, *, session_id: int, stripe_ids: Sequence[int
     return Decision((StripesAbandoned(tuple(held)),) if held else ())
 
 
+def is_orphan(view: StateView, row: Inode) -> bool:
+    """Whether an inode has no name, not even in the trash. One that was made without a name may get both."""
+    return not row.nlink and view.trash.of_inode(row.inode) is None
+
+
 def decide_free_orphan(view: StateView, inode: int) -> Decision:
     """One bounded step of freeing an orphan: cut a piece off a long file, or remove the inode.
 
     The last step's event is OrphanFreed. No events: it is not an orphan.
     """
     row = view.inodes.get(inode)
-    if row is None or row.nlink:
+    if row is None or not is_orphan(view, row):
         return Decision(())
     cut = view.content.tail_offset(row, FREE_BATCH_ROWS)
     if cut:

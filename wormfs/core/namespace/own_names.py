@@ -1,5 +1,8 @@
 """Names of the files and directories that WormFS itself keeps among those of users."""
 
+from wormfs.core.state import NamesView
+
+_PREFIX_PAGE = 16
 PUT_PREFIX = b".wormfs-put-"
 """A file that will replace another one when it is complete, if client or master is of release 0.5.0."""
 UPLOAD_PREFIX = b".wormfs-upload-"
@@ -18,6 +21,19 @@ def is_upload_name(name: bytes) -> bool:
 def is_own_name(name: bytes) -> bool:
     """Whether a name is one of these."""
     return name in (S3_NAME, SUPERSEDED_NAME) or is_upload_name(name)
+
+
+def has_name_with_prefix(names: NamesView, parent: int, inode: int, prefix: bytes) -> bool:
+    """Whether an inode has a name in a directory that begins with one of these prefixes."""
+    after = prefix
+    while page := names.page(parent, after, _PREFIX_PAGE):
+        for name, found in page:
+            if not name.startswith(prefix):
+                return False
+            if found == inode:
+                return True
+        after = page[-1][0]
+    return False
 
 
 S3_XATTR_PREFIX = b"trusted.s3."

@@ -5,7 +5,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode
 from wormfs.core.model.retention import Mode, Rule, seals_by_mode
-from wormfs.core.namespace.own_names import PUT_PREFIX, S3_NAME, UPLOAD_PREFIX
+from wormfs.core.namespace.own_names import PUT_PREFIX, S3_NAME, UPLOAD_PREFIX, has_name_with_prefix
 from wormfs.core.retention.rules import (
     decide_release,
     decide_seal,
@@ -18,7 +18,6 @@ from wormfs.core.retention.rules import (
 from wormfs.core.state import At, Decision, StateView
 
 SCAN_PAGE = 200
-_PREFIX_PAGE = 16
 
 
 def sealing_rules(view: StateView, row: Inode) -> list[tuple[Rule, int]]:
@@ -33,22 +32,10 @@ def _is_exempt(view: StateView, parent: int, inode: int) -> bool:
     """Whether an inode, or a directory above it, has one of our own names."""
     while inode != ROOT_INODE and (holder := view.inodes.get(parent)) is not None:
         if view.names.get(parent, S3_NAME) == inode or any(
-            _has_prefix(view, parent, inode, prefix) for prefix in (PUT_PREFIX, UPLOAD_PREFIX)
+            has_name_with_prefix(view.names, parent, inode, prefix) for prefix in (PUT_PREFIX, UPLOAD_PREFIX)
         ):
             return True
         parent, inode = holder.parent, parent
-    return False
-
-
-def _has_prefix(view: StateView, parent: int, inode: int, prefix: bytes) -> bool:
-    after = prefix
-    while page := view.names.page(parent, after, _PREFIX_PAGE):
-        for name, found in page:
-            if not name.startswith(prefix):
-                return False
-            if found == inode:
-                return True
-        after = page[-1][0]
     return False
 
 

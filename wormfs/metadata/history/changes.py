@@ -14,6 +14,7 @@ from wormfs.rpc.v1 import audit_pb2, event_pb2
 
 _KINDS = {stat.S_IFDIR: "directory", stat.S_IFLNK: "symlink", stat.S_IFREG: "file"}
 _OF_USER = re.compile(r"gateway of .+ for (uid \d+)")
+_OF_UNDELETES = ("trash_restore_begun", "trash_restored")
 _OF_INODE = {
     "flags_set": "changed the flags of",
     "xattr_set": "set an extended attribute of",
@@ -58,6 +59,7 @@ def records(
         session = known.get(entry.operation.session_id, nobody)
         who = _who(session)
         linked = set[tuple[int, bytes]]()
+        is_undelete = bool(entry.events) and entry.events[-1].WhichOneof("kind") in _OF_UNDELETES
         for event in reversed(entry.events):
             kind = event.WhichOneof("kind") or ""
             if kind in ("session_opened", "session_closed"):
@@ -66,7 +68,10 @@ def records(
             unnamed.undo(kind, event)
             if wanted.is_by(who) and not 0 < wanted.until_ns < entry.time_ns:
                 told = _tell(kind, event, places)
-                if kind == "entry_linked":
+                if is_undelete:  # its other events give a directory the attributes that it had
+                    is_named = kind in ("entry_linked", "inode_made")
+                    told = {"what": "undeleted", "path": told["path"]} if is_named else {}
+                elif kind == "entry_linked":
                     linked.add((event.entry_linked.parent, event.entry_linked.name))
                     told["what"] = "stored" if event.entry_linked.inode in unnamed.inodes else told["what"]
                 elif (

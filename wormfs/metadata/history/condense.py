@@ -31,6 +31,8 @@ LEFT_OUT: dict[str, tuple[str, ...]] = {
     "file_sealed": (),
     "file_unsealed": (),
     "governance_bypassed": (),
+    "trash_restore_begun": (),
+    "trash_restored": (),
     "master_elected": (),
 }
 """The events that are kept, and which of their fields are not."""

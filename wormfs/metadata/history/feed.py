@@ -73,9 +73,9 @@ class Unnamed:
     def undo(self, kind: str, event: event_pb2.Event) -> None:
         """Go back to the time before this event."""
         if kind == "entry_removed":
-            self._more_names[event.entry_removed.inode] += 1
+            self._lost_name(event.entry_removed.inode)
         elif kind == "entry_renamed" and not event.entry_renamed.exchange:
-            self._more_names[event.entry_renamed.replaced_inode] += 1
+            self._lost_name(event.entry_renamed.replaced_inode)
         elif kind == "entry_linked":
             inode = event.entry_linked.inode
             self._more_names[inode] -= 1
@@ -85,6 +85,10 @@ class Unnamed:
             inode = getattr(event, kind).inode
             del self._more_names[inode]
             self.inodes.discard(inode)
+
+    def _lost_name(self, inode: int) -> None:
+        self._more_names[inode] += 1
+        self.inodes.discard(inode)  # it came back from the trash
 
 
 def _changes_of(

@@ -1,5 +1,6 @@
 """The registry of the cluster: identity, policy, nodes, disks."""
 
+import math
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -12,6 +13,7 @@ from wormfs.core.errors import ExistsError, NotFoundError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import DiskRecord, NodeRecord, Restored
+from wormfs.core.model.trash import NO_SHARE
 from wormfs.core.namespace.changes import directory, existing_inode
 from wormfs.core.placement.policies import decide_set_policy, file_policy
 from wormfs.core.placement.topology import Topology
@@ -90,16 +92,20 @@ class ClusterRegistry:
         """The number that the next new disk gets."""
         return self._keeper.state.cluster.next_disk
 
-    def form(self, cluster_id: str, name: str, policy: Policy, *, enforced: bool = False) -> None:
+    def form(
+        self, cluster_id: str, name: str, policy: Policy, *, enforced: bool = False, trash_s: float = 0
+    ) -> None:
         """Give the cluster its identity, its root directory and all features. ExistsError when it has one.
 
-        `enforced`: nobody gets in over the network without an identity.
+        `enforced`: nobody gets in over the network without an identity. `trash_s`: how long deleted files
+        are kept.
         """
         if self.id:
             raise ExistsError(f"this is cluster {self.id} already")
         closed = (ev.AccessEnforced(enforced=True),) if enforced else ()
+        trash = (ev.TrashSet(NO_SHARE, math.ceil(trash_s)),) if trash_s else ()
         formed = ev.ClusterFormed(cluster_id, name, policy)
-        self._change(lambda _: Decision((formed, ev.FeaturesEnabled(tuple(Feature)), *closed)))
+        self._change(lambda _: Decision((formed, ev.FeaturesEnabled(tuple(Feature)), *closed, *trash)))
 
     def has(self, feature: Feature) -> bool:
         """Whether the feature is enabled."""

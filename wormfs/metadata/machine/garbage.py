@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from contextlib import suppress
 
-from wormfs.core.content.writing import decide_collected, decide_free_orphan
+from wormfs.core.content.writing import decide_collected, decide_free_orphan, is_orphan
 from wormfs.core.errors import UnavailableError
 from wormfs.core.events import OrphanFreed
 from wormfs.core.model.records import GarbageChunk
@@ -57,5 +57,5 @@ class GarbageQueue:
 
 def _decide_free_small(view: StateView, inodes: Sequence[int]) -> Decision:
     rows = map(view.inodes.get, dict.fromkeys(inodes))
-    small = [row for row in rows if row and not row.nlink and row.size_bytes <= SMALL_ORPHAN_BYTES]
+    small = [row for row in rows if row and is_orphan(view, row) and row.size_bytes <= SMALL_ORPHAN_BYTES]
     return Decision(tuple([OrphanFreed(row.inode) for row in small]))

@@ -17,6 +17,7 @@ from wormfs.metadata.operations import (
     retention,
     saving_space,
     sessions,
+    trash,
 )
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.methods import Method
@@ -35,6 +36,7 @@ OPERATIONS: tuple[Operation[Any, Any], ...] = tuple(
         retention,
         saving_space,
         sessions,
+        trash,
     )
     for value in vars(module).values()
     if isinstance(value, Operation)

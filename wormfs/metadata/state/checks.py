@@ -46,7 +46,19 @@ _PROBLEMS: tuple[tuple[str, str], ...] = (
     ),
     (
         "inode {0} has no name and is not an orphan",
-        "SELECT inode FROM inodes WHERE nlink = 0 AND inode NOT IN (SELECT inode FROM orphans)",
+        "SELECT inode FROM inodes WHERE nlink = 0 AND inode NOT IN (SELECT inode FROM orphans) "
+        "AND inode NOT IN (SELECT inode FROM trash)",
+    ),
+    (
+        "entry {0} of the trash has inode {1}, which does not exist or is an orphan",
+        "SELECT number, inode FROM trash LEFT JOIN inodes USING (inode) "
+        "WHERE mode IS NULL OR inode IN (SELECT inode FROM orphans)",
+    ),
+    (
+        "the sums of the trash of share {0} are not those of its entries",
+        "SELECT share FROM (SELECT share, entries, size_bytes FROM trash_shares "
+        "UNION ALL SELECT share, -1, -size_bytes FROM trash) "
+        "GROUP BY share HAVING sum(entries) != 0 OR sum(size_bytes) != 0",
     ),
     (
         "orphan {0} does not exist or has a name",

@@ -20,6 +20,7 @@ _NEWER = frozenset(
         "compressed_to_bytes",
         "compression_saved_bytes",
         "last_share",
+        "last_trash_entry",
         "last_snapshot",
         "snapshot_schedule",
         "retention_clock_ns",
@@ -93,6 +94,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "last_stripe_id": 0,
     "last_session_id": 0,
     "last_share": 0,
+    "last_trash_entry": 0,
     "last_snapshot": 0,
     "snapshot_schedule": "",  # see core/namespace/snapshot_schedule.py
     "last_node": 0,  # the highest number ever given out: none is used again

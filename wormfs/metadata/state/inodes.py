@@ -165,9 +165,9 @@ class SqliteInodes:
     # --- inodes without a name ----------------------------------------------------------------
 
     def add_orphan(self, inode: int) -> None:
-        """Add an inode that has no name."""
-        self._execute("INSERT INTO orphans VALUES (?)", (inode,))
-        self._head.count("orphans", 1)
+        """Add an inode that has no name, unless the trash has it."""
+        query = "INSERT INTO orphans SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM trash WHERE inode = ?1)"
+        self._head.count("orphans", self._execute(query, (inode,)).rowcount)
 
     def delete_orphan(self, inode: int) -> None:
         """Forget one."""

@@ -552,6 +552,28 @@ CREATE TABLE IF NOT EXISTS node_labels (
 CREATE TABLE IF NOT EXISTS disk_labels (number INTEGER PRIMARY KEY, disk_class TEXT NOT NULL);
 """
 
+SCHEMA_TRASH = """
+-- These run at each start, and are empty without the feature trash. core/model/trash.py has the fields.
+CREATE TABLE IF NOT EXISTS trash (
+    number INTEGER PRIMARY KEY, parent INTEGER NOT NULL, name BLOB NOT NULL,
+    inode  INTEGER NOT NULL,               -- exists in inodes, and not in orphans
+    deleted_ns INTEGER NOT NULL, share INTEGER NOT NULL, size_bytes INTEGER NOT NULL,
+    is_replaced INTEGER NOT NULL, is_passed_over INTEGER NOT NULL, parent_mtime_ns INTEGER NOT NULL,
+    parent_mode INTEGER NOT NULL, parent_uid INTEGER NOT NULL, parent_gid INTEGER NOT NULL,
+    parent_acls BLOB NOT NULL
+);
+CREATE INDEX IF NOT EXISTS trash_by_name ON trash (parent, name);
+CREATE INDEX IF NOT EXISTS trash_by_inode ON trash (inode);
+CREATE INDEX IF NOT EXISTS trash_by_age ON trash (share, deleted_ns);
+CREATE TABLE IF NOT EXISTS trash_shares (
+    share INTEGER PRIMARY KEY, keep_s INTEGER, entries INTEGER NOT NULL, size_bytes INTEGER NOT NULL,
+    dropped_ns INTEGER NOT NULL
+);
+CREATE TABLE IF NOT EXISTS trash_restores (
+    number INTEGER PRIMARY KEY, inode INTEGER NOT NULL, since_ns INTEGER NOT NULL, mtime_ns INTEGER NOT NULL
+);
+"""
+
 SCHEMA_RETENTION = """
 -- core/model/retention.py explains the columns of rules and locks.
 CREATE TABLE IF NOT EXISTS retention_rules (
@@ -682,6 +704,9 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM share_keys ORDER BY number"),
     ("", "SELECT * FROM quotas ORDER BY subject"),
     ("", "SELECT * FROM config ORDER BY name"),
+    ("", "SELECT * FROM trash ORDER BY number"),
+    ("", "SELECT * FROM trash_shares ORDER BY share"),
+    ("", "SELECT * FROM trash_restores ORDER BY number"),
     ("", "SELECT * FROM retention_rules ORDER BY 1"),
     ("", "SELECT * FROM retention_locks ORDER BY 1"),
     ("", "SELECT * FROM retention_pins ORDER BY 1, 2"),
@@ -748,6 +773,7 @@ def migrate(connection: sqlite3.Connection) -> None:
         SCHEMA_S3_RIGHTS,
         SCHEMA_TOPOLOGY,
         SCHEMA_CONFIG,
+        SCHEMA_TRASH,
         SCHEMA_UNCHECKED,
     )
     connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

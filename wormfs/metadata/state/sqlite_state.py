@@ -44,6 +44,7 @@ from wormfs.metadata.state.space_settings import SpaceSettingRows
 from wormfs.metadata.state.stripe_index import StripeIndex
 from wormfs.metadata.state.stripe_notes import StripeNoteRows
 from wormfs.metadata.state.totals import TotalsTables
+from wormfs.metadata.state.trash import TrashRows
 from wormfs.metadata.state.unchecked import UncheckedRows
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
 from wormfs.metadata.state.webhooks import WebhookPositions
@@ -161,6 +162,7 @@ class SqliteState:
         self.hosted_days = SqliteHostedDays(connection)
         self.quotas = QuotaRows(connection)
         self.retention = RetentionRows(connection, self.head)
+        self.trash = TrashRows(connection, self.head)
         self.ledger = LedgerRows(connection, self.head)
         self.totals = TotalsTables(connection, self.head, self.inodes, self.names)
         self._open = False
@@ -179,6 +181,7 @@ class SqliteState:
         self.quotas.load()
         self.config.load()
         self.retention.load()
+        self.trash.load()
         self.ledger.load()
         self.sessions.load()
         self.policies.load()
@@ -194,6 +197,7 @@ class SqliteState:
         self.totals.flush()
         self.stripe_index.flush()
         self.inodes.flush()
+        self.trash.flush()
         self.sessions.flush()
         self.head.flush()
 

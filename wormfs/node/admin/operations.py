@@ -58,6 +58,7 @@ from wormfs.workers.jobs import Jobs
 from wormfs.workers.repair import Repair
 from wormfs.workers.savings import ClusterSavings
 from wormfs.workers.share_marker import ShareMarker
+from wormfs.workers.trash import TrashKeeper
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +110,7 @@ class Cluster:
     oidc: OidcStatus = field(default_factory=OidcStatus)
     """Kept up to date by node/oidc."""
     webhooks: Webhooks | None = None
+    trash: TrashKeeper | None = None
     workers: Mapping[str, Worker] = field(default_factory=dict)
 
 

@@ -12,6 +12,7 @@ from wormfs.core.placement.danger import Danger, total
 from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.new_stripes import of_class, usable_count
 from wormfs.core.placement.survival import ANY, Part, new_stripes, survival
+from wormfs.core.trash.keeping import totals
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
@@ -67,6 +68,8 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply.inode_count = counts.inodes
     reply.stripe_count = counts.stripes
     reply.garbage_chunk_count = counts.garbage_chunks
+    trash = totals(cluster.machine.keeper.identity)
+    reply.trash_entry_count, reply.trash_bytes = trash.entries, trash.size_bytes
     reply.inline.CopyFrom(_inline_status(cluster))
     reply.retention.CopyFrom(retention_figures(machine))
     reply.missing_chunk_count = danger.missing_chunks

@@ -162,6 +162,8 @@ def _add_space(page: MetricsPage, status: StatusReply) -> None:
     page.gauge("cluster_until_full_seconds", "Time until the space is used up at this growth.", full_in_s)
     page.gauge("cluster_inodes", "Files, directories and the like.", status.inode_count)
     page.gauge("cluster_stripes", "Stripes of all files.", status.stripe_count)
+    page.gauge("cluster_trash_entries", "Deleted names in the trash.", status.trash_entry_count)
+    page.gauge("cluster_trash_bytes", "Content of the files in the trash.", status.trash_bytes)
     page.gauge("cluster_garbage_chunks", "Chunks that wait to be deleted.", status.garbage_chunk_count)
     inline = status.inline
     page.gauge("cluster_inline_bytes", "Bytes of files that lie in the metadata.", inline.total_bytes)

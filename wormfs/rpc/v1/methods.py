@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, config_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, maintenance_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, config_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, maintenance_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, trash_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -49,6 +49,11 @@ ENROLLMENT_REVOKE_TOKEN = Method("wormfs.v1.Enrollment/RevokeToken", enrollment_
 ENROLLMENT_GET_IDENTITIES = Method("wormfs.v1.Enrollment/GetIdentities", enrollment_pb2.GetIdentitiesRequest, enrollment_pb2.IdentitiesReply)
 ENROLLMENT_ROTATE = Method("wormfs.v1.Enrollment/Rotate", enrollment_pb2.RotateRequest, enrollment_pb2.IdentitiesReply)
 ENROLLMENT_ADD_ENROLLED = Method("wormfs.v1.Enrollment/AddEnrolled", enrollment_pb2.AddEnrolledRequest, types_pb2.Empty)
+TRASH_LIST_TRASH = Method("wormfs.v1.Trash/ListTrash", trash_pb2.ListTrashRequest, trash_pb2.ListTrashReply)
+TRASH_UNDELETE = Method("wormfs.v1.Trash/Undelete", trash_pb2.UndeleteRequest, trash_pb2.UndeleteProgress, server_streaming=True)
+TRASH_GET_TRASH_STATUS = Method("wormfs.v1.Trash/GetTrashStatus", trash_pb2.GetTrashStatusRequest, trash_pb2.TrashStatus)
+TRASH_SET_TRASH = Method("wormfs.v1.Trash/SetTrash", trash_pb2.SetTrashRequest, trash_pb2.TrashStatus)
+TRASH_EMPTY_TRASH = Method("wormfs.v1.Trash/EmptyTrash", trash_pb2.EmptyTrashRequest, trash_pb2.EmptyTrashProgress, server_streaming=True)
 AUDIT_SEARCH = Method("wormfs.v1.Audit/Search", audit_pb2.SearchAuditRequest, audit_pb2.SearchAuditReply, server_streaming=True)
 AUDIT_CHECK = Method("wormfs.v1.Audit/Check", audit_pb2.CheckAuditRequest, audit_pb2.CheckAuditReply)
 AUDIT_READ_TRAIL = Method("wormfs.v1.Audit/ReadTrail", audit_pb2.ReadTrailRequest, audit_pb2.ReadTrailReply)

@@ -116,6 +116,11 @@ ROUTES = {
             "PUT /snapshot-schedule", m.SNAPSHOTS_SET_SCHEDULE, "Set the schedule", {"schedule": "daily=7"}
         ),
     ),
+    "trash": (
+        Route("GET /trash", m.TRASH_GET_TRASH_STATUS, "Get the times and sizes of the trash"),
+        Route("PUT /trash", m.TRASH_SET_TRASH, "Set how long deleted files are kept"),
+        Route("DELETE /trash", m.TRASH_EMPTY_TRASH, "Remove entries of the trash for good"),
+    ),
     "machines": (
         Route("GET /tokens", m.ENROLLMENT_LIST_TOKENS, "List join tokens"),
         Route("POST /tokens", m.ENROLLMENT_CREATE_TOKEN, "Create a join token", _TOKEN),

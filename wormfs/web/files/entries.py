@@ -28,11 +28,16 @@ class FileEntry(BaseModel):
     share: int = Field(description="number of the share that has the file; 0: none")
 
 
+def kind_of(mode: int) -> Kind:
+    """The kind of an inode with this st_mode."""
+    return _KINDS.get(stat.S_IFMT(mode), "special")
+
+
 def entry_of(name: bytes, found: Attributes) -> FileEntry:
     """The entry for a name with these attributes."""
     return FileEntry(
         name=name_text(name),
-        kind=_KINDS.get(stat.S_IFMT(found.mode), "special"),
+        kind=kind_of(found.mode),
         size_bytes=found.size_bytes,
         mtime_ns=unpack_time(found.mtime_ns),
         mode=f"{stat.S_IMODE(found.mode):04o}",

@@ -43,7 +43,7 @@ export const moveMany = (folder, entries) => ask(`Move ${nameOf(entries)}`, {
 export function remove(folder, entries) {
   const hasFolders = entries.some((entry) => entry.kind === "directory");
   ask(`Delete ${nameOf(entries)}`, {
-    text: `${hasFolders ? "A folder is deleted with all that is in it. " : ""}Only a snapshot can bring it back.`,
+    text: `${hasFolders ? "A folder is deleted with all that is in it. " : ""}Only the trash or a snapshot can bring it back: see Deleted files.`,
     verb: "Delete",
     danger: true,
     run: oneByOne(entries, ({ name, kind }) =>

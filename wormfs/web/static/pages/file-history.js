@@ -4,6 +4,7 @@ import { bytes, date, filesLink } from "../core/format.js";
 import { html } from "../core/view.js";
 import { ask, show } from "../ui/dialogs.js";
 import { Button, Loaded, Notice, Table } from "../ui/parts.js";
+import { TrashOf } from "./trash.js";
 
 const IN_SNAPSHOT = /\/\.snapshots\/([^/]+)/;
 
@@ -51,5 +52,7 @@ export const showVersions = (path) => show(`Earlier versions of ${path}`, () => 
   <${Kept} route="/files/versions" path=${path} label="Versions" columns=${COLUMNS} empty="No snapshot has this file." />`, "wide");
 
 export const showDeleted = (path) => show(`Deleted in ${path}`, () => html`
+  <${TrashOf} path=${path} />
+  <h3>In snapshots</h3>
   <${Kept} route="/files/deleted" path=${path} label="Deleted files" columns=${{ Name: ({ name }) => name, ...COLUMNS }}
     empty="No snapshot has a file that is missing here." />`, "wide");

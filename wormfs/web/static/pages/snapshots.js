@@ -6,6 +6,7 @@ import { ask } from "../ui/dialogs.js";
 import { Button, Card, Loaded, Notice, Page, Table } from "../ui/parts.js";
 import { Remove } from "./access-parts.js";
 import { isLocked, LockButtons, LockText } from "./retention.js";
+import { TrashCard } from "./trash.js";
 
 const take = () => ask("Take a snapshot", {
   text: "It keeps all files as they are now, and takes space only for what changes later.",
@@ -45,7 +46,7 @@ export function Snapshots() {
           actions=${html`<${Button} needs="administer" onClick=${() => plan(schedule)}>Change the schedule<//>`}>
           ${schedule
             ? html`<${Notice} tone="good" text="Snapshots are taken regularly: ${schedule.replaceAll(",", ", ")}." />`
-            : html`<${Notice} tone="info" text="There is no schedule: a removed file is gone at once." />`}
+            : html`<${Notice} tone="info" text="There is no schedule: earlier versions of files are not kept." />`}
         <//>
         <${Card} title="All snapshots" hint="Every folder shows them in its hidden folder .snapshots."
           actions=${html`<${Button} needs="operate" icon="plus" onClick=${take}>Take a snapshot<//>`}>
@@ -57,5 +58,6 @@ export function Snapshots() {
                 <${Remove} verb="Delete" of=${name} path="/snapshots/${name}" text="What only this snapshot has is gone for good." />`}`} />
         <//>`}
       <//>
+      <${TrashCard} />
     <//>`;
 }

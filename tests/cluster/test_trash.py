@@ -1,0 +1,170 @@
+"""The trash on real mounts. The disks are small file systems, so that this machine's do not count."""
+
+import json
+import os
+import shutil
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+import yaml
+
+from tests.cluster.trees import describe, make_tree
+from tests.harness import WORMFS, run, run_well, spawn, wait_until
+from tests.live_files import chunks_under, sizes_of
+from tests.small_disks import cluster_on_small_disks
+from wormfs.dev.layout import DevFolder
+
+pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(900)]
+NOBODY = 65534
+
+
+@contextmanager
+def with_trash(folder, size_mib=2048, nodes=1, **more):
+    with cluster_on_small_disks(
+        folder, nodes=nodes, sizes_mib=lambda _: [size_mib] * (3 // nodes), **more
+    ) as made:
+        for node in DevFolder(made.folder).nodes():
+            config = yaml.safe_load(node.config.read_text())
+            node.config.write_text(yaml.safe_dump(config | {"cluster": {"trash": "24h"}}))
+        yield made.up()
+        assert not [line for line in made.log_tails(10_000) if "Traceback" in line]
+
+
+@pytest.fixture(scope="module")
+def one(short_folder):
+    with with_trash(short_folder()) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def mount(one):
+    return one.mount()
+
+
+def asked(cluster, command, *arguments):
+    return json.loads(cluster.wormfs(command, *arguments, "--json"))
+
+
+def listed(cluster, *arguments):
+    return [each["path"] for each in asked(cluster, "trash list", *arguments)["entries"]]
+
+
+def chunk_bytes(cluster):
+    return sum(sizes_of(chunks_under(cluster.folder, "**/wormfs")).values())
+
+
+def test_a_tree_comes_back_on_all_mounts_while_programs_still_use_it(one, mount):
+    top, other = mount / "tree", one.mount("other") / "tree"
+    make_tree(top)
+    before = describe(other)
+    working_directory = os.open(top / "sub", os.O_RDONLY)
+    with (top / "empty").open("ab", buffering=0) as still_open:
+        subprocess.run(["rm", "-rf", top], check=True)
+        assert (listed(one, top), other.exists()) == (listed(one, "/tree"), False)
+        assert f"brought back {len(before)} paths" in one.wormfs("undelete", top)
+        assert describe(top) == describe(other) == before
+        (top / "sub" / "new").touch()
+        still_open.write(b"the same file")
+    os.close(working_directory)
+    assert (other / "empty").read_bytes() == b"the same file"
+    changes = asked(one, "audit", "--path", "/tree/small")["records"]
+    assert {"undeleted", "removed", "wrote"} <= {each["what"] for each in changes}
+
+    shutil.rmtree(top)
+    one.fsck()
+    assert "confirm with --yes" in run("trash", "remove", top).stderr
+    assert asked(one, "trash remove", top, "--yes") == {"removed": len(before) + 1}
+    wait_until(lambda: not chunk_bytes(one), "the chunks are deleted", 120)
+
+
+def test_the_newer_of_trash_and_snapshot_wins(one, mount):
+    note = mount / "note"
+    note.write_text("in the snapshot")
+    one.wormfs("snapshot create", "first")
+    note.write_text("in the trash")
+    note.unlink()
+    one.wormfs("undelete", note, "--from", "snapshots", "--to", mount / "old")
+    (found,) = asked(one, "undelete", note, "--list")["paths"]
+    assert (len(found["trash"]), len(found["snapshots"])) == (1, 1)
+    (mount / "new").write_text("newer")
+    (mount / "new").rename(note)
+    one.wormfs("snapshot create", "second")
+    note.rename(mount / "moved")
+    assert asked(one, "undelete", note)["paths"][0]["snapshot"] == "second"
+    one.wormfs("undelete", "--id", str(found["trash"][0]["id"]), "--to", mount / "deleted")
+    texts = [(mount / name).read_text() for name in ("old", "deleted", "note")]
+    assert texts == ["in the snapshot", "in the trash", "newer"]
+
+
+def test_a_user_undeletes_in_a_mount_of_a_share(one, mount):
+    (mount / "team" / "hers").mkdir(parents=True)
+    os.chown(mount / "team" / "hers", NOBODY, NOBODY)
+    one.wormfs("share create", "/team")
+    team = one.mount("team", "--share", "team")
+    for name in ("hers/f", "roots"):
+        (team / name).write_text(name)
+        (team / name).unlink()
+    done = subprocess.run(
+        [WORMFS, "undelete", team / "hers" / "f", team / "roots"],
+        user=NOBODY,
+        group=NOBODY,
+        extra_groups=[],
+        env={"HOME": "/nonexistent"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (done.returncode, (team / "hers" / "f").read_text()) == (1, "hers/f")
+    assert "/roots: it is not in the trash" in done.stderr
+    status = asked(one, "trash set", "off", "--share", "team", "--yes")
+    assert (status["keep_s"], status["shares"][1]["keep_s"]) == (86400, 0)
+
+
+@pytest.mark.unsampled
+def test_a_removal_and_an_undelete_survive_the_loss_of_their_master(short_folder):
+    with with_trash(short_folder(), nodes=3, engine="etcd") as cluster:
+        top = cluster.mount() / "tree"
+        make_tree(top)
+        for number in range(3000):
+            (top / f"d{number // 100}").mkdir(exist_ok=True)
+            (top / f"d{number // 100}" / str(number)).write_bytes(number.to_bytes(4) * 300)
+        before = describe(top)
+
+        def kill_master_when(condition, command):
+            master = cluster.master()
+            process = spawn(command)
+            wait_until(condition, "the command has begun")
+            cluster.stop(master, kill=True)
+            cluster.start(master)
+            return process.wait(300)
+
+        assert kill_master_when(lambda: len(os.listdir(top)) < 30, ["rm", "-rf", top]) == 0
+        undelete = [WORMFS, "undelete", "--cluster", cluster.addresses, "/tree"]
+        if kill_master_when(top.exists, undelete):
+            run_well(*undelete[1:])
+        assert describe(cluster.mount("cold") / "tree") == describe(top) == before
+        assert listed(cluster) == []
+        cluster.wormfs("metadata verify")
+        cluster.fsck(after_kills=True)
+
+
+@pytest.mark.unsampled
+@pytest.mark.parametrize(
+    ("size_bytes", "count", "size_mib"),
+    [(8 << 20, 20, 400), (200_000, 500, 400), (60_000, 300, 200)],
+    ids=["stripes", "packs", "metadata"],
+)
+def test_no_writer_lacks_space_because_of_the_trash(short_folder, request, size_bytes, count, size_mib):
+    if size_bytes == 60_000:
+        request.getfixturevalue("without_packs")
+    content = os.urandom(size_bytes)
+    with with_trash(short_folder(), size_mib) as cluster:
+        top = cluster.mount() / "round"
+        for _ in range(2 * 3 * (size_mib << 20) // (size_bytes * count)):  # twice the size of all disks
+            top.mkdir()
+            for number in range(count):
+                (top / str(number)).write_bytes(content)
+            shutil.rmtree(top)
+        print(cluster.wormfs("trash status"))
+        cluster.fsck()

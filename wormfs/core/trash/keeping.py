@@ -1,0 +1,173 @@
+"""What goes into the trash, and how it leaves.
+
+No event says that a name goes into the trash. That follows from the removal and the state before it, so every
+replica, and a master that replays the entry, comes to the same result. Mounts know nothing of the trash: a
+removal costs no further request or log entry, and mounts of older releases fill the trash, too.
+"""
+
+from collections.abc import Iterable
+
+from wormfs.core import events as ev
+from wormfs.core.errors import DataLossError, InvalidError
+from wormfs.core.limits import ROOT_INODE, TRASH_KEEP_MAX_S
+from wormfs.core.model.records import Inode
+from wormfs.core.model.trash import NO_SHARE, Restore, ShareTrash, TrashEntry
+from wormfs.core.namespace.own_names import S3_NAME, UPLOAD_PREFIX, has_name_with_prefix, is_own_name
+from wormfs.core.shares.membership import share_below
+from wormfs.core.state import At, Decision, State, StateView
+
+PAGE = 256
+"""One log entry drops or moves so many entries at most. All requests wait for that."""
+_UNUSED = ShareTrash()
+
+
+def keep_s(view: StateView, share: int) -> int:
+    """How long a share's deleted files are kept. The files of a removed share keep its time, if shorter."""
+    shares = view.trash.shares
+    cluster_s, own_s = shares.get(NO_SHARE, _UNUSED).keep_s or 0, shares.get(share, _UNUSED).keep_s
+    if own_s is None:
+        return cluster_s
+    return own_s if share in view.shares.all else min(own_s, cluster_s)
+
+
+def keep_removed(state: State, event: ev.Event, at: At) -> None:
+    """Put the name that an event removes into the trash. Call this before the event is applied."""
+    if type(event) is ev.EntryRemoved:
+        _keep(state, at, event.parent, event.name, event.inode, is_replaced=False)
+    elif type(event) is ev.EntryRenamed and event.replaced_inode and not event.exchange:
+        _keep(state, at, event.new_parent, event.new_name, event.replaced_inode, is_replaced=True)
+
+
+def _keep(state: State, at: At, parent: int, name: bytes, inode: int, *, is_replaced: bool) -> None:
+    holder, row = state.inodes.get(parent), state.inodes.get(inode)
+    if holder is None or row is None:  # applying the event reports that
+        return
+    share = share_below(state, holder) or (NO_SHARE if row.share in state.shares.all else row.share)
+    if not keep_s(state, share) or is_own_name(name) or _is_own_directory(state, holder):
+        return
+    size_bytes = row.allocated_bytes if row.nlink == 1 else 0
+    own = state.trash.next_number, parent, name, inode, at.time_ns, share, size_bytes, is_replaced, False
+    before = holder.mtime_ns, holder.mode, holder.uid, holder.gid, holder.inline_xattrs
+    state.trash.add(TrashEntry._make(own + before))
+
+
+def _is_own_directory(view: StateView, directory: Inode) -> bool:
+    """Whether it holds parts of uploads or older versions of objects. Such directories are all private."""
+    if directory.mode & 0o077:
+        return False
+    if has_name_with_prefix(view.names, directory.parent, directory.inode, UPLOAD_PREFIX):
+        return True
+    share = view.shares.all.get(directory.share)
+    hidden = None if share is None else view.names.get(share.inode, S3_NAME)
+    row: Inode | None = directory
+    while hidden and row is not None and row.inode not in (hidden, ROOT_INODE):
+        row = view.inodes.get(row.parent)
+    return row is not None and row.inode == hidden
+
+
+def apply_trash(state: State, event: ev.TrashEvent, _at: At) -> None:
+    """Apply an event of the trash. Raises DataLossError if the state lacks an entry that it names."""
+    table = state.trash
+    match event:
+        case ev.TrashSet():
+            own_s = None if event.inherits else event.keep_s
+            table.put_share(event.share, table.shares.get(event.share, _UNUSED)._replace(keep_s=own_s))
+        case ev.TrashDropped():
+            for number in event.numbers:
+                _release(state, _logged(state, number), is_noted=not event.is_asked)
+        case ev.TrashRestoreBegun():
+            table.put_restore(event.number, Restore(event.inode, event.since_ns, event.mtime_ns))
+        case ev.TrashMoved():
+            for entry in [_logged(state, number) for number in event.numbers]:
+                is_passed_over = entry.is_passed_over or entry.deleted_ns < event.since_ns
+                table.move(entry.number, event.directory, is_passed_over=is_passed_over)
+        case ev.TrashRestored():
+            _release(state, _logged(state, event.number), is_noted=False)
+
+
+def _logged(view: StateView, number: int) -> TrashEntry:
+    entry = view.trash.get(number)
+    if entry is None:
+        raise DataLossError(f"the log names entry {number} of the trash, which the state does not have")
+    return entry
+
+
+def _release(state: State, entry: TrashEntry, *, is_noted: bool) -> None:
+    state.trash.delete(entry)
+    left = state.trash.shares[entry.share]
+    if not left.entries and left.keep_s is None and entry.share and entry.share not in state.shares.all:
+        state.trash.put_share(entry.share, None)
+    elif is_noted and entry.deleted_ns > left.dropped_ns:
+        state.trash.put_share(entry.share, left._replace(dropped_ns=entry.deleted_ns))
+    row = state.inodes.get(entry.inode)
+    if row is not None and not row.nlink:
+        state.inodes.add_orphan(entry.inode)
+
+
+def decide_set(view: StateView, share: int, new_s: int | None, now_ns: int, *, confirmed: bool) -> Decision:
+    """Set the time of a share or of the cluster. None: the share follows the cluster. Raises InvalidError."""
+    if new_s is None and share == NO_SHARE:
+        raise InvalidError("only a share can follow the cluster's time: name a share, or give a time")
+    if (new_s or 0) > TRASH_KEEP_MAX_S:
+        raise InvalidError(f"the trash keeps files for {TRASH_KEEP_MAX_S // 86400} days at most")
+    shares = view.trash.shares
+    if new_s == shares.get(share, _UNUSED).keep_s or (share == NO_SHARE and new_s == keep_s(view, share)):
+        return Decision(())
+    then_s = keep_s(view, NO_SHARE) if new_s is None else new_s
+    following = [each for each in shares if shares[each].keep_s is None or each not in view.shares.all]
+    for each in () if confirmed else following if share == NO_SHARE else [share]:
+        if then_s < keep_s(view, each) and _expired(view, each, then_s, now_ns, 1):
+            raise InvalidError(
+                "the trash has older entries, which would be lost for good: confirm with --yes"
+            )
+    return Decision((ev.TrashSet(share, new_s or 0, inherits=new_s is None),))
+
+
+def _expired(view: StateView, share: int, time_s: int, now_ns: int, limit: int) -> list[int]:
+    oldest = view.trash.oldest(share, limit)
+    return [each.number for each in oldest if not time_s or each.deleted_ns + time_s * 10**9 <= now_ns]
+
+
+def decide_expire(view: StateView, share: int, now_ns: int) -> Decision:
+    """Drop a page of a share's entries whose time is over. No events: there are none."""
+    time_s = keep_s(view, share)
+    if not _expired(view, share, time_s, now_ns, 1):
+        return Decision(())
+    return Decision((ev.TrashDropped(tuple(_expired(view, share, time_s, now_ns, PAGE))),))
+
+
+def decide_give_way(view: StateView, *, size_bytes: int = 0) -> Decision:
+    """Drop the oldest entries of the share that has most in the trash. No events: nothing would help.
+
+    So one share's deletions do not push out those of others. `size_bytes`: so much content is to go;
+    0: metadata is short, and a page of entries goes.
+    """
+    weights = {
+        key: each.size_bytes if size_bytes else each.entries for key, each in view.trash.shares.items()
+    }
+    if not any(weights.values()):
+        return Decision(())
+    numbers, dropped_bytes = [], 0
+    for entry in view.trash.oldest(max(weights, key=weights.__getitem__), PAGE):
+        numbers.append(entry.number)
+        dropped_bytes += entry.size_bytes
+        if dropped_bytes >= size_bytes > 0:
+            break
+    return Decision((ev.TrashDropped(tuple(numbers)),))
+
+
+def decide_drop(view: StateView, numbers: Iterable[int]) -> Decision:
+    """Remove entries for good, at an administrator's request. Those that are gone already are ignored."""
+    found = present(view, numbers)
+    return Decision((ev.TrashDropped(found, is_asked=True),) if found else (), result=len(found))
+
+
+def present(view: StateView, numbers: Iterable[int]) -> tuple[int, ...]:
+    """Those of these entries that the trash still has, each once."""
+    return tuple([number for number in dict.fromkeys(numbers) if view.trash.get(number) is not None])
+
+
+def totals(view: StateView) -> ShareTrash:
+    """The sums of all shares."""
+    shares = view.trash.shares.values()
+    return ShareTrash(None, sum([each.entries for each in shares]), sum([each.size_bytes for each in shares]))

@@ -1,0 +1,45 @@
+"""Lets a request that meets a full cluster wait while the trash gives way (workers/trash.py)."""
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+import trio
+
+from wormfs.core.errors import NoSpaceError
+from wormfs.metadata.machine.machine import Machine
+
+T = TypeVar("T")
+WAIT_S = 15.0
+"""Less than a mount's deadline, and than the time in which a flushing mount must answer a recall."""
+_PAUSE_S = 0.2
+
+
+class SpaceWaits:
+    """The trash gives way long before that, so only a writer that outruns it gets here."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.hurry: Callable[[], bool] = lambda: False
+        """Has the trash give way at once. True if space is on its way."""
+
+    async def for_disks(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Repeat an attempt after NoSpaceError, while space is on its way."""
+        until_s = trio.current_time() + WAIT_S
+        while True:
+            try:
+                return await attempt()
+            except NoSpaceError:
+                if trio.current_time() >= until_s or not self.hurry():
+                    raise
+            await trio.sleep(_PAUSE_S)
+
+    async def for_metadata(self, error: Exception) -> bool:
+        """True if a request failed because the metadata was full, and the trash has made space since."""
+        keeper, until_s = self._machine.keeper, trio.current_time() + WAIT_S
+        if not isinstance(error, NoSpaceError) or not keeper.short_of_space:
+            return False
+        while keeper.short_of_space:
+            if trio.current_time() >= until_s or not self.hurry():
+                return False
+            await trio.sleep(_PAUSE_S)
+        return True

@@ -1,0 +1,185 @@
+"""Finds the entries of the trash that one caller may see, by path or by number.
+
+An entry names its directory by inode, so it follows renames. That directory has a name, or an entry itself.
+"""
+
+from collections.abc import AsyncIterator
+from functools import partial
+from typing import NamedTuple
+
+from wormfs.core.auth.permissions import READ, SEARCH
+from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
+from wormfs.core.model.records import Inode
+from wormfs.core.model.trash import TrashEntry
+from wormfs.core.namespace.changes import check_name, existing_inode
+from wormfs.core.namespace.paths import split_path
+from wormfs.core.trash.keeping import PAGE
+from wormfs.core.trash.restoring import Asker, may_see
+from wormfs.master.snapshots.comparing import Pacer
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+
+PATH_MAX_BYTES = 4096
+VERSIONS_MAX = 1000
+"""Of the entries at one path, only so many of the newest are found by that path."""
+
+
+class Found(NamedTuple):
+    """An entry, and its inode."""
+
+    entry: TrashEntry
+    row: Inode
+
+
+class AtPath(NamedTuple):
+    """What a path leads to."""
+
+    live: Inode | None
+    versions: list[Found]  # the newest first
+
+
+def names_in(path: bytes) -> list[bytes]:
+    """The names in a path. Raises InvalidError, NameTooLongError."""
+    if len(path) > PATH_MAX_BYTES:
+        raise InvalidError(f"a path has {PATH_MAX_BYTES} bytes at most")
+    names = split_path(path)
+    for name in names:
+        check_name(name)
+    return names
+
+
+class TrashSearch:
+    """One request's view of the trash. Long searches leave the master time for its users."""
+
+    def __init__(self, machine: Machine, asker: Asker, root: int) -> None:
+        """`root`: the directory at which paths begin. Nothing outside of it is found."""
+        self.asker = asker
+        self.root = root
+        self.pacer = Pacer(machine)
+        self._read = machine.read
+        self._names: dict[int, bytes] = {}  # of directories that have one
+
+    def seen(self, state: SqliteState, entry: TrashEntry) -> Found | None:
+        """The entry with its inode; None if the asker may not see it."""
+        row = existing_inode(state, entry.inode)
+        return Found(entry, row) if may_see(self.asker, entry, row) else None
+
+    async def at(self, path: bytes) -> AtPath:
+        """Follow a path through live and deleted directories. Raises as `names_in`."""
+        live: Inode | None = self._read(partial(existing_inode, inode=self.root))
+        versions: list[Found] = []
+        for name in names_in(path):
+            rows = [*filter(None, [live]), *[each.row for each in versions]]
+            holders = [row for row in rows if row.is_dir and self.asker.may(row, SEARCH)]
+            live = (
+                self._read(partial(live_child, parent=live.inode, name=name))
+                if live and live in holders
+                else None
+            )
+            versions = []
+            for holder in holders:
+                versions += self._read(partial(self._named, parent=holder.inode, name=name))
+                versions.sort(key=lambda each: -each.entry.number)
+                del versions[VERSIONS_MAX:]
+                await self.pacer.rest_if_due()
+        return AtPath(live, versions)
+
+    def _named(self, state: SqliteState, parent: int, name: bytes) -> list[Found]:
+        entries = state.trash.named(parent, name, VERSIONS_MAX)
+        return [found for entry in entries if (found := self.seen(state, entry))]
+
+    def numbered(self, number: int) -> Found:
+        """The entry with a number. Raises NotFoundError, also if no listing would show it to the asker."""
+
+        def find(state: SqliteState) -> Found | None:
+            entry = state.trash.get(min(number, NUMBER_MAX))
+            found = entry and self.seen(state, entry)
+            way = found and self._way(state, found.entry.parent)
+            is_listed = way and all(self.asker.may(row, READ | SEARCH) for row, _ in way)
+            return found if is_listed else None
+
+        found = self._read(find)
+        if found is None:
+            raise NotFoundError(f"the trash has no entry {number}: `wormfs trash list` shows all")
+        return found
+
+    def _way(self, state: SqliteState, directory: int) -> list[tuple[Inode, TrashEntry | None]]:
+        """The directories from the root down to this one; empty if the asker cannot get there."""
+        way: list[tuple[Inode, TrashEntry | None]] = []
+        while (row := state.inodes.get(directory)) is not None:
+            entry = None if row.nlink else state.trash.of_inode(directory)
+            if not row.nlink and (entry is None or not may_see(self.asker, entry, row)):
+                break
+            way.append((row, entry))
+            if directory == self.root:
+                return way[::-1]
+            if directory == ROOT_INODE:
+                break
+            directory = row.parent if entry is None else entry.parent
+        return []
+
+    def way_to(self, found: Found) -> list[tuple[bytes, Found | None]]:
+        """The names from the root to an entry, each with its entry if it is deleted. Empty: no way."""
+
+        def named(state: SqliteState) -> list[tuple[bytes, Found | None]]:
+            way = self._way(state, found.entry.parent)
+            above = [
+                (self._name(state, row), None) if entry is None else (entry.name, Found(entry, row))
+                for row, entry in way[1:]
+            ]
+            return [*above, (found.entry.name, found)] if way else []
+
+        return self._read(named)
+
+    def path_of(self, found: Found) -> bytes:
+        """Where an entry would be now. Empty if a directory above it has just left the trash."""
+        return b"".join([b"/" + name for name, _ in self.way_to(found)])
+
+    def _name(self, state: SqliteState, row: Inode) -> bytes:
+        if row.inode not in self._names:
+            self._names[row.inode] = state.names.of_inode(row.parent, row.inode)
+        return self._names[row.inode]
+
+    async def holders_below(self, top: int) -> list[int]:
+        """The live directories that have entries, and that the asker can list its way to from `top`."""
+        holders: list[int] = []
+        parent: int | None = 0
+        while parent := self._read(partial(_next_parent, after=parent or 0)):
+            if self._read(partial(self._is_below, directory=parent, top=top)):
+                holders.append(parent)
+            await self.pacer.rest_if_due()
+        return holders
+
+    def _is_below(self, state: SqliteState, directory: int, top: int) -> bool:
+        row = state.inodes.get(directory)
+        while row is not None and row.nlink and self.asker.may(row, READ | SEARCH):
+            if row.inode == top:
+                return True
+            row = state.inodes.get(row.above)
+        return False
+
+    async def pages(self, parent: int) -> AsyncIterator[list[TrashEntry]]:
+        """All entries of a directory, whoever may see them. The caller may remove those that it has got."""
+        last = None
+        while page := self._read(partial(_page, parent=parent, after=last)):
+            last = page[-1]
+            yield page
+            await self.pacer.rest_if_due()
+
+    def visible(self, entries: list[TrashEntry]) -> list[Found]:
+        """Those that the asker may see. There must be no task switch since they were read."""
+        return self._read(lambda state: [found for each in entries if (found := self.seen(state, each))])
+
+
+def live_child(state: SqliteState, parent: int, name: bytes) -> Inode | None:
+    """The inode that has a name now."""
+    return state.inodes.get(state.names.get(parent, name) or 0)
+
+
+def _next_parent(state: SqliteState, after: int) -> int | None:
+    return state.trash.next_parent(after)
+
+
+def _page(state: SqliteState, parent: int, after: TrashEntry | None) -> list[TrashEntry]:
+    return state.trash.page(parent, after, PAGE)
