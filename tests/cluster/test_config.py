@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from random import Random
 
 import pytest
 
+from tests.cluster.files import KnownFiles
 from tests.harness import WORMFS, Cluster, run, spawn, wait_until
 from tests.monitoring.watched import ask, prepared, settings_of
 from wormfs.dev.layout import DevSize
@@ -123,3 +125,18 @@ def test_secrets_survive_a_new_cluster_key_and_a_failover(cluster, hook) -> None
     )
     assert "Test" in got
     assert not any("security/config" not in each for each in files_with_token(servers.folder))
+
+
+@pytest.mark.unsampled
+def test_the_drain_of_inline_data_is_turned_off_and_on_while_the_master_runs(cluster) -> None:
+    server = cluster(nodes=1, disks=3, policy="2+1")
+    server.wormfs("config set", "pack_inline_after", "0")
+    wait_until(lambda: bound_mib(server) == 0, "the drain is off")
+    point = server.mount()
+    known = KnownFiles({})
+    for number in range(30):
+        known.add(point / str(number), Random(number).randbytes(20_000))
+    assert ask(server, 1, m.CLUSTER_GET_STATUS).inline.total_bytes == 600_000
+    server.wormfs("config set", "pack_inline_after", "1s")
+    wait_until(lambda: not ask(server, 1, m.CLUSTER_GET_STATUS).inline.total_bytes, "all is drained", 60)
+    known.check()

@@ -7,7 +7,8 @@ import pytest
 
 from tests.cluster.files import KnownFiles
 from tests.harness import Cluster, run, wait_until
-from tests.monitoring.watched import ask
+from tests.monitoring.watched import ask, prepared, settings_of
+from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
 
 pytestmark = pytest.mark.cluster
@@ -94,3 +95,27 @@ def test_repair_begins_at_a_second_fault_and_when_the_maintenance_expires(cluste
     wait_until(lambda: len(status(servers)["repair"]["empty_disks"]) == 3, "all are rebuilt", 90)
     assert "NodeOffline node-4" in alerts(status(servers))
     known.check()
+
+
+@pytest.mark.unsampled
+def test_two_nodes_of_one_server_are_judged_by_their_own_disks(short_folder) -> None:
+    with prepared(short_folder(), DevSize(4, 1, 1, 1, "embedded")) as servers:
+        for number in (3, 4):
+            settings_of(servers, number, server="twins")
+        servers.up()
+        point = servers.mount()
+        (point / "scratch").mkdir()
+        servers.wormfs("policy set", "/scratch", "1+0")
+        KnownFiles.write(point / "scratch", Random(1), {3 << 20: 16})
+        places = [
+            json.loads(servers.wormfs("locate", "--json", f"/scratch/{each.name}"))
+            for each in (point / "scratch").iterdir()
+        ]
+        holders = [
+            chunk["node"] for each in places for stripe in each["stripes"] for chunk in stripe["chunks"]
+        ]
+        for names in (["node-3"], ["node-4"], ["node-3", "node-4"]):
+            count = sum(map(holders.count, names))
+            assert f"  {count} stripes of files" in node(servers, "ok-to-stop", *names)[1]
+        own = run("node", "ok-to-stop", f"--node-config={servers.folder}/node-4/node.yaml")
+        assert own.stdout.startswith("not ok to stop node-3 and node-4\n")

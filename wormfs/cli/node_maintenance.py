@@ -19,6 +19,7 @@ from wormfs.client.stopping import judge_stop, named_nodes
 from wormfs.core.errors import ConfigError, NotSupportedError, ProtocolError, UnavailableError
 from wormfs.core.escaping import escaped
 from wormfs.core.maintenance import MAINTENANCE_MAX_S
+from wormfs.core.placement.topology import Topology
 from wormfs.core.wording import one_of
 from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Request
@@ -26,7 +27,7 @@ from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import maintenance_pb2 as pb
 from wormfs.security.credentials import find_identity, use
-from wormfs.settings.node import load_node_config
+from wormfs.settings.node import NodeConfig, load_node_config
 
 NOT_NOW = 4
 """The exit code when waiting may help, as that of `wormfs status` for a degraded cluster."""
@@ -90,21 +91,30 @@ def add_maintenance_parsers(actions: Subparsers) -> None:
 
 
 def _chosen(arguments: argparse.Namespace) -> tuple[Target, list[str]]:
-    """The cluster and the nodes. Without names: this server's node, with its addresses and identity."""
+    """The cluster and the nodes. Without names: all nodes of this server, because a reboot stops them all."""
     if arguments.nodes:
         return target_of(arguments), arguments.nodes
     if not os.path.exists(arguments.node_config):
         raise ConfigError(f"{arguments.node_config} is missing: name the node, or run this on its server")
     own = load_node_config(arguments.node_config)
-    if arguments.cluster or arguments.config:
-        return target_of(arguments), [own.name]
+    target = target_of(arguments) if arguments.cluster or arguments.config else _own_target(arguments, own)
+    request = cluster_pb2.GetClusterMapRequest()
+    known = call_master(target, methods.CLUSTER_GET_CLUSTER_MAP, request, patience_s=arguments.wait)
+    server_of, (node,) = Topology.of(known).server_of, named_nodes(known, [own.name])
+    return target, sorted(
+        each.name for each in known.nodes if server_of(each.number) == server_of(node.number)
+    )
+
+
+def _own_target(arguments: argparse.Namespace, own: NodeConfig) -> Target:
+    """The cluster by this node's addresses. From now on the process shows the node's identity."""
     addresses = [*own.stream_addresses(), *own.join]
     with suppress(ConfigError):  # the other nodes, in case this one is stopped
         addresses += target_of(arguments).addresses
     # The identity of this server's mount may only view.
     if credentials := find_identity([own.security_folder] if own.security_folder else []):
         use(credentials)
-    return Target(tuple(dict.fromkeys(addresses)), _HANDOVER_S), [own.name]
+    return Target(tuple(dict.fromkeys(addresses)), _HANDOVER_S)
 
 
 def _until_ok(ask: Callable[[], pb.StopVerdict], wait_s: float) -> pb.StopVerdict:
@@ -195,8 +205,9 @@ def _next_master(target: Target, old: str) -> str:
 
 
 def _off(arguments: argparse.Namespace) -> int:
+    until_s = time.monotonic() + arguments.wait
     target, names = _chosen(arguments)
-    if arguments.wait and (reasons := wait_ready(lambda: target, names, arguments.wait)):
+    if arguments.wait and (reasons := wait_ready(lambda: target, names, until_s - time.monotonic())):
         print(f"wormfs: the maintenance goes on: {escaped('; '.join(reasons))}", file=sys.stderr)
         return 1
     request = pb.EndMaintenanceRequest(nodes=names, automatic=arguments.automatic)

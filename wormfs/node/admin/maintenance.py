@@ -119,12 +119,18 @@ async def _silent_nodes(cluster: Cluster, stopping: Collection[str]) -> list[str
 async def _unreadable_stripes(cluster: Cluster, stopping: Collection[int]) -> int:
     """How many stripes can be read now, but not without these nodes. It counts anew: files may be new."""
     nodes, machine = cluster.nodes, cluster.machine
-    online = {disk.number: disk.node for disk in nodes.map().disks if nodes.is_online(disk.number)}
-    left = {disk: node for disk, node in online.items() if node not in stopping}
+    online = {
+        disk: server
+        for disk, server in machine.cluster.topology().disk_servers.items()
+        if nodes.is_online(disk)
+    }
+    left = {disk: server for disk, server in online.items() if nodes.node_of(disk) not in stopping}
+    servers = {online[disk] for disk in online.keys() - left.keys()}
     now = total((await count_danger(machine, online)).values())
-    if len(stopping) == 1:
-        count = sum(now.needed_servers[node] for node in stopping)
-    elif len(stopping) <= now.servers:
+    # Only the last case has to read the stripes of the stopping nodes.
+    if len(servers) == 1 and servers.isdisjoint(left.values()):
+        count = sum(now.needed_servers[server] for server in servers)
+    elif len(servers) <= now.servers:
         count = 0
     else:
         count = max(0, total((await count_danger(machine, left)).values()).lost - now.lost)
