@@ -132,6 +132,14 @@ groups:
           summary: "A disk of {{ $labels.job }} is full"
           description: "Add disks, or delete files."
 
+      - alert: WormFSClassFull
+        expr: max by (job) (wormfs_cluster_problems{problem="ClassFull"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk class of {{ $labels.job }} is full"
+          description: "New data goes to disks of other classes. Add disks of this class, or delete files."
+
       - alert: WormFSSpaceLow
         expr: min by (job) (wormfs_cluster_free_bytes / wormfs_cluster_size_bytes) < 0.1
           or max by (job) (wormfs_cluster_problems{problem="SpaceLow"}) > 0

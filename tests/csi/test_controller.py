@@ -1,6 +1,7 @@
 """The controller: bad requests, lists, and a crash after each of its changes."""
 
 import itertools
+import json
 from contextlib import suppress
 
 import pytest
@@ -27,10 +28,12 @@ def test_a_bad_claim_gets_one_line_and_leaves_nothing(server, controller):
         (claim(""), "INVALID_ARGUMENT", "no name"),
         (claim("bad" * 2000), "INVALID_ARGUMENT", "up to 4095 bytes"),
         (claim("bad", -1), "INVALID_ARGUMENT", "no volume can have"),
-        (claim("bad", polcy="2+1"), "INVALID_ARGUMENT", "there are policy, compression"),
+        (claim("bad", polcy="2+1"), "INVALID_ARGUMENT", "there are policy, class"),
         (claim("bad", policy="many\n"), "INVALID_ARGUMENT", "such as 4+2"),
         (claim("bad", policy="99999999999+1"), "INVALID_ARGUMENT", "policy"),
         (claim("bad", policy="8+3"), "INVALID_ARGUMENT", "disks"),
+        (claim("bad", **{"class": "tape"}), "INVALID_ARGUMENT", "no disk has the class tape"),
+        (claim("bad", after="30d"), "INVALID_ARGUMENT", "needs the parameter cold"),
         (claim("bad", compression="gzip"), "INVALID_ARGUMENT", "zstd"),
         (claim("bad", encrypted="maybe"), "INVALID_ARGUMENT", "true or false"),
         (claim("bad") | {"volume_capabilities": [{"block": {}}]}, "INVALID_ARGUMENT", "no block device"),
@@ -182,6 +185,14 @@ def crashes_after(monkeypatch):
         return has_crashed
 
     return crashes
+
+
+def test_a_storage_class_chooses_disks_and_a_cold_policy(server, controller):
+    name = json.loads(server.wormfs("status", "--json"))["disks"][0]["disk_class"]
+    controller.call("CreateVolume", **claim("tiered", cold=f"1+1@{name}", after="30d", **{"class": name}))
+    told = server.wormfs("policy", "get", "/kubernetes/tiered/files")
+    assert f"2+1@{name}, cold 1+1@{name} after 30 days" in told
+    controller.call("DeleteVolume", volume_id="tiered")
 
 
 def test_a_crash_after_any_change_shows_no_half_volume_and_leaks_nothing(server, crashes_after):

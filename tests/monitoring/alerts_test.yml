@@ -105,6 +105,16 @@ tests:
         exp_samples: [{labels: '{alertname="WormFSWebhookFailing"}', value: 1}]
       - {expr: ALERTS, eval_time: 2m, exp_samples: []}
 
+  - name: a full class is an alert until it has space again
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_cluster_problems{job="wormfs", instance="a", problem="ClassFull"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSClassFull"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
   - name: a failing worker is an alert until it works again
     interval: 15s
     input_series:

@@ -177,6 +177,8 @@ WEBHOOKS = ("WebhookFailing",)
 """alerts_test.yml has the rule, and s3/test_notifications.py the fault."""
 BUGS = ("WorkerFailing",)
 """alerts_test.yml has the rule, and unit/node/test_failing_workers.py the fault."""
+CLASSES = ("ClassFull",)
+"""alerts_test.yml has the rule, and cluster/test_classes.py the fault."""
 OF_THE_STORM = ("DiskSlow",)
 """alerts_test.yml has the rule, and storm/sick/data_faults.py the fault."""
 TOO_SLOW = ("CatalogOld",)
@@ -186,7 +188,17 @@ TOO_SLOW = ("CatalogOld",)
 def test_each_rule_has_a_fault_here() -> None:
     rules = yaml.safe_load((DOCS / "alerts.yml").read_text())["groups"][0]["rules"]
     tested = " ".join(
-        LOSSES + NEGLECT + CRASHES + DEBTS + OF_RELEASES + EXPORTS + BUGS + OF_THE_STORM + TOO_SLOW + WEBHOOKS
+        LOSSES
+        + NEGLECT
+        + CRASHES
+        + DEBTS
+        + OF_RELEASES
+        + EXPORTS
+        + BUGS
+        + OF_THE_STORM
+        + TOO_SLOW
+        + WEBHOOKS
+        + CLASSES
     ).split()
     assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(tested)
 

@@ -10,15 +10,18 @@ from wormfs.cli.jobs import run_job
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
+from wormfs.cli.status_text import policy_name
 from wormfs.client.calls import Target, call_master
+from wormfs.core.errors import InvalidError
 from wormfs.core.escaping import escaped
+from wormfs.core.features import Feature, check_enabled
 from wormfs.core.limits import CHUNK_SIZE_MAX_BYTES
-from wormfs.core.wording import counted, human_bytes
+from wormfs.core.wording import counted, human_bytes, human_time
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2
-from wormfs.settings.kinds import POLICY, size
+from wormfs.settings.kinds import CLASSED_POLICY, COLD_AGE, DISK_CLASS, size
 
 _CODECS = {
     "auto": types_pb2.CODEC_UNSPECIFIED,
@@ -40,16 +43,19 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs policy set /photos 8+3       # any 3 disks may be lost",
             "wormfs policy set /mail 1+2         # three copies",
             "wormfs policy set / 4+2",
+            "wormfs policy set /db 1+2 --class ssd",
+            "wormfs policy set /projects 1+2 --class ssd --cold 4+2@hdd --after 30d",
             "wormfs policy set /photos 8+3 --convert --watch   # also what is there already",
         ],
     )
     _add_path(setting)
     setting.add_argument(
         "policy",
-        type=argument(POLICY),
+        type=argument(CLASSED_POLICY),
         metavar="K+M",
         help="data chunks and parity chunks of a stripe; 1+M: copies",
     )
+    _add_classes(setting)
     setting.add_argument(
         "--codec", choices=_CODECS, default="auto", help="the erasure code (auto: the fastest)"
     )
@@ -96,14 +102,53 @@ def add_parsers(subparsers: Subparsers) -> None:
         )
 
 
+def _add_classes(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--class",
+        dest="disk_class",
+        type=argument(DISK_CLASS),
+        metavar="CLASS",
+        help="use disks of this class, such as ssd, and others only when it is full (any disks)",
+    )
+    parser.add_argument(
+        "--cold",
+        type=argument(CLASSED_POLICY),
+        metavar="K+M[@CLASS]",
+        help="the policy for cold files, and for S3's storage classes for infrequent access",
+    )
+    parser.add_argument(
+        "--after",
+        type=argument(COLD_AGE),
+        default=0,
+        metavar="TIME",
+        help="with --cold: a file is cold when nobody has changed it for this long, as 30d (never)",
+    )
+
+
 def _add_path(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("path", metavar="PATH", help="from the cluster's root, or below a mount point")
 
 
-def _set(arguments: argparse.Namespace) -> int:
-    target, (path,) = places_of(arguments, [arguments.path])
-    k, m = arguments.policy
+def _wanted(arguments: argparse.Namespace) -> types_pb2.Policy:
+    k, m, name = arguments.policy
+    if name and arguments.disk_class not in (None, name):
+        raise InvalidError(f"the policy names the class {name}, and --class {arguments.disk_class}: give one")
+    if arguments.after and not arguments.cold:
+        raise InvalidError("--after needs the policy for cold files: add --cold, as in --cold 4+2@hdd")
     policy = types_pb2.Policy(k=k, m=m, chunk_size_bytes=arguments.chunk_size, codec=_CODECS[arguments.codec])
+    policy.disk_class = name or arguments.disk_class or ""
+    if arguments.cold:
+        policy.cold.k, policy.cold.m, policy.cold.disk_class = arguments.cold
+        policy.cold.after_s = round(arguments.after)
+    return policy
+
+
+def _set(arguments: argparse.Namespace) -> int:
+    policy = _wanted(arguments)
+    target, (path,) = places_of(arguments, [arguments.path])
+    if policy.disk_class or policy.HasField("cold"):  # an older master would ignore them
+        found = call_master(target, methods.CLUSTER_GET_CLUSTER_MAP, pb.GetClusterMapRequest())
+        check_enabled(Feature.TOPOLOGY, found.features)
     request = pb.SetPolicyRequest(path=os.fsencode(path), policy=policy)
     call_master(target, methods.CLUSTER_SET_POLICY, request)
     if arguments.convert:
@@ -149,7 +194,8 @@ def policy_text(found: pb.DirectoryPolicy, path: str, *, changed: bool = False) 
     then = " for what is made from now on" if changed else ""
     proviso = " (if the metadata does: see `wormfs status`)" if found.disks else ""
     policy = f"{escaped(path)}: {_short(found.policy)}{source}{then}"
-    return f"{policy}; new data survives {survived(found)}{proviso}"
+    spills = f"; the class {found.policy.disk_class} does not suffice now" if found.spills else ""
+    return f"{policy}; new data survives {survived(found)}{proviso}{spills}"
 
 
 def survived(found: pb.DirectoryPolicy) -> str:
@@ -159,11 +205,15 @@ def survived(found: pb.DirectoryPolicy) -> str:
     disks = f"any {counted(found.disks, 'disk')}"
     if not found.servers:
         return f"the loss of {disks}, but of no server"
-    return f"the loss of any {counted(found.servers, 'server')}, or of {disks}"
+    zones = f"any {counted(found.zones, 'zone')}, of " if found.zones else ""
+    return f"the loss of {zones}any {counted(found.servers, 'server')}, or of {disks}"
 
 
 def _short(policy: types_pb2.Policy) -> str:
-    return f"{policy.k}+{policy.m}"
+    if not policy.HasField("cold"):
+        return policy_name(policy) + (" (cold)" if policy.is_cold else "")
+    when = f"after {human_time(policy.cold.after_s)}" if policy.cold.after_s else "by S3's storage class"
+    return f"{policy_name(policy)}, cold {policy_name(policy.cold)} {when}"
 
 
 def _list(arguments: argparse.Namespace) -> int:

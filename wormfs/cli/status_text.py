@@ -11,7 +11,7 @@ from wormfs.client.status import survival_text
 from wormfs.core.escaping import escaped
 from wormfs.core.placement.free_space import space_of
 from wormfs.core.wording import counted, human_bytes, human_time
-from wormfs.rpc.v1 import cluster_pb2, job_pb2
+from wormfs.rpc.v1 import cluster_pb2, job_pb2, types_pb2
 
 _LABEL_WIDTH = 11
 _VERSION_MIN = 10**12  # smaller versions are not times
@@ -66,7 +66,7 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     say(
         "free space",
         f"{space}"
-        f" (policy {policy.k}+{policy.m}; {human_bytes(free)} of {human_bytes(total)} on disks are free)",
+        f" (policy {policy_name(policy)}; {human_bytes(free)} of {human_bytes(total)} on disks are free)",
     )
     if reply.HasField("savings") and not reply.savings.counted_ns:
         say("saved", "is still being counted, ask again")
@@ -78,8 +78,7 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
         say("growth", _growth_text(reply))
     files = counted(reply.inode_count, "file or directory", "files and directories")
     say("files", f"{files}, {counted(reply.session_count, 'client')} connected")
-    if len(reply.policies) > 1:
-        say("policies", "; ".join(map(_policy_text, reply.policies)))
+    _say_policies(say, reply)
     _say_metadata(say, reply)
     if reply.waiting_features:
         say("upgrade", f"waiting for `wormfs upgrade finalize`: {', '.join(reply.waiting_features)}")
@@ -102,12 +101,29 @@ def _growth_text(reply: cluster_pb2.StatusReply) -> str:
     return f"{text}: full in {human_time(reply.full_in_s)}" if reply.full_in_s else text
 
 
+def policy_name(policy: types_pb2.Policy | types_pb2.ColdPolicy) -> str:
+    """Such as `4+2` or `1+2@ssd`."""
+    return "@".join(filter(None, (f"{policy.k}+{policy.m}", policy.disk_class)))
+
+
+def _class_text(found: cluster_pb2.ClassStatus) -> str:
+    """Such as `ssd: 1.0 TiB of 4.0 TiB free`."""
+    return f"{found.name}: {human_bytes(found.free_bytes)} of {human_bytes(found.total_bytes)} free"
+
+
 def _policy_text(found: cluster_pb2.PolicyStatus) -> str:
     """Such as `8+3: 120 stripes, 2 of them survive no further loss`."""
-    text = f"{found.policy.k}+{found.policy.m}: {counted(found.stripe_count, 'stripe')}"
+    text = f"{policy_name(found.policy)}: {counted(found.stripe_count, 'stripe')}"
     if found.stripes_one_loss_from_loss and found.policy.m:
         text += f", {found.stripes_one_loss_from_loss:,} of them survive no further loss"
     return f"{text}, {found.stripes_lost:,} cannot be read" if found.stripes_lost else text
+
+
+def _say_policies(say: Callable[[str, str], None], reply: cluster_pb2.StatusReply) -> None:
+    if len(reply.policies) > 1:
+        say("policies", "; ".join(map(_policy_text, reply.policies)))
+    if reply.classes:
+        say("classes", "; ".join(map(_class_text, reply.classes)))
 
 
 def _say_metadata(say: Callable[[str, str], None], reply: cluster_pb2.StatusReply) -> None:
@@ -212,6 +228,7 @@ def disk_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
         for disk in report.job.disks
     }
     names = {node.number: node.name for node in found.nodes}
+    has_classes = len({disk.disk_class for disk in found.disks} - {""}) > 1
     rows = [
         [
             str(disk.number),
@@ -220,7 +237,12 @@ def disk_table(reply: cluster_pb2.StatusReply, *, old: bool) -> str:
             human_bytes(disk.free_bytes),
             human_bytes(disk.total_bytes),
             disk.path,
+            *[disk.disk_class] * has_classes,
         ]
         for disk in sorted(found.disks, key=lambda disk: disk.number)
     ]
-    return table(["DISK", "NODE", _state(old), "FREE", "SIZE", "PATH"], rows, right=frozenset({0, 3, 4}))
+    return table(
+        ["DISK", "NODE", _state(old), "FREE", "SIZE", "PATH", *["CLASS"] * has_classes],
+        rows,
+        right=frozenset({0, 3, 4}),
+    )

@@ -8,6 +8,7 @@ AlertName = Literal[
     "CannotWrite",
     "CatalogOld",
     "CertificateExpires",
+    "ClassFull",
     "CreditsLow",
     "CreditsOut",
     "DataUnreadable",

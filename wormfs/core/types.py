@@ -20,6 +20,16 @@ class Codec(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class Cold:
+    """How cold files are spread (core/placement/cold.py). With an `after_s` of 0, age makes no file cold."""
+
+    k: int
+    m: int
+    disk_class: str = ""
+    after_s: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class Policy:
     """How data is spread: any `m` of a stripe's `k + m` chunks may be lost."""
 
@@ -28,7 +38,16 @@ class Policy:
     chunk_size_bytes: int
     codec: Codec = Codec.UNSPECIFIED
     disk_class: str = ""
-    """Chunks go to disks of this class while these suffice (core/placement/classes.py); empty: to any."""
+    """Chunks go to disks of this class while these suffice (core/placement/new_stripes.py); empty: to any."""
+    cold: Cold | None = None
+    is_cold: bool = False
+    """It is what `cooled` returns. Only files have such a policy."""
+
+    def cooled(self) -> "Policy":
+        """The policy of cold files; this one if it names none."""
+        if (cold := self.cold) is None:
+            return self
+        return Policy(cold.k, cold.m, self.chunk_size_bytes, self.codec, cold.disk_class, is_cold=True)
 
     @property
     def stripe_size_bytes(self) -> int:

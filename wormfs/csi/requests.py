@@ -14,7 +14,16 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.namespace.space_settings import CHOICES
 from wormfs.rpc.v1 import csi_pb2 as pb
-from wormfs.settings.kinds import BOOLEAN, POLICY, ValueKind, choice, integer
+from wormfs.settings.kinds import (
+    BOOLEAN,
+    CLASSED_POLICY,
+    COLD_AGE,
+    DISK_CLASS,
+    POLICY,
+    ValueKind,
+    choice,
+    integer,
+)
 from wormfs.system.mount_options import KERNEL_FLAGS, arguments_for, split_options
 from wormfs.system.mounts import absolute_point
 
@@ -22,6 +31,9 @@ ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}")
 """An id can name a share, and two of them fit into the name of a snapshot."""
 VOLUME_PARAMETERS = {
     "policy": POLICY,
+    "class": DISK_CLASS,
+    "cold": CLASSED_POLICY,
+    "after": COLD_AGE,
     **{name: choice(*words) for name, words in CHOICES.items()},
     "encrypted": BOOLEAN,
     "files": integer(1, NUMBER_MAX),
@@ -73,6 +85,8 @@ def parse_parameters(given: Mapping[str, str], kinds: Mapping[str, ValueKind]) -
             raise InvalidError(
                 f"parameter {name} of the class: {kinds[name].complaint(text, error)}"
             ) from None
+    if "after" in values and "cold" not in values:
+        raise InvalidError("parameter after of the class needs the parameter cold, such as 4+2@hdd")
     return values
 
 

@@ -10,7 +10,7 @@ A *static* volume is any other share, by its name. The driver only grants it to 
 import json
 import logging
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, fields, replace
 from functools import partial
@@ -29,6 +29,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.features import Feature, check_enabled
 from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.core.namespace.space_settings import CHOICES
 from wormfs.csi.requests import ID, VOLUME_PARAMETERS, parse_parameters
@@ -38,7 +39,7 @@ from wormfs.fs.replication.local import copy_from_snapshot
 from wormfs.fs.tree import Tree, open_tree
 from wormfs.rpc import methods as m
 from wormfs.rpc.method import Method, Reply
-from wormfs.rpc.v1 import job_pb2, shares_pb2, snapshots_pb2
+from wormfs.rpc.v1 import job_pb2, shares_pb2, snapshots_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
@@ -181,8 +182,8 @@ class Volumes:
 
     def _build(self, volume: str, record: VolumeRecord) -> None:
         settings, home = record.settings, self._home(volume)
-        if policy := settings.get("policy"):
-            self.ask(m.CLUSTER_SET_POLICY, path=home, policy={"k": policy[0], "m": policy[1]})
+        if not settings.keys().isdisjoint(("policy", "class", "cold")):
+            self.ask(m.CLUSTER_SET_POLICY, path=home, policy=self._policy(home, settings))
         if space := {name: settings[name] for name in CHOICES if name in settings}:
             self.ask(m.SPACE_SET_SETTINGS, path=home, **space)
         if not record.source_volume:
@@ -194,6 +195,19 @@ class Volumes:
             self.delete_snapshot(_snapshot_for_clone(volume))
         files_max = settings.get("files")
         self.ask(m.QUOTAS_SET_QUOTA, share=volume, bytes_max=record.capacity_bytes, files_max=files_max)
+
+    def _policy(self, home: bytes, settings: Mapping[str, Any]) -> types_pb2.Policy:
+        """The inherited policy, with what the parameters change."""
+        policy: types_pb2.Policy = self.ask(m.CLUSTER_GET_POLICY, path=home)
+        if "class" in settings or "cold" in settings:  # an older master would ignore them
+            check_enabled(Feature.TOPOLOGY, self.ask(m.CLUSTER_GET_CLUSTER_MAP).features)
+        if "policy" in settings:
+            (policy.k, policy.m), policy.codec = settings["policy"], types_pb2.CODEC_UNSPECIFIED
+        policy.disk_class = settings.get("class", policy.disk_class)
+        if "cold" in settings:
+            policy.cold.k, policy.cold.m, policy.cold.disk_class = settings["cold"]
+            policy.cold.after_s = round(settings.get("after", 0))
+        return policy
 
     def _make_empty(self, volume: str, record: VolumeRecord) -> None:
         self._make_directory(self._files(volume), 0o777)  # pods run as any user

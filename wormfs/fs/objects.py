@@ -57,9 +57,11 @@ def pack_kind(place: FindObjectReply, share: int, size_bytes: int) -> PackKind |
 
 
 @asynccontextmanager
-async def unnamed_file(client: FileSystem, directory: int, uid: int) -> AsyncIterator[Handle]:
+async def unnamed_file(
+    client: FileSystem, directory: int, uid: int, *, cold: bool = False
+) -> AsyncIterator[Handle]:
     """A file for new content. Unless the block gives it a name it disappears, also after a crash."""
-    _, handle = await client.make_unnamed(directory, 0o600, uid, 0, os.O_WRONLY)
+    _, handle = await client.make_unnamed(directory, 0o600, uid, 0, os.O_WRONLY, cold=cold)
     async with released(client, handle):
         yield handle
 

@@ -48,6 +48,7 @@ from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
 from wormfs.workers.collector import Collector
 from wormfs.workers.compaction import Compactor
+from wormfs.workers.cooling import Cooling
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
 from wormfs.workers.health import Health
@@ -62,6 +63,7 @@ from wormfs.workers.retention import RetentionKeeper
 from wormfs.workers.routine import Routine
 from wormfs.workers.savings import ClusterSavings
 from wormfs.workers.share_marker import ShareMarker
+from wormfs.workers.spills import SpillReturner
 from wormfs.workers.stripe_checks import StripeChecks
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.trash import TrashKeeper
@@ -292,6 +294,8 @@ class MasterRole:
         nursery.start_soon(comparison.run)
         nursery.start_soon(cluster.repair.run)
         nursery.start_soon(cluster.repair.spreader.run)
+        nursery.start_soon(SpillReturner(machine, nodes, cluster.repair).run)
+        nursery.start_soon(Cooling(machine, nodes, cluster.repair, parts.config.s3.lifecycle_day_s / 24).run)
         nursery.start_soon(self._check_stripes, cluster)
         self._start_saving(cluster, nursery)
         nursery.start_soon(cluster.jobs.run)

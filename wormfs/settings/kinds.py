@@ -14,7 +14,7 @@ from typing import Any
 
 from wormfs.core.values.addresses import NODE_PORT, complete_address, split_address
 from wormfs.core.values.amounts import parse_duration_s, parse_policy, parse_rate_bytes, parse_size_bytes
-from wormfs.core.values.labels import parse_label
+from wormfs.core.values.labels import parse_classed_policy, parse_label
 from wormfs.core.values.lists import expand_braces, split_commas
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -136,6 +136,8 @@ BOOLEAN = ValueKind("true or false", _boolean)
 PATH = ValueKind("a path", _path)
 ADDRESS = address(NODE_PORT)
 LABEL = ValueKind("a name such as rack-1", parse_label)
+DISK_CLASS = ValueKind("a class of disks, such as ssd", parse_label)
+CLASSED_POLICY = ValueKind("K+M or K+M@CLASS, such as 4+2@hdd", parse_classed_policy)
 POLICY = ValueKind("K+M, such as 4+2", parse_policy)
 
 
@@ -233,6 +235,7 @@ def _folder_class(value: object) -> tuple[Path, str]:
     return _path(folder), parse_label(name)
 
 
+COLD_AGE = duration(1, 100 * 365 * 86400)
 FOLDERS = list_of(PATH, _folders)
 FOLDER_CLASSES = list_of(ValueKind("FOLDER=CLASS, such as /srv/wormfs/disk-1=ssd", _folder_class), _folders)
 LOG_LEVEL = choice(*LOG_LEVELS, aliases={"warn": "warning", "err": "error"})

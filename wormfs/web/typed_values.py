@@ -9,8 +9,9 @@ from typing import Annotated
 from pydantic import BeforeValidator, Field, WithJsonSchema
 from pydantic_core import PydanticCustomError
 
-from wormfs.core.values.amounts import parse_duration_s, parse_policy, parse_size_bytes
+from wormfs.core.values.amounts import parse_duration_s, parse_size_bytes
 from wormfs.core.values.dates import parse_time_ns
+from wormfs.core.values.labels import parse_classed_policy
 
 NUMBER_OR_TEXT = WithJsonSchema({"type": ["integer", "string"], "minimum": 0})
 PolicyText = Annotated[str, Field(examples=["4+2"])]
@@ -38,10 +39,10 @@ def policy_fields(value: object) -> object:
     if not isinstance(value, str):
         return value
     try:
-        k, m = parse_policy(value)
+        k, m, name = parse_classed_policy(value)
     except ValueError as error:
-        raise _refusal("K+M, such as 4+2", error) from None
-    return {"k": k, "m": m}
+        raise _refusal("K+M, such as 4+2, or K+M@CLASS", error) from None
+    return {"k": k, "m": m, "disk_class": name}
 
 
 AS_SIZE = _reading("bytes, or a size such as 2TiB", parse_size_bytes)

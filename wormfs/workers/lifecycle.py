@@ -2,12 +2,13 @@
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from os.path import commonprefix
 
 import trio
 
-from wormfs.core.errors import NotMasterError, WormError
+from wormfs.core.errors import ConditionError, NotMasterError, NotPermittedError, S3Error, WormError
 from wormfs.core.model.records import Share
 from wormfs.core.objects.lifecycle import Expiry, parse_lifecycle
 from wormfs.core.objects.listing import Kind, Listed, Page, Query, list_page
@@ -16,7 +17,7 @@ from wormfs.core.objects.tree import BucketTree
 from wormfs.core.state import StateView
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.operations.objects import DELETE_OBJECTS, DELETIONS_MAX
+from wormfs.metadata.operations.objects import DELETE_OBJECTS, DELETIONS_MAX, UPDATE_OBJECT
 from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.system.worker import Worker, item
 
@@ -38,7 +39,7 @@ class Lifecycle:
         """Until cancelled."""
         worker = Worker(
             "lifecycle",
-            "expires S3 objects and stale uploads",
+            "expires S3 objects and stale uploads, and makes transitions",
             log,
             progress=lambda: f"{self._removed} removed",
         )
@@ -72,7 +73,8 @@ class Lifecycle:
         revision = read(lambda state: BucketTree(state, share.inode, None).bucket.revision)
         expiry = Expiry(rules, self._now_ns(), int(self._day_s * 1e9))
         expires = any(
-            each.days or each.date_ns or each.removes_markers or each.noncurrent_days for each in rules
+            each.days or each.date_ns or each.removes_markers or each.noncurrent_days or each.transitions
+            for each in rules
         )
         prefix = commonprefix([each.prefix for each in rules]) or b""  # noqa: RUF071 - keys are no paths
         for kind in (Kind.UPLOADS, Kind.VERSIONS) if expires else (Kind.UPLOADS,):
@@ -87,10 +89,25 @@ class Lifecycle:
                 else:
                     due = list(map(_deletion, expiry.versions(page.items, is_last=not page.next_start)))
                 await self._delete(share, revision, due)
+                while expiry.cooling:
+                    await self._cool(share, revision, *expiry.cooling.pop())
                 if not page.next_start:
                     break
                 query = query._replace(start=page.next_start, after_id=page.next_after_id)
                 await trio.sleep(_REST_FACTOR * (trio.current_time() - began_s))
+
+    async def _cool(self, share: Share, revision: int, version: Listed, storage_class: str) -> None:
+        """Change the label, by which cooling.py moves the data. What is sealed or has changed stays."""
+        request = pb.UpdateObjectRequest(
+            bucket=share.inode,
+            scope=pb.ObjectScope(revision=revision),
+            key=version.key,
+            version=version.id,
+            change=version.row.change,
+            storage_class=storage_class,
+        )
+        with suppress(S3Error, ConditionError, NotPermittedError):
+            await self._master.perform(UPDATE_OBJECT, request)
 
     async def _delete(self, share: Share, revision: int, due: Sequence[pb.ObjectDeletion]) -> None:
         """What is retained, or has changed since the listing, stays."""

@@ -10,6 +10,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job, JobKind
 from wormfs.core.model.records import Stripe
 from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.core.placement.cold import policy_due
 from wormfs.core.placement.crowding import Crowding
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.moving import Move
@@ -54,7 +55,7 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
     """Look at the cluster for a round of the job. `rounds`: done before."""
     if job.kind == JobKind.CONVERT:
         async for page in NameWalk(machine, job.inode or ROOT_INODE):
-            await mover.give_policy(partial(_give_policy, page=page))
+            await mover.give_policy(partial(_give_policy, page=page, now_ns=machine.now_ns()))
         return JobPlan(lambda: partial(_conversions, machine=machine, nodes=nodes, mover=mover), {})
     used_bytes = (await count_stripes(machine)).used_bytes()
 
@@ -111,18 +112,20 @@ def _last_chunks(stripe: Stripe, levels: Levels, target: int) -> list[Move]:
 # Conversion to another policy
 
 
-def _give_policy(view: StateView, page: NamePage) -> Decision:
-    """Give files the policy that their directory has now."""
+def _give_policy(view: StateView, page: NamePage, now_ns: int) -> Decision:
+    """Give files the policy that their directory has now, or its policy for cold files."""
     directory = view.inodes.get(page.directory)
     if directory is None:
         return Decision(())
-    number = policy_below(view, directory)
+    inherited = policy_below(view, directory)
     files = (view.inodes.get(entry.inode) for entry in page.entries if stat.S_ISREG(entry.mode))
     return Decision(
         tuple(
             PolicyGiven(row.inode, number)
             for row in files
-            if row is not None and row.policy != number and may_convert(view, row, number)
+            if row is not None
+            and row.policy != (number := policy_due(view, row, inherited, now_ns))
+            and may_convert(view, row, number)
         )
     )
 

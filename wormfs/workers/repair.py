@@ -40,7 +40,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.system.worker import Worker, item
+from wormfs.system.worker import Worker, is_due, item
 from wormfs.workers.comparison import Comparison
 from wormfs.workers.marked_out import MarkedOutDisks
 from wormfs.workers.mover import Mover
@@ -260,6 +260,30 @@ class Repair:
         """
         await self.comparison.settled()
         await self._rested.wait()
+
+    async def in_turn(self, each: FileStripe, task: Task) -> bool:
+        """Do less urgent work at a stripe: after repair, at its rate, and sparing users. True if it worked.
+
+        A failure is recorded for the calling worker. Raises NotMasterError.
+        """
+        stripe_id, is_done = each.stripe.stripe_id, False
+        if stripe_id in self.doubted or not is_due(stripe_id):
+            return False
+        await self._wait_turn(each.stripe.length_bytes)
+        began_s = trio.current_time()
+        with item(stripe_id, passes=()):
+            try:
+                await task()
+                is_done = True
+            except WormError as error:
+                if isinstance(error, NotMasterError) or self._is_there(each):
+                    raise
+        await trio.sleep(rest_s(trio.current_time() - began_s, self.mover.users_bytes_s))
+        return is_done
+
+    def awaited_disks(self) -> set[int]:
+        """The disks that are offline, and not marked out yet."""
+        return set(self._nodes.offline()).difference(self._marked_out.disks())
 
     async def _wait_turn(self, length_bytes: int) -> None:
         await self.comparison.settled()

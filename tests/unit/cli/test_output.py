@@ -60,7 +60,9 @@ def test_numbers_past_32_bits_are_json_numbers(capsys: pytest.CaptureFixture[str
 
 
 def test_unset_fields_are_there_with_their_defaults() -> None:
-    assert to_plain(types_pb2.Policy()) == {"k": 0, "m": 0, "chunk_size_bytes": 0, "codec": "unspecified"}
+    plain = to_plain(types_pb2.Policy())
+    assert plain.items() >= {"k": 0, "m": 0, "chunk_size_bytes": 0, "codec": "unspecified"}.items()
+    assert plain["cold"] == {"k": 0, "m": 0, "disk_class": "", "after_s": 0}
 
 
 def test_names_that_are_no_utf8_survive_json(capsys: pytest.CaptureFixture[str]) -> None:

@@ -79,7 +79,7 @@ class OneNode:
         return made.attributes.inode, self.machine.sessions.open("writer")
 
     async def write(
-        self, inode: int, session: int, content: bytes, disks: Sequence[int], m: int = 1
+        self, inode: int, session: int, content: bytes, disks: Sequence[int], m: int = 1, policy: int = 0
     ) -> metadata_pb2.CommitWriteRequest:
         """Store whole stripes with `m` parity chunks on these disks; what commits them."""
         k = len(disks) - m
@@ -87,7 +87,7 @@ class OneNode:
         count = len(content) // length
         asked = metadata_pb2.AllocateStripesRequest(inode=inode, count=count)
         asked.caller.session_id = session
-        place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=k, m=m, disks=disks)
+        place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=k, m=m, disks=disks, policy=policy)
         given: Any = self.machine.allocate(asked, [place] * count).reply
         query = filesystem_pb2.GetAttrRequest(inode=inode)
         attributes: Any = self.machine.execute(query).reply

@@ -103,3 +103,14 @@ async def test_the_weakest_policy_with_data_decides_what_the_cluster_survives(tm
         assert (found.policy.k, found.policy.m, found.stripe_count) == (1, 0, 1)
         assert found.stripes_one_loss_from_loss == 1
         nursery.cancel_scope.cancel()
+
+
+async def test_a_policy_can_be_sent_back_as_json_shows_it(tmp_path: Path) -> None:
+    """JSON has zeros for a cold policy that is absent, and the web page returns them."""
+    async with twelve_disks(tmp_path) as cluster:
+        request = wanted("/a", 2, 1)
+        request.policy.cold.SetInParent()
+        assert not (await set_policy(cluster, ADMIN, request)).HasField("cold")
+        request.policy.cold.m = 2
+        with pytest.raises(InvalidError, match="cold policy: k is 0"):
+            await set_policy(cluster, ADMIN, request)

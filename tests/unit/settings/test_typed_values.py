@@ -254,7 +254,13 @@ def test_policies(setting, text, expected):
     for read in (*setting("policy", "policy"), rest(cluster_pb2.SetPolicyRequest, "policy")):
         check(lambda text, read=read: (read(text).k, read(text).m), text, expected)
     for read in (flag("policy set /", "policy"), flag("dev up --dir d --policy", "policy")):
-        check(read, text, expected)
+        check(lambda text, read=read: read(text)[:2], text, expected)
+
+
+def test_a_policy_may_name_its_class():
+    assert flag("policy set /", "policy")("1+2@SSD") == (1, 2, "ssd")
+    assert rest(cluster_pb2.SetPolicyRequest, "policy")("1+2@SSD").disk_class == "ssd"
+    check(flag("policy set /", "policy"), "1+2@", Refused("up to 63 letters"))
 
 
 def test_a_policy_in_one_value_keeps_the_chunk_size_and_yields_to_flags(tmp_path):

@@ -36,9 +36,9 @@ class Servers:
     jobs: Jobs
     inode: int = 0
 
-    async def write(self, disks: Sequence[int], content: bytes = CONTENT) -> None:
+    async def write(self, disks: Sequence[int], content: bytes = CONTENT, policy: int = 0) -> None:
         self.inode, session = self.world.make_file()
-        self.world.machine.execute(await self.world.write(self.inode, session, content, disks, m=2))
+        self.world.machine.execute(await self.world.write(self.inode, session, content, disks, 2, policy))
 
     async def start(self, *, spreads: bool = True) -> None:
         for run in (self.repair.run, self.jobs.run, *[self.repair.spreader.run] * spreads):

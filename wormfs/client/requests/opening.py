@@ -97,9 +97,12 @@ class OpenRequests:
         return self._inodes.entry(handle.state.attributes, reply.pushes_seen, parent), handle
 
     async def make_unnamed(
-        self, directory: int, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0
+        self, directory: int, mode: int, uid: int, gid: int, flags: int, *, umask: int = 0, cold: bool = False
     ) -> tuple[Entry, Handle]:
-        """Make a regular file without a name (O_TMPFILE) and open it; `link` may give it one."""
+        """Make a regular file without a name (O_TMPFILE) and open it; `link` may give it one.
+
+        `cold`: it gets the directory's policy for cold files, if there is one.
+        """
         self._session.check_master("files without a name")
         request = filesystem_pb2.MakeNodeRequest(
             parent=directory,
@@ -108,6 +111,7 @@ class OpenRequests:
             gid=gid,
             open=True,
             unnamed=True,
+            cold=cold,
         )
         request.caller.SetInParent()
         returned = self._inodes.returns.count

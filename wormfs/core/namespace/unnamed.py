@@ -12,7 +12,7 @@ from wormfs.core.events import UnnamedMade
 from wormfs.core.model.inode_flags import check_not_immutable
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.changes import directory
-from wormfs.core.placement.policies import policy_below
+from wormfs.core.placement.policies import cold_number, policy_below
 from wormfs.core.shares.membership import share_below
 from wormfs.core.state import At, Decision, StateView
 
@@ -43,9 +43,17 @@ def unnamed_inode(event: UnnamedMade, at: At) -> Inode:
 
 
 def decide_make_unnamed(
-    view: StateView, at: At, *, parent: int, mode: int, uid: int, gid: int, masked_bits: int = 0
+    view: StateView,
+    at: At,
+    *,
+    parent: int,
+    mode: int,
+    uid: int,
+    gid: int,
+    masked_bits: int = 0,
+    cold: bool = False,
 ) -> Decision:
-    """Make a regular file without a name. Its directory does not change."""
+    """Make a regular file without a name. Its directory does not change. `cold`: see placement/cold.py."""
     holder = directory(view, parent)
     if not holder.nlink:
         raise NotFoundError(f"directory {parent} was removed")
@@ -54,6 +62,7 @@ def decide_make_unnamed(
         gid = holder.gid
     mode, acls = inherited(holder.inline_xattrs, stat.S_IFREG | stat.S_IMODE(mode), masked_bits)
     policy = policy_below(view, holder)
+    policy = cold_number(view, policy) if cold else policy
     stripe_size = view.policies.all[policy].stripe_size_bytes
     share = share_below(view, holder)
     event = UnnamedMade(view.inodes.next_number, parent, mode, uid, gid, stripe_size, policy, share, acls)

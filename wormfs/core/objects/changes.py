@@ -22,6 +22,7 @@ from wormfs.core.objects.listing import part_name
 from wormfs.core.objects.records import (
     NULL_VERSION,
     PARTS_XATTR,
+    STORAGE_CLASS,
     BucketRecord,
     ObjectRecord,
     version_id_at,
@@ -311,6 +312,17 @@ class Update(NamedTuple):
     retention: tuple[Mode, int] | None = None  # with the date
     legal_hold: bool | None = None
     bypass_governance: bool = False
+    storage_class: str | None = None
+
+    def applied(self, record: ObjectRecord) -> ObjectRecord:
+        """The record with the properties that it holds."""
+        if self.tags is not None:
+            record = record._replace(tags=self.tags)
+        if self.acl is not None:
+            record = record._replace(acl=self.acl)
+        if self.storage_class is not None:
+            record = record._replace(headers={**record.headers, STORAGE_CLASS: self.storage_class})
+        return record
 
 
 def check_object_lock(bucket: BucketRecord) -> None:
@@ -343,10 +355,7 @@ def update_object(editor: BucketEditor, key: bytes, version_id: str, update: Upd
     if not is_sealed(row) or not (locks or record.has_object_lock):
         check_changeable(row)
         record = record._replace(has_object_lock=record.has_object_lock or locks)
-    if update.tags is not None:
-        record = record._replace(tags=update.tags)
-    if update.acl is not None:
-        record = record._replace(acl=update.acl)
+    record = update.applied(record)
     if record != found.record or not is_sealed(row):
         editor.set_record(row.inode, record)
     if update.retention is not None:

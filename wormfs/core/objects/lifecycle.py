@@ -1,4 +1,4 @@
-"""Lifecycle rules: when objects, noncurrent versions, delete markers and stale uploads expire."""
+"""Lifecycle rules: when versions, delete markers and stale uploads expire, and when versions become cold."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -12,11 +12,13 @@ from wormfs.core.objects.documents import (
     date_ns,
     integer,
     malformed,
+    not_implemented,
     parse_xml,
     required,
     tags_in,
 )
 from wormfs.core.objects.listing import Listed
+from wormfs.core.objects.records import COLD_CLASSES, STORAGE_CLASSES
 
 DAY_NS = 86_400 * 10**9
 ROOTS = ("LifecycleConfiguration", "BucketLifecycleConfiguration")
@@ -25,7 +27,19 @@ _ACTIONS = {
     "Expiration": ("Days", "Date", "ExpiredObjectDeleteMarker"),
     "NoncurrentVersionExpiration": ("NoncurrentDays", "NewerNoncurrentVersions"),
     "AbortIncompleteMultipartUpload": ("DaysAfterInitiation",),
+    "Transition": ("Days", "Date", "StorageClass"),
+    "NoncurrentVersionTransition": ("NoncurrentDays", "NewerNoncurrentVersions", "StorageClass"),
 }
+
+
+class Transition(NamedTuple):
+    """When versions get a cold storage class: at `date_ns`, or else after `days`."""
+
+    storage_class: str
+    is_noncurrent: bool
+    days: int
+    date_ns: int
+    kept: int  # so many newer noncurrent versions stay as they are
 
 
 class LifecycleRule(NamedTuple):
@@ -41,6 +55,7 @@ class LifecycleRule(NamedTuple):
     noncurrent_days: int
     noncurrent_kept: int
     upload_days: int
+    transitions: tuple[Transition, ...] = ()
 
     def covers(self, key: bytes, size_bytes: int, tags: Mapping[str, str]) -> bool:
         """Whether the filter selects an object."""
@@ -64,8 +79,8 @@ def parse_lifecycle(document: bytes) -> list[LifecycleRule]:
 
 def _rule(rule: Element) -> LifecycleRule:
     def number(name: str, least: int = 1, default: int = 0) -> int:
-        text = rule.findtext(f".//{name}")
-        return default if text is None else integer(text, name, least)
+        text = rule.findtext(f".//{name}")  # `name` may be a path
+        return default if text is None else integer(text, name.rpartition("/")[2], least)
 
     if required(rule, "Status") not in ("Enabled", "Disabled"):
         raise malformed("the Status of a rule is Enabled or Disabled")
@@ -87,12 +102,30 @@ def _rule(rule: Element) -> LifecycleRule:
         prefix=prefix.encode(),
         tags=tags_in(rule),
         sizes=range(number("ObjectSizeGreaterThan", 0, -1) + 1, number("ObjectSizeLessThan", 1, NUMBER_MAX)),
-        days=number("Days"),
+        days=number("Expiration/Days"),
         date_ns=0 if date is None else max(1, at_ns),
         removes_markers=boolean(rule.findtext("Expiration/ExpiredObjectDeleteMarker")),
-        noncurrent_days=number("NoncurrentDays"),
-        noncurrent_kept=number("NewerNoncurrentVersions"),
+        noncurrent_days=number("NoncurrentVersionExpiration/NoncurrentDays"),
+        noncurrent_kept=number("NoncurrentVersionExpiration/NewerNoncurrentVersions"),
         upload_days=number("DaysAfterInitiation"),
+        transitions=tuple(_transition(each) for each in rule if each.tag.endswith("Transition")),
+    )
+
+
+def _transition(action: Element) -> Transition:
+    name, is_noncurrent = required(action, "StorageClass"), action.tag != "Transition"
+    if name not in COLD_CLASSES:
+        raise not_implemented(f"transitions to this storage class: there are {', '.join(COLD_CLASSES)}")
+    days_tag = "NoncurrentDays" if is_noncurrent else "Days"
+    days, date, kept = map(action.findtext, (days_tag, "Date", "NewerNoncurrentVersions"))
+    if (days is None) == (date is None):
+        raise malformed(f"a {action.tag} has {days_tag}{'' if is_noncurrent else ' or a Date'}")
+    return Transition(
+        name,
+        is_noncurrent,
+        days=0 if days is None else integer(days, days_tag, 0),
+        date_ns=0 if date is None else max(1, date_ns(date, "Date")),
+        kept=0 if kept is None else integer(kept, "NewerNoncurrentVersions", 1),
     )
 
 
@@ -127,6 +160,8 @@ class Expiry:
         self._rules, self._now_ns, self._day_ns = rules, now_ns, day_ns
         self._previous: Listed | None = None
         self._newer_noncurrent = 0
+        self.cooling: list[tuple[Listed, str]] = []
+        """`versions` adds those that are due for a colder storage class, each with that class."""
 
     def _is_older(self, since_ns: int, days: int) -> bool:
         return days > 0 and since_ns + days * self._day_ns <= self._now_ns
@@ -147,14 +182,31 @@ class Expiry:
             if not item.is_latest:
                 if self._is_expired_noncurrent(item, newer):
                     yield item
+                else:
+                    self._note_transition(item, item.row.ctime_ns if newer is None else _written_ns(newer))
                 self._newer_noncurrent += 1
             elif not item.record.is_marker:
                 row, tags = item.row, item.record.tags
                 found = expiry(self._rules, item.key, row.size_bytes, tags, _written_ns(item), self._day_ns)
                 if found is not None and found[0] <= self._now_ns:
                     yield item._replace(id="")
+                else:
+                    self._note_transition(item, _written_ns(item))
         if is_last:
             yield from self._lone_marker()
+
+    def _note_transition(self, item: Listed, since_ns: int) -> None:
+        due = [
+            each.storage_class
+            for rule in self._covering(item)
+            for each in rule.transitions
+            if each.is_noncurrent != item.is_latest
+            and each.kept <= self._newer_noncurrent
+            and (each.date_ns or since_ns + each.days * self._day_ns) <= self._now_ns
+        ]
+        coldest = max([item.record.storage_class, *due], key=STORAGE_CLASSES.index)
+        if coldest != item.record.storage_class and item.row.is_file and not item.record.is_marker:
+            self.cooling.append((item, coldest))
 
     def _is_expired_noncurrent(self, item: Listed, newer: Listed | None) -> bool:
         # Without a successor, which a mount has removed, the ctime is that of the move into the history.

@@ -10,7 +10,7 @@ from wormfs.core.auth.permissions import READ, SEARCH
 from wormfs.core.errors import AccessDeniedError
 from wormfs.core.model.records import Inode
 from wormfs.core.objects.keys import escaped_path, is_key
-from wormfs.core.objects.records import NULL_VERSION, REDUCED, ObjectRecord
+from wormfs.core.objects.records import NULL_VERSION, STORAGE_CLASSES, ObjectRecord
 from wormfs.core.objects.scan import PAST_PREFIX, Brief, Briefs, Candidate, KeyScan
 from wormfs.core.objects.tree import UPLOADS, VERSIONS, BucketTree
 
@@ -84,7 +84,7 @@ def _object(tree: BucketTree, found: Candidate) -> Brief | None:
         row.mtime_ns,
         record.etag,
         record.owner,
-        record.storage_class == REDUCED,
+        STORAGE_CLASSES.index(record.storage_class),
     )
 
 

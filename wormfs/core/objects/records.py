@@ -34,6 +34,10 @@ DOCUMENT_XATTRS = {
 CONFIGURATION_XATTRS = frozenset((BUCKET_XATTR, *DOCUMENT_XATTRS.values()))
 ENABLED, SUSPENDED = "Enabled", "Suspended"
 STORAGE_CLASS, STANDARD, REDUCED = "x-amz-storage-class", "STANDARD", "REDUCED_REDUNDANCY"
+COLD_CLASSES = ("STANDARD_IA", "ONEZONE_IA", "GLACIER_IR")
+"""These get the directory's cold policy. Clients would not read GLACIER or DEEP_ARCHIVE without a restore."""
+STORAGE_CLASSES = (STANDARD, REDUCED, *COLD_CLASSES)
+"""Listings name them by their places here."""
 META = "x-amz-meta-"
 NULL_VERSION = "null"
 VERSION_ID = re.compile(r"[0-9a-f]{16}")
@@ -73,8 +77,9 @@ class ObjectRecord(NamedTuple):
 
     @property
     def storage_class(self) -> str:
-        """Only a label: the directory's policy decides the redundancy."""
-        return REDUCED if self.headers.get(STORAGE_CLASS) == REDUCED else STANDARD
+        """REDUCED is only a label: the directory's policy decides the redundancy."""
+        name = self.headers.get(STORAGE_CLASS, STANDARD)
+        return name if name in STORAGE_CLASSES else STANDARD
 
 
 class BucketRecord(NamedTuple):
@@ -169,9 +174,11 @@ def inode_etag(inode: int, change: int) -> str:
     return f"{inode:032x}-{change}"
 
 
-def is_reduced(packed: bytes | None) -> bool:
-    """Whether a record has the class REDUCED. Few have, so a listing unpacks only these."""
-    return packed is not None and b"REDUCED" in packed and unpack_record(packed).storage_class == REDUCED
+def class_number(packed: bytes | None) -> int:
+    """The place of a record's class in STORAGE_CLASSES. Few name one, so a listing unpacks only these."""
+    if packed is None or b"storage-class" not in packed:
+        return 0
+    return STORAGE_CLASSES.index(unpack_record(packed).storage_class)
 
 
 def etag_and_owner(inode: int, change: int, packed: bytes | None) -> tuple[str, str]:

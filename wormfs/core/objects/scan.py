@@ -26,7 +26,7 @@ from wormfs.core.objects.keys import (
     is_key,
     is_plain,
 )
-from wormfs.core.objects.records import RECORD_XATTR, etag_and_owner, is_reduced
+from wormfs.core.objects.records import RECORD_XATTR, class_number, etag_and_owner
 from wormfs.core.objects.tree import BucketTree, entries
 
 PAST_PREFIX = b"\xff"
@@ -36,7 +36,7 @@ STEPS_MAX = 4000
 _SLASH = ord("/")
 Briefs = Callable[[int, bytes, bytes], Iterator[tuple[bytes, int, int, int, int, int, bytes | None]]]
 """For a directory, from a name on: each name, inode, mode, size, mtime, change, and one attribute's value."""
-Brief = tuple[bytes, int, int, str, str, bool]
+Brief = tuple[bytes, int, int, str, str, int]
 """An object's key, size, mtime, ETag and owner. A plain tuple: a page has 1,000."""
 
 
@@ -137,7 +137,7 @@ class KeyScan:
                 break
             visit(inode)
             etag, owner = etag_and_owner(inode, change, record)
-            found.append((key, size_bytes, mtime_ns, etag, owner, is_reduced(record)))
+            found.append((key, size_bytes, mtime_ns, etag, owner, class_number(record)))
         if found:
             self._seek(names.directory, b"", found[-1][0][len(base) :] + b"\0")
         else:

@@ -33,6 +33,13 @@ def policy_below(view: StateView, directory: Inode) -> int:
     return policy_source(view, directory).policy or view.policies.root_number
 
 
+def cold_number(view: StateView, number: int) -> int:
+    """The number of the policy that cold files get instead of this one. It was made together with it."""
+    policies = view.policies.all
+    cooled = policies[number].cooled()
+    return next(each for each in policies if policies[each] == cooled) if cooled.is_cold else number
+
+
 def policy_for(view: StateView, inode: int) -> Policy:
     """The policy for what is written in a directory or file; the root's for an inode that is gone."""
     row = view.inodes.get(inode)
@@ -81,21 +88,26 @@ def wanted_policy(view: StateView, inode: int, stripe: Stripe) -> int:
     """The number of the policy that a stripe of `inode` should have now: that of its file.
 
     If several files share it, it is the policy that survives the loss of the most disks, and that
-    retention allows for them all.
+    retention allows for them all. Among equals, it stays hot while one of the files is.
     """
     rows = [view.inodes.get(owner.inode) for owner in owners_of(view, inode, stripe)]
     numbers = {row.policy for row in rows if row is not None}
     allowed = {each for each in numbers if all(may_convert(view, row, each) for row in rows if row)}
     policies = view.policies.all
-    return max(allowed or numbers, key=lambda number: (policies[number].m, number), default=stripe.policy)
+    return max(
+        allowed or numbers,
+        key=lambda number: (policies[number].m, not policies[number].is_cold, number),
+        default=stripe.policy,
+    )
 
 
 def must_convert(stripe: Stripe, file_policy: int, policies: Mapping[int, Policy]) -> bool:
-    """Whether a stripe was written for other values of k, m or codec than its file's policy has now."""
+    """Whether a stripe was written for another k, m, codec or class than its file's policy has now."""
     wanted, written = policies[file_policy], target_policy(stripe, policies)
     other_codec = wanted.codec not in (Codec.UNSPECIFIED, stripe.codec) and stripe.k > 1
     # Older programs noted no policy: a stripe that is wider than any of this one was written for another.
-    return (written.k, written.m) != (wanted.k, wanted.m) or stripe.k > wanted.k or other_codec
+    is_other = (written.k, written.m, written.disk_class) != (wanted.k, wanted.m, wanted.disk_class)
+    return is_other or stripe.k > wanted.k or other_codec
 
 
 def decide_set_policy(view: StateView, directory: Inode, policy: Policy | None) -> Decision:
@@ -110,4 +122,8 @@ def decide_set_policy(view: StateView, directory: Inode, policy: Policy | None) 
     known = [number for number, each in view.policies.all.items() if number and each == policy]
     number = known[0] if known else max(view.policies.all) + 1
     events: tuple[Event, ...] = (PolicyGiven(directory.inode, number),)
-    return Decision(events if known else (PolicyMade(number, policy), *events))
+    if known:
+        return Decision(events)
+    if policy.cold and policy.cooled() not in view.policies.all.values():
+        events = (PolicyMade(number + 1, policy.cooled()), *events)
+    return Decision((PolicyMade(number, policy), *events))

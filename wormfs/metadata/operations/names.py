@@ -164,6 +164,7 @@ def make_node(
             uid=request.uid,
             gid=request.gid,
             masked_bits=request.masked_bits,
+            cold=request.cold,
         )
     return decide_make_node(
         state,

@@ -26,7 +26,14 @@ from wormfs.core.objects.listing import (
     list_parts,
     part_name,
 )
-from wormfs.core.objects.records import PARTS_XATTR, REDUCED, pack_record, unpack_record
+from wormfs.core.objects.records import (
+    COLD_CLASSES,
+    PARTS_XATTR,
+    REDUCED,
+    STORAGE_CLASSES,
+    pack_record,
+    unpack_record,
+)
 from wormfs.core.objects.tree import BucketTree, Stored, entries
 from wormfs.core.placement.policies import policy_below
 from wormfs.core.retention.rules import is_sealed, lock_of
@@ -188,6 +195,7 @@ def _add_item(reply: pb.ListObjectsReply, item: Listed, kind: int) -> None:
         added.key = key.decode()
     added.id, added.is_latest, added.is_marker = item.id, item.is_latest, record.is_marker
     added.is_reduced = record.storage_class == REDUCED
+    added.storage_class = STORAGE_CLASSES.index(record.storage_class)
     if kind == Kind.UPLOADS:
         added.mtime_ns = row.birth_ns
 
@@ -198,8 +206,12 @@ def _list(state: "SqliteState", request: pb.ListObjectsRequest) -> pb.ListObject
     reply.prefixes.extend([each.decode(errors="replace") for each in page.prefixes])
     if kind == Kind.OBJECTS:
         columns: tuple[Any, ...] = reply.keys, reply.sizes_bytes, reply.mtimes_ns, reply.etags, reply.owners
-        for column, values in zip((*columns, reply.reduced), zip(*page.items, strict=True), strict=False):
+        *others, classes = zip(*page.items, strict=True) if page.items else [()]
+        for column, values in zip(columns, others, strict=False):
             column.extend(values)
+        if any(classes):
+            reply.storage_classes.extend(classes)
+            reply.reduced.extend([STORAGE_CLASSES[each] == REDUCED for each in classes])
     else:
         for item in page.items:
             _add_item(reply, item, kind)
@@ -354,7 +366,10 @@ def _update(state: "SqliteState", at: At, request: pb.UpdateObjectRequest) -> De
         (mode_record(retention.mode), retention.until_ns) if which == "retention" else None,
         request.legal_hold if which == "legal_hold" else None,
         request.bypass_governance,
+        request.storage_class if which == "storage_class" else None,
     )
+    if update.storage_class not in (None, *COLD_CLASSES):
+        raise InvalidError(f"an object moves only to the storage classes {', '.join(COLD_CLASSES)}")
     outcome = changes.update_object(editor, request.key, request.version, update, request.change)
     return editor.draft.decision(pb.ObjectOutcome(id=outcome.version_id))
 

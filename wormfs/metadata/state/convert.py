@@ -1,6 +1,7 @@
 """Between protocol messages and the core's records and events. On the hot path: keep it flat."""
 
 from collections.abc import Callable, Iterable
+from dataclasses import asdict
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -11,7 +12,7 @@ from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.inode_flags import shown_flags
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Extent, HostedDay, InlineChecksum, Inode, RangePatches, Span, Stripe
-from wormfs.core.types import Codec, Policy
+from wormfs.core.types import Codec, Cold, Policy
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
 from wormfs.rpc.account_messages import account_message, account_record, login_message, login_record
 from wormfs.rpc.enrollment_messages import (
@@ -125,12 +126,20 @@ def policy_message(policy: Policy) -> types_pb2.Policy:
         m=policy.m,
         chunk_size_bytes=policy.chunk_size_bytes,
         codec=int(policy.codec),  # type: ignore[arg-type]
+        disk_class=policy.disk_class,
+        cold=asdict(policy.cold) if policy.cold else None,
+        is_cold=policy.is_cold,
     )
 
 
 def policy_record(message: types_pb2.Policy) -> Policy:
     """A policy from its message."""
-    return Policy(message.k, message.m, message.chunk_size_bytes, Codec(message.codec))
+    given = message.cold
+    cold = Cold(given.k, given.m, given.disk_class, given.after_s) if message.HasField("cold") else None
+    codec = Codec(message.codec)
+    return Policy(
+        message.k, message.m, message.chunk_size_bytes, codec, message.disk_class, cold, message.is_cold
+    )
 
 
 def job_message(job: Job) -> job_pb2.Job:

@@ -2,9 +2,10 @@
 
 import sqlite3
 from collections.abc import Callable, Mapping
+from dataclasses import astuple, replace
 from types import MappingProxyType
 
-from wormfs.core.types import Codec, Policy
+from wormfs.core.types import Codec, Cold, Policy
 from wormfs.metadata.state.head import StateHead
 
 
@@ -28,6 +29,11 @@ class SqlitePolicies:
         self._rows[0] = Policy(k, m, chunk_size_bytes, Codec(codec))
         for number, k, m, codec, chunk_size_bytes in self._execute("SELECT * FROM policies"):
             self._rows[number] = Policy(k, m, chunk_size_bytes, Codec(codec))
+        for number, name, is_cold, *values in self._execute("SELECT * FROM policy_classes"):
+            cold = Cold(*values) if values[0] else None
+            self._rows[number] = replace(
+                self._rows[number], disk_class=name, cold=cold, is_cold=bool(is_cold)
+            )
 
     def put(self, number: int, policy: Policy) -> None:
         """Make a policy, or replace number 0."""
@@ -37,6 +43,9 @@ class SqlitePolicies:
         if number:
             values = (number, policy.k, policy.m, int(policy.codec), policy.chunk_size_bytes)
             self._execute("INSERT INTO policies VALUES (?, ?, ?, ?, ?)", values)
+            if policy.disk_class or policy.cold or policy.is_cold:
+                more = (number, policy.disk_class, policy.is_cold, *astuple(policy.cold or Cold(0, 0)))
+                self._execute("INSERT INTO policy_classes VALUES (?, ?, ?, ?, ?, ?, ?)", more)
         else:
             text = f"{policy.k} {policy.m} {policy.chunk_size_bytes} {int(policy.codec)}"
             self._head.set_text("policy", text)

@@ -550,6 +550,15 @@ CREATE TABLE IF NOT EXISTS node_labels (
     machine INTEGER NOT NULL               -- equal for nodes that were found on one machine; 0: with no other
 );
 CREATE TABLE IF NOT EXISTS disk_labels (number INTEGER PRIMARY KEY, disk_class TEXT NOT NULL);
+CREATE TABLE IF NOT EXISTS policy_classes ( -- more columns for some rows of `policies`: see core/types.py
+    number       INTEGER PRIMARY KEY,
+    disk_class   TEXT NOT NULL,
+    is_cold      INTEGER NOT NULL,
+    cold_k       INTEGER NOT NULL,         -- 0: it names no policy for cold files
+    cold_m       INTEGER NOT NULL,
+    cold_class   TEXT NOT NULL,
+    cold_after_s INTEGER NOT NULL
+);
 """
 
 SCHEMA_TRASH = """
@@ -740,6 +749,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM unchecked_stripes ORDER BY stripe_id"),
     ("", "SELECT * FROM node_labels ORDER BY number"),
     ("", "SELECT * FROM disk_labels ORDER BY number"),
+    ("", "SELECT * FROM policy_classes ORDER BY number"),
 )
 """The queries for the digest, with names: all tables but head.
 

@@ -21,6 +21,7 @@ from wormfs.core.objects.buckets import (
 )
 from wormfs.core.objects.encrypting import decide_renew_share
 from wormfs.core.objects.records import BUCKET_XATTR, unpack_bucket
+from wormfs.core.placement.policies import policy_for
 from wormfs.core.retention.rules import own_rule
 from wormfs.core.shares.membership import share_named
 from wormfs.core.shares.share_keys import newest_key
@@ -167,6 +168,7 @@ async def get_bucket(cluster: Cluster, _: Principal, request: pb.BucketRequest) 
             record=state.inodes.xattr(share.inode, BUCKET_XATTR),
             documents=documents_of(state, share),
             encrypted=newest_key(state, share.number) > 0,
+            has_cold_policy=policy_for(state, share.inode).cold is not None,
         )
         if rule := own_rule(state, share.inode):
             reply.default_retention.mode, reply.default_retention.period_s = rule.mode, rule.period_s

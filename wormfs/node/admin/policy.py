@@ -2,11 +2,14 @@
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotDirectoryError
+from wormfs.core.features import Feature, check_enabled
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.placement.classes import check_class, spills
 from wormfs.core.placement.policies import check_disks
 from wormfs.core.placement.survival import new_stripes
 from wormfs.core.types import Policy
+from wormfs.core.values.labels import LABEL_FORM, is_label
 from wormfs.metadata.state.convert import policy_message, policy_record
 from wormfs.metadata.state.policy_places import PolicyPlace, policy_at, policy_places
 from wormfs.node.admin.files import check_all_files, resolve
@@ -33,7 +36,7 @@ async def get_policy(
 async def set_policy(cluster: Cluster, _: Principal, request: pb.SetPolicyRequest) -> types_pb2.Policy:
     """Set a directory's policy, and return the policy that holds there now.
 
-    Raises InvalidError, NotFoundError, NotDirectoryError.
+    Raises InvalidError, NotFoundError, NotDirectoryError, NotSupportedError.
     """
     await cluster.master.admit_to_names()
     inode = resolve(cluster.machine, request.path)
@@ -45,7 +48,11 @@ async def set_policy(cluster: Cluster, _: Principal, request: pb.SetPolicyReques
     if request.HasField("policy"):
         before = cluster.machine.read(lambda state: policy_at(state, inode)).policy
         policy = _checked(request.policy, before.chunk_size_bytes)
-        check_disks(policy, len(cluster.machine.cluster.disks()))
+        if policy.disk_class or policy.cold:
+            check_enabled(Feature.TOPOLOGY, cluster.nodes.map().features)
+        for each in (policy, policy.cooled()):
+            check_class(each, cluster.nodes.views())
+            check_disks(each, len(cluster.machine.cluster.disks()))
         cluster.machine.cluster.set_policy(policy, inode)
     elif inode == ROOT_INODE:
         raise InvalidError("the root always has a policy: set another one")
@@ -61,12 +68,22 @@ def _checked(message: types_pb2.Policy, chunk_size_bytes: int) -> Policy:
     wanted = types_pb2.Policy()
     wanted.CopyFrom(message)
     wanted.chunk_size_bytes = message.chunk_size_bytes or chunk_size_bytes
+    wanted.is_cold = False
+    if not wanted.cold.ListFields():  # as JSON shows an absent one
+        wanted.ClearField("cold")
+    for part in (wanted, wanted.cold):
+        if part.disk_class:
+            if not is_label(part.disk_class):
+                raise InvalidError(f"policy: the name of a class has {LABEL_FORM}")
+            part.disk_class = part.disk_class.lower()
     try:
         policy = policy_record(wanted)
     except ValueError:
         raise InvalidError(f"policy: codec {message.codec} is unknown") from None
     if problem := policy_problem(policy):
         raise InvalidError(f"policy: {problem}")
+    if problem := policy_problem(policy.cooled()):
+        raise InvalidError(f"cold policy: {problem}")
     return policy
 
 
@@ -93,6 +110,8 @@ async def list_policies(
         if parts:
             added.disks = parts[0].disks
             added.servers = min(parts[0].servers, len(disks))
+            added.zones = parts[0].zones
+        added.spills = spills(disks, place.policy)
     return reply
 
 

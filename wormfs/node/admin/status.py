@@ -16,6 +16,7 @@ from wormfs.core.trash.keeping import totals
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import policy_message
+from wormfs.node.admin.classes import add_classes
 from wormfs.node.admin.config import config_problems
 from wormfs.node.admin.damaged_metadata import damaged_metadata
 from wormfs.node.admin.disk_care import add_disk_care
@@ -98,7 +99,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply.waiting_features.extend(waiting_features(cluster))
     reply.oidc.CopyFrom(cluster.oidc)
     reply.webhooks.extend(cluster.webhooks.statuses() if cluster.webhooks else ())
-    _add_problems(cluster, reply, full)
+    _add_problems(cluster, reply, full, used)
     cluster.complete_status(reply)
     return reply
 
@@ -113,7 +114,7 @@ def _inline_status(cluster: Cluster) -> pb.InlineStatus:
     )
 
 
-def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
+def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequence[Policy]) -> None:
     """Judge the figures in the reply. `full`: why no metadata can be added; empty if it can."""
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count(), metadata_full=full, replication=cluster.replication
@@ -121,6 +122,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str) -> None:
     problems += cluster.hosting.problems()
     problems += _narrowed(cluster)
     problems += topology_notes(reply.map)
+    problems += add_classes(cluster, reply, used)
     problems += _without_keys(cluster, reply)
     problems += damaged_metadata(cluster.nodes)
     problems += add_metadata_places(cluster.nodes, reply)

@@ -59,7 +59,7 @@ class BucketRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class BucketDetails(_message.Message):
-    __slots__ = ("share", "root", "record", "documents", "default_retention", "encrypted")
+    __slots__ = ("share", "root", "record", "documents", "default_retention", "encrypted", "has_cold_policy")
     class DocumentsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -73,13 +73,15 @@ class BucketDetails(_message.Message):
     DOCUMENTS_FIELD_NUMBER: _ClassVar[int]
     DEFAULT_RETENTION_FIELD_NUMBER: _ClassVar[int]
     ENCRYPTED_FIELD_NUMBER: _ClassVar[int]
+    HAS_COLD_POLICY_FIELD_NUMBER: _ClassVar[int]
     share: int
     root: int
     record: bytes
     documents: _containers.ScalarMap[str, bytes]
     default_retention: _objects_pb2.DefaultRetention
     encrypted: bool
-    def __init__(self, share: _Optional[int] = ..., root: _Optional[int] = ..., record: _Optional[bytes] = ..., documents: _Optional[_Mapping[str, bytes]] = ..., default_retention: _Optional[_Union[_objects_pb2.DefaultRetention, _Mapping]] = ..., encrypted: _Optional[bool] = ...) -> None: ...
+    has_cold_policy: bool
+    def __init__(self, share: _Optional[int] = ..., root: _Optional[int] = ..., record: _Optional[bytes] = ..., documents: _Optional[_Mapping[str, bytes]] = ..., default_retention: _Optional[_Union[_objects_pb2.DefaultRetention, _Mapping]] = ..., encrypted: _Optional[bool] = ..., has_cold_policy: _Optional[bool] = ...) -> None: ...
 
 class EventSource(_message.Message):
     __slots__ = ("cluster_id", "sequence", "webhooks", "obstacle")

@@ -284,7 +284,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "trash_entry_count", "trash_bytes", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "stripes_accepted_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc", "maintenance", "repair_held", "webhooks", "metadata_places", "inline")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "trash_entry_count", "trash_bytes", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "stripes_accepted_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc", "maintenance", "repair_held", "webhooks", "metadata_places", "inline", "classes")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -338,6 +338,7 @@ class StatusReply(_message.Message):
     WEBHOOKS_FIELD_NUMBER: _ClassVar[int]
     METADATA_PLACES_FIELD_NUMBER: _ClassVar[int]
     INLINE_FIELD_NUMBER: _ClassVar[int]
+    CLASSES_FIELD_NUMBER: _ClassVar[int]
     map: ClusterMap
     master: str
     engine: str
@@ -391,7 +392,8 @@ class StatusReply(_message.Message):
     webhooks: _containers.RepeatedCompositeFieldContainer[WebhookStatus]
     metadata_places: _containers.RepeatedCompositeFieldContainer[MetadataPlace]
     inline: InlineStatus
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., trash_entry_count: _Optional[int] = ..., trash_bytes: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., stripes_accepted_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ..., maintenance: _Optional[_Iterable[_Union[_maintenance_pb2.MaintenanceStatus, _Mapping]]] = ..., repair_held: _Optional[bool] = ..., webhooks: _Optional[_Iterable[_Union[WebhookStatus, _Mapping]]] = ..., metadata_places: _Optional[_Iterable[_Union[MetadataPlace, _Mapping]]] = ..., inline: _Optional[_Union[InlineStatus, _Mapping]] = ...) -> None: ...
+    classes: _containers.RepeatedCompositeFieldContainer[ClassStatus]
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., trash_entry_count: _Optional[int] = ..., trash_bytes: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., stripes_accepted_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ..., maintenance: _Optional[_Iterable[_Union[_maintenance_pb2.MaintenanceStatus, _Mapping]]] = ..., repair_held: _Optional[bool] = ..., webhooks: _Optional[_Iterable[_Union[WebhookStatus, _Mapping]]] = ..., metadata_places: _Optional[_Iterable[_Union[MetadataPlace, _Mapping]]] = ..., inline: _Optional[_Union[InlineStatus, _Mapping]] = ..., classes: _Optional[_Iterable[_Union[ClassStatus, _Mapping]]] = ...) -> None: ...
 
 class InlineStatus(_message.Message):
     __slots__ = ("total_bytes", "waiting_bytes", "bound_bytes", "held_ms")
@@ -432,6 +434,20 @@ class PolicyStatus(_message.Message):
     stripes_one_loss_from_loss: int
     stripes_lost: int
     def __init__(self, policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., stripe_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ...) -> None: ...
+
+class ClassStatus(_message.Message):
+    __slots__ = ("name", "total_bytes", "free_bytes", "spilled_bytes", "spills")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SPILLED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SPILLS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    total_bytes: int
+    free_bytes: int
+    spilled_bytes: int
+    spills: bool
+    def __init__(self, name: _Optional[str] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., spilled_bytes: _Optional[int] = ..., spills: _Optional[bool] = ...) -> None: ...
 
 class Survival(_message.Message):
     __slots__ = ("disks", "servers", "writable_disks", "writable_servers", "disks_reason", "servers_reason", "zones", "writable_zones", "zones_reason")

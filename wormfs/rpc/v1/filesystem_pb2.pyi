@@ -78,7 +78,7 @@ class SetAttrRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., size_bytes: _Optional[int] = ..., atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., ctime_ns: _Optional[int] = ..., flags: _Optional[int] = ..., touch: _Optional[bool] = ..., access_acl: _Optional[bytes] = ..., default_acl: _Optional[bytes] = ..., capability: _Optional[bytes] = ...) -> None: ...
 
 class MakeNodeRequest(_message.Message):
-    __slots__ = ("caller", "parent", "name", "mode", "uid", "gid", "rdev", "target", "exclusive", "open", "unnamed", "masked_bits")
+    __slots__ = ("caller", "parent", "name", "mode", "uid", "gid", "rdev", "target", "exclusive", "open", "unnamed", "masked_bits", "cold")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -91,6 +91,7 @@ class MakeNodeRequest(_message.Message):
     OPEN_FIELD_NUMBER: _ClassVar[int]
     UNNAMED_FIELD_NUMBER: _ClassVar[int]
     MASKED_BITS_FIELD_NUMBER: _ClassVar[int]
+    COLD_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     parent: int
     name: bytes
@@ -103,7 +104,8 @@ class MakeNodeRequest(_message.Message):
     open: bool
     unnamed: bool
     masked_bits: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., target: _Optional[bytes] = ..., exclusive: _Optional[bool] = ..., open: _Optional[bool] = ..., unnamed: _Optional[bool] = ..., masked_bits: _Optional[int] = ...) -> None: ...
+    cold: bool
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., mode: _Optional[int] = ..., uid: _Optional[int] = ..., gid: _Optional[int] = ..., rdev: _Optional[int] = ..., target: _Optional[bytes] = ..., exclusive: _Optional[bool] = ..., open: _Optional[bool] = ..., unnamed: _Optional[bool] = ..., masked_bits: _Optional[int] = ..., cold: _Optional[bool] = ...) -> None: ...
 
 class CreateRequest(_message.Message):
     __slots__ = ("parent", "name", "mode", "uid", "gid", "flags", "masked_bits")

@@ -46,7 +46,7 @@ class ObjectLock(_message.Message):
     def __init__(self, mode: _Optional[int] = ..., until_ns: _Optional[int] = ..., legal_hold: _Optional[bool] = ...) -> None: ...
 
 class ListedObject(_message.Message):
-    __slots__ = ("key", "id", "size_bytes", "mtime_ns", "etag", "owner", "is_latest", "is_marker", "checksum", "file", "is_reduced")
+    __slots__ = ("key", "id", "size_bytes", "mtime_ns", "etag", "owner", "is_latest", "is_marker", "checksum", "file", "is_reduced", "storage_class")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +58,7 @@ class ListedObject(_message.Message):
     CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     FILE_FIELD_NUMBER: _ClassVar[int]
     IS_REDUCED_FIELD_NUMBER: _ClassVar[int]
+    STORAGE_CLASS_FIELD_NUMBER: _ClassVar[int]
     key: str
     id: str
     size_bytes: int
@@ -69,7 +70,8 @@ class ListedObject(_message.Message):
     checksum: str
     file: int
     is_reduced: bool
-    def __init__(self, key: _Optional[str] = ..., id: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., etag: _Optional[str] = ..., owner: _Optional[str] = ..., is_latest: _Optional[bool] = ..., is_marker: _Optional[bool] = ..., checksum: _Optional[str] = ..., file: _Optional[int] = ..., is_reduced: _Optional[bool] = ...) -> None: ...
+    storage_class: int
+    def __init__(self, key: _Optional[str] = ..., id: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., etag: _Optional[str] = ..., owner: _Optional[str] = ..., is_latest: _Optional[bool] = ..., is_marker: _Optional[bool] = ..., checksum: _Optional[str] = ..., file: _Optional[int] = ..., is_reduced: _Optional[bool] = ..., storage_class: _Optional[int] = ...) -> None: ...
 
 class FindObjectRequest(_message.Message):
     __slots__ = ("caller", "bucket", "scope", "key", "version", "upload", "with_content", "with_parts", "to_write", "condition")
@@ -158,7 +160,7 @@ class ListObjectsRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., kind: _Optional[int] = ..., prefix: _Optional[bytes] = ..., delimiter: _Optional[bytes] = ..., start: _Optional[bytes] = ..., after_id: _Optional[str] = ..., limit: _Optional[int] = ..., upload: _Optional[str] = ...) -> None: ...
 
 class ListObjectsReply(_message.Message):
-    __slots__ = ("items", "prefixes", "next_start", "next_after_id", "keys", "sizes_bytes", "mtimes_ns", "etags", "owners", "reduced")
+    __slots__ = ("items", "prefixes", "next_start", "next_after_id", "keys", "sizes_bytes", "mtimes_ns", "etags", "owners", "reduced", "storage_classes")
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     PREFIXES_FIELD_NUMBER: _ClassVar[int]
     NEXT_START_FIELD_NUMBER: _ClassVar[int]
@@ -169,6 +171,7 @@ class ListObjectsReply(_message.Message):
     ETAGS_FIELD_NUMBER: _ClassVar[int]
     OWNERS_FIELD_NUMBER: _ClassVar[int]
     REDUCED_FIELD_NUMBER: _ClassVar[int]
+    STORAGE_CLASSES_FIELD_NUMBER: _ClassVar[int]
     items: _containers.RepeatedCompositeFieldContainer[ListedObject]
     prefixes: _containers.RepeatedScalarFieldContainer[str]
     next_start: bytes
@@ -179,10 +182,12 @@ class ListObjectsReply(_message.Message):
     etags: _containers.RepeatedScalarFieldContainer[str]
     owners: _containers.RepeatedScalarFieldContainer[str]
     reduced: _containers.RepeatedScalarFieldContainer[bool]
-    def __init__(self, items: _Optional[_Iterable[_Union[ListedObject, _Mapping]]] = ..., prefixes: _Optional[_Iterable[str]] = ..., next_start: _Optional[bytes] = ..., next_after_id: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., sizes_bytes: _Optional[_Iterable[int]] = ..., mtimes_ns: _Optional[_Iterable[int]] = ..., etags: _Optional[_Iterable[str]] = ..., owners: _Optional[_Iterable[str]] = ..., reduced: _Optional[_Iterable[bool]] = ...) -> None: ...
+    storage_classes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, items: _Optional[_Iterable[_Union[ListedObject, _Mapping]]] = ..., prefixes: _Optional[_Iterable[str]] = ..., next_start: _Optional[bytes] = ..., next_after_id: _Optional[str] = ..., keys: _Optional[_Iterable[str]] = ..., sizes_bytes: _Optional[_Iterable[int]] = ..., mtimes_ns: _Optional[_Iterable[int]] = ..., etags: _Optional[_Iterable[str]] = ..., owners: _Optional[_Iterable[str]] = ..., reduced: _Optional[_Iterable[bool]] = ..., storage_classes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PutObjectRequest(_message.Message):
-    __slots__ = ("caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload", "pack", "call", "pack_offset_bytes")
+    __slots__ = ("is_cold", "caller", "bucket", "scope", "key", "record", "inode", "extents", "size_bytes", "condition", "lock", "upload", "part", "parts", "begins_upload", "pack", "call", "pack_offset_bytes")
+    IS_COLD_FIELD_NUMBER: _ClassVar[int]
     CALLER_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     SCOPE_FIELD_NUMBER: _ClassVar[int]
@@ -200,6 +205,7 @@ class PutObjectRequest(_message.Message):
     PACK_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     PACK_OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    is_cold: bool
     caller: _types_pb2.Caller
     bucket: int
     scope: ObjectScope
@@ -217,7 +223,7 @@ class PutObjectRequest(_message.Message):
     pack: _types_pb2.Stripe
     call: str
     pack_offset_bytes: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., record: _Optional[bytes] = ..., inode: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., upload: _Optional[str] = ..., part: _Optional[int] = ..., parts: _Optional[bytes] = ..., begins_upload: _Optional[bool] = ..., pack: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., call: _Optional[str] = ..., pack_offset_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, is_cold: _Optional[bool] = ..., caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., record: _Optional[bytes] = ..., inode: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., condition: _Optional[_Union[ObjectCondition, _Mapping]] = ..., lock: _Optional[_Union[ObjectLock, _Mapping]] = ..., upload: _Optional[str] = ..., part: _Optional[int] = ..., parts: _Optional[bytes] = ..., begins_upload: _Optional[bool] = ..., pack: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., call: _Optional[str] = ..., pack_offset_bytes: _Optional[int] = ...) -> None: ...
 
 class ObjectOutcome(_message.Message):
     __slots__ = ("id", "is_marker", "time_ns", "error")
@@ -277,7 +283,7 @@ class ObjectTags(_message.Message):
     def __init__(self, tags: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class UpdateObjectRequest(_message.Message):
-    __slots__ = ("caller", "bucket", "scope", "key", "version", "change", "bypass_governance", "tags", "acl", "retention", "legal_hold")
+    __slots__ = ("caller", "bucket", "scope", "key", "version", "change", "bypass_governance", "tags", "acl", "retention", "legal_hold", "storage_class")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     SCOPE_FIELD_NUMBER: _ClassVar[int]
@@ -289,6 +295,7 @@ class UpdateObjectRequest(_message.Message):
     ACL_FIELD_NUMBER: _ClassVar[int]
     RETENTION_FIELD_NUMBER: _ClassVar[int]
     LEGAL_HOLD_FIELD_NUMBER: _ClassVar[int]
+    STORAGE_CLASS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     bucket: int
     scope: ObjectScope
@@ -300,7 +307,8 @@ class UpdateObjectRequest(_message.Message):
     acl: str
     retention: ObjectLock
     legal_hold: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., version: _Optional[str] = ..., change: _Optional[int] = ..., bypass_governance: _Optional[bool] = ..., tags: _Optional[_Union[ObjectTags, _Mapping]] = ..., acl: _Optional[str] = ..., retention: _Optional[_Union[ObjectLock, _Mapping]] = ..., legal_hold: _Optional[bool] = ...) -> None: ...
+    storage_class: str
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., bucket: _Optional[int] = ..., scope: _Optional[_Union[ObjectScope, _Mapping]] = ..., key: _Optional[bytes] = ..., version: _Optional[str] = ..., change: _Optional[int] = ..., bypass_governance: _Optional[bool] = ..., tags: _Optional[_Union[ObjectTags, _Mapping]] = ..., acl: _Optional[str] = ..., retention: _Optional[_Union[ObjectLock, _Mapping]] = ..., legal_hold: _Optional[bool] = ..., storage_class: _Optional[str] = ...) -> None: ...
 
 class DefaultRetention(_message.Message):
     __slots__ = ("mode", "period_s")

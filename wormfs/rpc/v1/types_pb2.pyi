@@ -17,16 +17,34 @@ CODEC_ZFEC: Codec
 CODEC_ISAL_CAUCHY: Codec
 
 class Policy(_message.Message):
-    __slots__ = ("k", "m", "chunk_size_bytes", "codec")
+    __slots__ = ("k", "m", "chunk_size_bytes", "codec", "disk_class", "cold", "is_cold")
     K_FIELD_NUMBER: _ClassVar[int]
     M_FIELD_NUMBER: _ClassVar[int]
     CHUNK_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     CODEC_FIELD_NUMBER: _ClassVar[int]
+    DISK_CLASS_FIELD_NUMBER: _ClassVar[int]
+    COLD_FIELD_NUMBER: _ClassVar[int]
+    IS_COLD_FIELD_NUMBER: _ClassVar[int]
     k: int
     m: int
     chunk_size_bytes: int
     codec: Codec
-    def __init__(self, k: _Optional[int] = ..., m: _Optional[int] = ..., chunk_size_bytes: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ...) -> None: ...
+    disk_class: str
+    cold: ColdPolicy
+    is_cold: bool
+    def __init__(self, k: _Optional[int] = ..., m: _Optional[int] = ..., chunk_size_bytes: _Optional[int] = ..., codec: _Optional[_Union[Codec, str]] = ..., disk_class: _Optional[str] = ..., cold: _Optional[_Union[ColdPolicy, _Mapping]] = ..., is_cold: _Optional[bool] = ...) -> None: ...
+
+class ColdPolicy(_message.Message):
+    __slots__ = ("k", "m", "disk_class", "after_s")
+    K_FIELD_NUMBER: _ClassVar[int]
+    M_FIELD_NUMBER: _ClassVar[int]
+    DISK_CLASS_FIELD_NUMBER: _ClassVar[int]
+    AFTER_S_FIELD_NUMBER: _ClassVar[int]
+    k: int
+    m: int
+    disk_class: str
+    after_s: int
+    def __init__(self, k: _Optional[int] = ..., m: _Optional[int] = ..., disk_class: _Optional[str] = ..., after_s: _Optional[int] = ...) -> None: ...
 
 class Attributes(_message.Message):
     __slots__ = ("inode", "mode", "nlink", "uid", "gid", "rdev", "size_bytes", "allocated_bytes", "atime_ns", "mtime_ns", "ctime_ns", "change", "stripe_size_bytes", "birth_ns", "share", "flags", "policy", "inline_xattrs")

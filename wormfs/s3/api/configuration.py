@@ -11,6 +11,7 @@ from wormfs.core.objects.access import OWNER_ENFORCED, parse_ownership, parse_pu
 from wormfs.core.objects.documents import check_children, malformed, not_implemented, parse_xml, tags_in
 from wormfs.core.objects.grantees import with_principals
 from wormfs.core.objects.policy import parse_policy
+from wormfs.s3.api.headers import check_cold_policy
 from wormfs.s3.call import Call, denied
 from wormfs.s3.cors import parse_cors
 from wormfs.s3.permit import allow
@@ -83,8 +84,9 @@ def _ownership(body: bytes, bucket: Bucket) -> bytes:
     return body
 
 
-def _lifecycle(body: bytes, _: Bucket) -> bytes:
-    lifecycle.parse_lifecycle(body)
+def _lifecycle(body: bytes, bucket: Bucket) -> bytes:
+    if any(rule.transitions for rule in lifecycle.parse_lifecycle(body)):
+        check_cold_policy(bucket)
     root = parse_xml(body, *lifecycle.ROOTS)
     for rule in root:
         if rule.find("ID") is None:

@@ -9,7 +9,14 @@ from urllib.parse import quote
 from wormfs.core.errors import ConditionError, S3Error
 from wormfs.core.objects.documents import checked_tags, not_implemented
 from wormfs.core.objects.lifecycle import expiry
-from wormfs.core.objects.records import META, REDUCED, STANDARD, STORAGE_CLASS, ObjectRecord
+from wormfs.core.objects.records import (
+    COLD_CLASSES,
+    META,
+    STANDARD,
+    STORAGE_CLASS,
+    STORAGE_CLASSES,
+    ObjectRecord,
+)
 from wormfs.rpc.v1.objects_pb2 import ObjectCondition
 from wormfs.s3.http.exchange import http_date
 from wormfs.s3.permit import Found
@@ -51,8 +58,8 @@ def check_headers(method: str, headers: Mapping[str, str]) -> None:
     for name in headers:
         if name.startswith(_UNSUPPORTED) or name in _UNSUPPORTED_BY_METHOD.get(method, ()):
             raise not_implemented(f"the header {name[:80]}")
-    if headers.get(STORAGE_CLASS, STANDARD) not in (STANDARD, REDUCED):
-        raise not_implemented("this storage class: `wormfs policy set` chooses the redundancy")
+    if headers.get(STORAGE_CLASS, STANDARD) not in STORAGE_CLASSES:
+        raise not_implemented(f"this storage class: there are {', '.join(STORAGE_CLASSES)}")
     if method == "POST" and is_snowball(headers):
         raise not_implemented("archives to unpack in forms or in parts: send the archive in one PUT")
 
@@ -81,7 +88,21 @@ def stored_headers(headers: Mapping[str, str]) -> dict[str, str]:
 
 def class_header(headers: Mapping[str, str]) -> dict[str, str]:
     """The storage class in a request's or an object's headers. As on AWS, STANDARD has no header."""
-    return {STORAGE_CLASS: REDUCED} if headers.get(STORAGE_CLASS) == REDUCED else {}
+    return {STORAGE_CLASS: name} if (name := headers.get(STORAGE_CLASS, "")) in STORAGE_CLASSES[1:] else {}
+
+
+def is_cold(headers: Mapping[str, str]) -> bool:
+    """Whether a request's or an object's headers name a storage class that has the cold policy."""
+    return headers.get(STORAGE_CLASS) in COLD_CLASSES
+
+
+def check_cold_policy(bucket: Bucket) -> None:
+    """Refuse to promise a cold storage class that would change nothing. Raises S3Error."""
+    if not bucket.details.has_cold_policy:
+        raise S3Error.of(
+            "InvalidStorageClass",
+            "the bucket has no policy for cold objects: an admin sets one with `wormfs policy set --cold`",
+        )
 
 
 def content_type(key: str, record: ObjectRecord) -> str:

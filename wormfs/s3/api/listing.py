@@ -8,15 +8,13 @@ from urllib.parse import quote
 from wormfs.core.errors import S3Error
 from wormfs.core.objects.documents import integer
 from wormfs.core.objects.listing import PAGE_MAX, Kind, start_after
-from wormfs.core.objects.records import REDUCED, STANDARD
+from wormfs.core.objects.records import STORAGE_CLASSES
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.s3.api.listed_metadata import metadata_elements
 from wormfs.s3.call import Call, checked_version
 from wormfs.s3.permit import Permit, allow
 from wormfs.s3.replies import account_element, document, element, escape, fields, iso_time, seconds_of
-
-_CLASSES = (STANDARD, REDUCED)
 
 
 def page_limit(call: Call, name: str) -> int:
@@ -93,12 +91,12 @@ class _Listing:
         more = list(map(self.owner, page.owners[:])) if has_owner else [""] * len(keys)
         if self.has_metadata:
             more = list(map(add, more, await self.metadata([(key, "") for key in page.keys])))
-        reduced = page.reduced[:] if len(page.reduced) == len(keys) else [False] * len(keys)
+        classes = page.storage_classes[:] or page.reduced[:] or [0] * len(keys)
         return [
             f'<Contents><Key>{key}</Key><LastModified>{time}</LastModified><ETag>"{etag}"</ETag>'
-            f"<Size>{size}</Size><StorageClass>{_CLASSES[is_reduced]}</StorageClass>{rest}</Contents>"
-            for key, time, etag, size, is_reduced, rest in zip(
-                keys, times, etags, page.sizes_bytes[:], reduced, more, strict=True
+            f"<Size>{size}</Size><StorageClass>{STORAGE_CLASSES[number]}</StorageClass>{rest}</Contents>"
+            for key, time, etag, size, number, rest in zip(
+                keys, times, etags, page.sizes_bytes[:], classes, more, strict=True
             )
         ]
 
@@ -165,7 +163,7 @@ async def list_versions(call: Call) -> None:
             metadata,
             ""
             if each.is_marker
-            else fields(ETag=f'"{each.etag}"', Size=each.size_bytes, StorageClass=_CLASSES[each.is_reduced]),
+            else fields(ETag=f'"{each.etag}"', Size=each.size_bytes, StorageClass=_class_of(each)),
             Key=listing.encoded(each.key),
             LastModified=iso_time(seconds_of(each.mtime_ns)),
             VersionId=each.id,
@@ -199,7 +197,7 @@ async def list_uploads(call: Call) -> None:
             listing.owner(each.owner),
             Key=listing.encoded(each.key),
             UploadId=each.id,
-            StorageClass=_CLASSES[each.is_reduced],
+            StorageClass=_class_of(each),
             Initiated=iso_time(seconds_of(each.mtime_ns)),
         )
         for each in listing.page.items
@@ -215,3 +213,7 @@ async def list_uploads(call: Call) -> None:
         NextUploadIdMarker=last_id,
     )
     await call.respond(body)
+
+
+def _class_of(item: pb.ListedObject) -> str:
+    return STORAGE_CLASSES[item.storage_class or item.is_reduced]  # an older master sends only the second

@@ -18,7 +18,7 @@ from wormfs.fs.joining import Slice, append_slices
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import objects_pb2 as pb
 from wormfs.s3 import checksums
-from wormfs.s3.api.headers import ENCRYPTION, encryption_header, stored_headers, write_condition
+from wormfs.s3.api.headers import ENCRYPTION, encryption_header, is_cold, stored_headers, write_condition
 from wormfs.s3.api.listing import fetch_page, page_limit
 from wormfs.s3.api.locks import LOCK_HEADERS, requested_lock
 from wormfs.s3.api.parts import pack_parts, part_number
@@ -86,7 +86,9 @@ async def new_part(call: Call, permit: Permit) -> tuple[pb.PutObjectRequest, str
     upload = await _upload_record(call, permit)
     check_encryption(upload.headers, permit.bucket)
     algorithm = checksums.known_algorithm(upload.checksum.partition(":")[0])
-    return pb.PutObjectRequest(key=permit.key.encode(), upload=call.upload_id, part=number), algorithm
+    request = pb.PutObjectRequest(key=permit.key.encode(), upload=call.upload_id, part=number)
+    request.is_cold = is_cold(upload.headers)
+    return request, algorithm
 
 
 async def upload_part(call: Call) -> None:
@@ -234,6 +236,7 @@ async def _join(call: Call, permit: Permit, chosen: list[_Chosen], claimed: str)
         parts=pack_parts(digests),
         condition=write_condition(call.headers),
         lock=requested_lock(upload.headers, permit),
+        is_cold=is_cold(upload.headers),
     )
     record = upload._replace(
         etag=_joined_etag(chosen), checksum=checksum, headers=stored_headers(upload.headers)

@@ -20,8 +20,10 @@ from wormfs.s3.api.acls import has_acl_headers, owner_and_acl
 from wormfs.s3.api.headers import (
     AES256,
     ENCRYPTION,
+    check_cold_policy,
     encryption_header,
     header_tags,
+    is_cold,
     state_headers,
     stored_headers,
     write_condition,
@@ -58,6 +60,8 @@ async def allow_write(call: Call) -> Permit:
 
 async def new_record(call: Call, permit: Permit) -> ObjectRecord:
     """What the headers say of a new object."""
+    if is_cold(call.headers) and not permit.bucket.details.has_cold_policy:
+        check_cold_policy(await call.services.bucket(permit.bucket.name, fresh=True))
     owner, acl = await owner_and_acl(call, permit)
     return ObjectRecord(
         owner=owner, acl=acl, headers=stored_headers(call.headers), tags=header_tags(call.headers)
@@ -67,7 +71,9 @@ async def new_record(call: Call, permit: Permit) -> ObjectRecord:
 def new_request(call: Call, permit: Permit) -> pb.PutObjectRequest:
     """The command for a new object, still without content and record."""
     condition, lock = write_condition(call.headers), requested_lock(call.headers, permit)
-    return pb.PutObjectRequest(key=permit.key.encode(), condition=condition, lock=lock)
+    return pb.PutObjectRequest(
+        key=permit.key.encode(), condition=condition, lock=lock, is_cold=is_cold(call.headers)
+    )
 
 
 async def _find_place(permit: Permit, request: pb.PutObjectRequest) -> pb.FindObjectReply:
@@ -84,7 +90,7 @@ async def new_file(permit: Permit, request: pb.PutObjectRequest) -> AsyncIterato
             place = await _find_place(permit, request)
             try:
                 handle = await stack.enter_async_context(
-                    unnamed_file(permit.client, place.directory, place.uid)
+                    unnamed_file(permit.client, place.directory, place.uid, cold=request.is_cold)
                 )
                 break
             except NotFoundError:  # an implicit directory went with its last key
@@ -154,11 +160,12 @@ async def _store_short(
 ) -> bool:
     """Store a body inline or in a pack, which takes one commit instead of four. False: it was not read."""
     size_bytes = payload.length_bytes
-    if size_bytes is None or size_bytes > (INLINE_MAX_BYTES if request.part else MOUNT_PACKED_MAX_BYTES):
+    may_pack = not request.part and not request.is_cold  # a pack is hot while one of its files is
+    if size_bytes is None or size_bytes > (MOUNT_PACKED_MAX_BYTES if may_pack else INLINE_MAX_BYTES):
         return False
     if size_bytes <= INLINE_MAX_BYTES:
         small = await payload.read_all()
-        await (_store_inline if request.part else _store_packed)(permit, request, small, finish)
+        await (_store_packed if may_pack else _store_inline)(permit, request, small, finish)
         return True
     place = await _find_place(permit, request)
     if pack_kind(place, permit.bucket.share, size_bytes) is None:

@@ -112,6 +112,7 @@ def rules(text):
 
 
 EXPIRE = "<Expiration><Days>3</Days></Expiration>"
+COLD = "<StorageClass>STANDARD_IA</StorageClass>"
 NONCURRENT = (
     "<NoncurrentVersionExpiration><NoncurrentDays>{}</NoncurrentDays>{}</NoncurrentVersionExpiration>"
 )
@@ -122,6 +123,9 @@ NONCURRENT = (
     ("rule", "day", "expired"),
     [
         (EXPIRE, 2, []),
+        (f"<Transition><Days>1</Days>{COLD}</Transition>", 99, []),
+        (f"<Transition><Days>1</Days>{COLD}</Transition>{EXPIRE}", 2, []),
+        (NONCURRENT.replace("Expiration", "Transition").format(1, COLD), 99, []),
         (EXPIRE, 4, ["lone:0", "tagged"]),
         (EXPIRE + "<Filter><Tag><Key>k</Key><Value>v</Value></Tag></Filter>", 99, ["tagged"]),
         (EXPIRE + "<Filter><Prefix>a</Prefix></Filter>", 99, ["a"]),
@@ -160,7 +164,11 @@ def test_what_a_lifecycle_rule_expires(rule, day, expired, limit):
 
 
 @pytest.mark.parametrize(
-    "rule", ["<Transition><Days>1</Days></Transition>", EXPIRE + "<Filter><Suffix>.tmp</Suffix></Filter>"]
+    "rule",
+    [
+        "<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>",
+        EXPIRE + "<Filter><Suffix>.tmp</Suffix></Filter>",
+    ],
 )
 def test_a_rule_that_would_do_something_else_is_refused(rule):
     with pytest.raises(S3Error, match="NotImplemented"):

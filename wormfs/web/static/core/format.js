@@ -8,7 +8,7 @@ const DAYS = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 export const number = (value) => Number(value).toLocaleString("en", { maximumFractionDigits: 1 });
 export const counted = (count, one, many = `${one}s`) => `${number(count)} ${+count === 1 ? one : many}`;
 export const byName = new Intl.Collator("en", { numeric: true }).compare;
-export const policyText = (policy) => `${policy.k}+${policy.m}`;
+export const policyText = (policy) => `${policy.k}+${policy.m}${policy.disk_class ? `@${policy.disk_class}` : ""}`;
 export const joinPath = (folder, name) => `${folder.replace(/\/$/, "")}/${name}`;
 export const parentOf = (path) => path.slice(0, path.lastIndexOf("/")) || "/";
 export const filesLink = (path) => `#/files${path.split("/").map(encodeURIComponent).join("/")}`;

@@ -1,0 +1,124 @@
+"""Three servers with an SSD and two HDDs each: chunks spill and return, and cold files move."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.unit.node.one_node import CHUNK_BYTES, ROOMY
+from tests.unit.workers.test_spreader import Servers, servers_of
+from tests.waiting import until
+from wormfs.core.errors import InvalidError
+from wormfs.core.events import DiskLabelled, PolicySet
+from wormfs.core.placement.classes import check_class, spilled
+from wormfs.core.placement.cold import decide_cooling
+from wormfs.core.placement.new_stripes import DiskView
+from wormfs.core.retention.rules import decide_set_hold
+from wormfs.core.state import Decision
+from wormfs.core.types import Cold, Policy
+from wormfs.metadata.state.convert import policy_message, policy_record
+from wormfs.workers import spills
+from wormfs.workers.cooling import Cooling
+
+pytestmark = pytest.mark.timeout(90)
+SSDS = {1, 4, 7}
+CONTENT = Random(5).randbytes(3 * CHUNK_BYTES)
+DAY_S = 86400
+HOT = Policy(1, 2, CHUNK_BYTES, disk_class="ssd", cold=Cold(4, 2, "hdd", DAY_S))
+
+
+@asynccontextmanager
+async def mixed(folder: Path) -> AsyncIterator[Servers]:
+    async with servers_of(folder, 3, 3, 3) as servers:
+        labels = [DiskLabelled(disk, "ssd" if disk in SSDS else "hdd") for disk in range(1, 10)]
+        servers.world.machine.change(lambda _: Decision(tuple(labels)))
+        servers.world.nodes.touch()
+        yield servers
+
+
+def disks_of(servers: Servers) -> set[int]:
+    return {disk for stripe in servers.world.stripes(servers.inode) for disk in stripe.disks}
+
+
+async def test_spilled_chunks_return_when_their_class_has_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(spills, "LOOK_S", 0.01)
+    async with mixed(tmp_path) as servers:
+        world = servers.world
+        world.machine.change(lambda _: Decision((PolicySet(Policy(1, 2, CHUNK_BYTES)),)))
+        world.machine.cluster.set_policy(HOT)
+        await servers.write((1, 4, 8), CONTENT, policy=1)
+        servers.report(7, free_bytes=0)
+        await servers.start()
+        returner = spills.SpillReturner(world.machine, world.nodes, servers.repair)
+        await returner._round()
+        found = spilled(
+            world.machine.content.stripe_counts(), world.nodes.views(), world.machine.cluster.policies
+        )
+        assert (found.length_bytes, disks_of(servers)) == ({"ssd": len(CONTENT)}, {1, 4, 8})
+        servers.report(7, free_bytes=ROOMY)
+        ids = [stripe.stripe_id for stripe in world.stripes(servers.inode)]
+        world.nursery.start_soon(returner.run)
+        await until(lambda: disks_of(servers) == SSDS, "the chunks are back", timeout_s=30)
+        assert ids == [stripe.stripe_id for stripe in world.stripes(servers.inode)]
+        assert await world.read(servers.inode) == CONTENT
+
+
+async def test_a_file_moves_when_it_is_old_and_the_cold_class_has_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with mixed(tmp_path) as servers:
+        world, machine = servers.world, servers.world.machine
+        machine.cluster.set_policy(HOT)
+        await servers.write(sorted(SSDS), CONTENT, policy=1)
+        await servers.start()
+        cooling, now_ns = Cooling(machine, world.nodes, servers.repair, 3600), machine.now_ns()
+        await cooling._round()
+        assert disks_of(servers) == SSDS
+        monkeypatch.setattr(machine, "now_ns", lambda: now_ns + (DAY_S + 1) * 10**9)
+        for disk in (2, 3, 5, 6):
+            servers.report(disk, free_bytes=0)
+        await cooling._round()
+        assert disks_of(servers) == SSDS
+        for disk in (2, 3, 5, 6):
+            servers.report(disk, free_bytes=ROOMY)
+        await cooling._round()
+        assert (disks_of(servers), servers.shapes()) == (set(range(1, 10)) - SSDS, {(2, 2, 2)})
+        assert await world.read(servers.inode) == CONTENT
+        sequence = machine.sequence
+        await cooling._round()
+        assert machine.sequence == sequence
+        monkeypatch.undo()  # as if it had been changed just now
+        await cooling._round()
+        assert machine.cluster.file_policy(servers.inode)[0] == 1
+
+
+async def test_a_held_file_gets_no_weaker_cold_policy(tmp_path: Path) -> None:
+    async with mixed(tmp_path) as servers:
+        machine = servers.world.machine
+        machine.cluster.set_policy(HOT)
+        inodes = [servers.world.make_file(name)[0] for name in (b"held", b"free")]
+        machine.change(lambda view: decide_set_hold(view, machine.next_place(), inode=inodes[0], on=True))
+        cooled = machine.read(lambda view: decide_cooling(view, directory=1, inodes=inodes, now_ns=1 << 62))
+        assert [event.inode for event in cooled.events] == inodes[1:]
+        machine.read(lambda state: state.policies.load())
+        assert [machine.cluster.policies[number] for number in (1, 2)] == [HOT, HOT.cooled()]
+        assert policy_record(policy_message(HOT)) == HOT
+
+
+@pytest.mark.parametrize(
+    ("policy", "text"),
+    [
+        (replace(HOT, disk_class="nvme"), r"no disk has the class nvme \(there are: hdd, ssd\)"),
+        (replace(HOT, k=2), "needs 4 disks of the class ssd, and the cluster has 3"),
+        (HOT, "would not survive the loss of a server"),
+    ],
+)
+def test_a_class_that_could_never_hold_the_stripes_is_refused(policy: Policy, text: str) -> None:
+    disks = [DiskView(disk, disk // 3, 0, disk_class="ssd" if disk < 3 else "hdd") for disk in range(9)]
+    with pytest.raises(InvalidError, match=text):
+        check_class(policy, disks)

@@ -1,0 +1,140 @@
+"""Gives cold files their directory's cold policy, and writes their stripes anew (core/placement/cold.py).
+
+Each round looks at all files below the directories that have a cold policy. So a new master needs to know
+nothing of the round before.
+"""
+
+import logging
+import stat
+from collections.abc import Sequence
+from functools import partial
+
+import trio
+
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.model.records import FileStripe
+from wormfs.core.placement.classes import spills
+from wormfs.core.placement.cold import decide_cooling
+from wormfs.core.placement.crowding import Crowding
+from wormfs.core.placement.loss import is_lost
+from wormfs.core.placement.policies import must_convert, wanted_policy
+from wormfs.core.state import StateView
+from wormfs.master.nodes import Nodes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.policy_places import cold_directories
+from wormfs.system.worker import Worker
+from wormfs.workers.name_walk import NameWalk
+from wormfs.workers.repair import Repair
+from wormfs.workers.spreader import AT_ONCE
+from wormfs.workers.walk import side_by_side
+
+log = logging.getLogger(__name__)
+
+_ROWS_AT_ONCE = 100
+_REST_FACTOR = 15
+"""The scan uses at most 1/16 of the master's time."""
+_ROUNDS_PER_AGE = 4
+
+
+class Cooling:
+    """The worker for it."""
+
+    def __init__(self, machine: Machine, nodes: Nodes, repair: Repair, every_s: float) -> None:
+        """`every_s`: the longest pause between two rounds."""
+        self._machine = machine
+        self._nodes = nodes
+        self._repair = repair
+        self._every_s = every_s
+        self._moved = 0
+        self._policy_count = len(machine.cluster.policies)
+        self._worker = Worker(
+            "cooling",
+            "moves cold files to their cold policy",
+            log,
+            progress=lambda: f"{self._moved:,} stripes moved" if self._moved else "",
+            level=logging.WARNING,
+        )
+        nodes.listen(self._note_change, by_host=lambda: None)
+
+    def _note_change(self) -> None:
+        if self._policy_count != len(self._machine.cluster.policies):
+            self._policy_count = len(self._machine.cluster.policies)
+            self._worker.wake()
+
+    async def run(self) -> None:
+        """Work until cancelled, or until this node is no longer master."""
+        await self._repair.rested()
+        await self._worker.run(self._round, self._pause_s, at_once=True)
+
+    def _pause_s(self) -> float:
+        ages_s = [each.cold.after_s for each in self._machine.cluster.policies.values() if each.cold]
+        return min([self._every_s, *(max(1.0, each / _ROUNDS_PER_AGE) for each in ages_s if each)])
+
+    async def _round(self) -> None:
+        if not any(each.cold for each in self._machine.cluster.policies.values()):
+            return
+        moved = self._moved
+        for top in self._machine.read(cold_directories):
+            began_s = trio.current_time()
+            async for page in NameWalk(self._machine, top):
+                await trio.sleep(_REST_FACTOR * (trio.current_time() - began_s))
+                files = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
+                for start in range(0, len(files), _ROWS_AT_ONCE):
+                    await self._cool(page.directory, files[start : start + _ROWS_AT_ONCE])
+                began_s = trio.current_time()
+        if self._moved != moved:
+            self._repair.round_ended()
+
+    async def _cool(self, directory: int, files: Sequence[int]) -> None:
+        began_s, now_ns = trio.current_time(), self._machine.now_ns()
+        decide = partial(decide_cooling, directory=directory, inodes=files, now_ns=now_ns)
+        left, seen = [(inode, 0) for inode in files], set[int]()
+        busy_s = 0.0
+        if self._machine.read(decide).events:
+            busy_s = trio.current_time() - began_s
+            await self._repair.mover.give_policy(decide)
+            began_s = trio.current_time()
+        while left:
+            due = self._machine.read(partial(_next_due, left=left, seen=seen))
+            await trio.sleep(_REST_FACTOR * (busy_s + trio.current_time() - began_s))
+            for start in range(0, len(due), AT_ONCE):
+                await side_by_side([partial(self._convert, *each) for each in due[start : start + AT_ONCE]])
+            began_s, busy_s = trio.current_time(), 0.0
+
+    async def _convert(self, each: FileStripe, number: int) -> None:
+        """A stripe waits while the cold class is full, and never survives less than its first loss."""
+        views = self._nodes.views()
+        if is_lost(each.stripe, self._machine.cluster.topology().places):
+            return
+        if not spills(views, self._machine.cluster.policies[number]):
+            least = Crowding(views, {}).survived(each.stripe).first()
+            if await self._repair.in_turn(
+                each, partial(self._repair.mover.rewrite, each, number, least=least)
+            ):
+                self._moved += 1
+
+
+def _next_due(view: StateView, left: list[tuple[int, int]], seen: set[int]) -> list[tuple[FileStripe, int]]:
+    """Read some stripes, and return those to convert with their policies.
+
+    `left`: files, each with the index to go on from. `seen`: ids of shared stripes. Both are updated.
+    """
+    due, policies, row_count = [], view.policies.all, 0
+    while left and row_count < _ROWS_AT_ONCE:
+        inode, index = left.pop()
+        row = view.inodes.get(inode)
+        if row is None or not policies[row.policy].is_cold:
+            continue
+        stripes = list(view.content.stripes_from(inode, index, _ROWS_AT_ONCE, NUMBER_MAX))
+        row_count += len(stripes)
+        if len(stripes) == _ROWS_AT_ONCE:
+            left.append((inode, stripes[-1].index + 1))
+        for stripe in stripes:
+            if stripe.stripe_id in seen or not must_convert(stripe, row.policy, policies):
+                continue
+            if stripe.file:
+                seen.add(stripe.stripe_id)
+            number = wanted_policy(view, inode, stripe)
+            if policies[number].is_cold and must_convert(stripe, number, policies):
+                due.append((FileStripe(inode, stripe), number))
+    return due
