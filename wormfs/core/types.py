@@ -21,7 +21,7 @@ class Codec(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Cold:
-    """How cold files are spread (core/placement/cold.py). With an `after_s` of 0, age makes no file cold."""
+    """How cold files are spread (core/cold_files.py). With an `after_s` of 0, age makes no file cold."""
 
     k: int
     m: int

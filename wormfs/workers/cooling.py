@@ -1,4 +1,4 @@
-"""Gives cold files their directory's cold policy, and writes their stripes anew (core/placement/cold.py).
+"""Gives cold files their directory's cold policy, and writes their stripes anew (core/cold_files.py).
 
 Each round looks at all files below the directories that have a cold policy. So a new master needs to know
 nothing of the round before.
@@ -11,10 +11,10 @@ from functools import partial
 
 import trio
 
+from wormfs.core.cold_files import decide_cooling
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import FileStripe
 from wormfs.core.placement.classes import spills
-from wormfs.core.placement.cold import decide_cooling
 from wormfs.core.placement.crowding import Crowding
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.policies import must_convert, wanted_policy

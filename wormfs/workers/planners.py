@@ -5,12 +5,12 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple, TypeAlias
 
+from wormfs.core.cold_files import policy_due
 from wormfs.core.events import PolicyGiven
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job, JobKind
 from wormfs.core.model.records import Stripe
 from wormfs.core.model.stripes import chunk_length_bytes
-from wormfs.core.placement.cold import policy_due
 from wormfs.core.placement.crowding import Crowding
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.moving import Move

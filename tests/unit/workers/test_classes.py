@@ -11,10 +11,10 @@ import pytest
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY
 from tests.unit.workers.test_spreader import Servers, servers_of
 from tests.waiting import until
+from wormfs.core.cold_files import decide_cooling
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import DiskLabelled, PolicySet
 from wormfs.core.placement.classes import check_class, spilled
-from wormfs.core.placement.cold import decide_cooling
 from wormfs.core.placement.new_stripes import DiskView
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.core.state import Decision

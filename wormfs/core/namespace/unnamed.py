@@ -53,7 +53,7 @@ def decide_make_unnamed(
     masked_bits: int = 0,
     cold: bool = False,
 ) -> Decision:
-    """Make a regular file without a name. Its directory does not change. `cold`: see placement/cold.py."""
+    """Make a regular file without a name. Its directory does not change. `cold`: see core/cold_files.py."""
     holder = directory(view, parent)
     if not holder.nlink:
         raise NotFoundError(f"directory {parent} was removed")
