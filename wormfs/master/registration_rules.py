@@ -108,13 +108,14 @@ def _why_unknown(disk: pb.DiskInfo, restored_sequence: int, *, is_forgotten: boo
     if restored_sequence:
         return (
             f"{disk.path} was disk {disk.number}, which is not in the backup that the metadata was "
-            f"restored from (event {restored_sequence}): it was added later, or forgotten; {keep}"
+            f"restored from (event {restored_sequence}), or in the replica that was migrated or recovered: "
+            f"it was added later, or forgotten; {keep}"
         )
     if not is_forgotten:
         return (
             f"{disk.path} was disk {disk.number}, which this metadata has never known (the metadata is older "
-            "than the disk: a `metadata` folder was copied back, or a replica that was behind was migrated "
-            f"or recovered); {keep}"
+            "than the disk: a `metadata` folder was copied back, or an older release migrated a replica that "
+            f"was behind); {keep}"
         )
     return (
         f"{disk.path} was disk {disk.number} and has been forgotten; nothing on it is needed: empty the "

@@ -4,14 +4,20 @@ Other nodes may still hold older replicas, with entries that this replica never 
 which entries belong to the new log: those up to its sequence, and those of its epoch or a later one.
 """
 
-from wormfs.core.errors import DataLossError, ExistsError, InvalidError
+import sqlite3
+
+import trio
+
+from wormfs.core.errors import DataLossError, DiskError, ExistsError, InvalidError
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import compare_absent, put
+from wormfs.metadata.log.checkpoints import take
+from wormfs.metadata.log.disks import checkpoint_path, state_path
 from wormfs.metadata.log.etcd import head_value
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state.files import epoch_at
-from wormfs.metadata.state.restored import EPOCH_STEP
+from wormfs.metadata.state.restored import EPOCH_STEP, skip_numbers
 from wormfs.rpc.v1 import replication_pb2
 
 
@@ -25,6 +31,37 @@ async def refuse_log(client: EtcdClient, keys: EtcdKeys) -> None:
             )
 
 
+def is_just_restored(replica: Replica) -> bool:
+    """Whether its last entry is a restore, or `skip_lost_numbers`. That entry has an epoch of its own."""
+    restored = replica.keeper.state.head.restored
+    return restored.sequence > 0 and replica.sequence == restored.sequence + 1
+
+
+async def skip_lost_numbers(replica: Replica) -> None:
+    """Before `seed`, for a stopped node's replica that may be behind: the disks may have newer chunks.
+
+    As after a restore, no new chunk gets the name of one of them, and fsck tells them from leftovers. But
+    sessions and logins go on. A crash leaves the replica as it was, or done.
+    Raises DiskError, UnavailableError.
+    """
+    if not replica.cluster_id or is_just_restored(replica):
+        return
+    state, incoming = replica.keeper.state, replica.incoming()
+    try:
+        state.begin()
+        skip_numbers(state, state.head.tail)
+        state.commit()  # a state that is ahead of its log is rebuilt at the next start
+        stage = incoming.parents[1] / "copy"  # that start removes this, too
+        stage.mkdir(exist_ok=True)
+        taken = await trio.to_thread.run_sync(take, state_path(replica.keeper.disk), [stage])
+        for problem in taken.failed.values():
+            raise DiskError(f"the metadata cannot be stored: {problem}")
+        (stage / checkpoint_path(stage, taken.info.sequence).name).replace(incoming)
+    except (OSError, sqlite3.Error) as error:
+        raise DiskError(f"the metadata cannot be stored in {incoming.parents[1]}: {error}") from error
+    await replica.install(incoming)
+
+
 async def seed(client: EtcdClient, keys: EtcdKeys, replica: Replica) -> None:
     """Start etcd's log behind the last entry of this replica, as if etcd had trimmed the entries before.
 
@@ -36,8 +73,7 @@ async def seed(client: EtcdClient, keys: EtcdKeys, replica: Replica) -> None:
     if not replica.sequence or not replica.cluster_id:
         raise InvalidError("this node holds no metadata that etcd's log could go on behind")
     head = head_value(replica.sequence, state.cluster.epoch)
-    if state.head.restored.sequence and replica.sequence == state.head.restored.sequence + 1:
-        # Just restored: the last entry is the restore itself, of an epoch of its own.
+    if is_just_restored(replica):
         common, epoch = state.head.restored.sequence, state.cluster.epoch
     else:
         common, epoch = replica.sequence, state.cluster.epoch + EPOCH_STEP

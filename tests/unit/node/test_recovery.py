@@ -10,16 +10,18 @@ import pytest
 from tests.etcd_members import EtcdMembers
 from tests.unit.metadata.test_etcd_log import Node
 from tests.unit.metadata.test_metadata_copies import formed
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import DataLossError, ExistsError
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions
 from wormfs.metadata.etcd_seed import refuse_other_history, seed
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
-from wormfs.node.offline import recovery
+from wormfs.metadata.state.restored import NUMBERS_STEP
+from wormfs.node.offline import migration, recovery
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.settings.node import ClusterConfig, NodeConfig
+from wormfs.store.disk import Disk
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -102,3 +104,37 @@ def test_each_recovery_keeps_what_etcd_held_before_it(tmp_path: Path) -> None:
     recovery.keep_data(tmp_path)
     recovery.end_keeping(tmp_path)
     assert last.read_text() == "a year later"
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("command", ["migrate", "recover"])
+async def test_a_replica_that_may_be_behind_gives_out_no_number_again(
+    tmp_path: Path, members: EtcdMembers, command: str
+) -> None:
+    """The disks may have chunks of its lost entries. A repeated command skips no more, and sessions go on."""
+    with closing(Disk.open(tmp_path / "disk")) as disk:
+        with closing(formed([disk.path], 1)) as machine:
+            session, last = machine.sessions.open("mount"), machine.sequence
+            tail = machine.keeper.state.head.tail
+        config = NodeConfig(disks=(disk.path,), home=None, cluster=ClusterConfig(name="c"))
+        async with EtcdClient(EtcdOptions(members.endpoints)) as client:
+            for _ in range(2):
+                if command == "migrate":
+                    await migration.seed_from(config, [disk], client)
+                else:
+                    await recovery.begin_anew(config, [disk.path], client)
+            with closing(Replica.open([disk.path])) as replica:
+                await refuse_other_history(client, EtcdKeys("c"), replica)
+                state = replica.keeper.state
+                assert (
+                    state.allocations.next_id // NUMBERS_STEP == state.inodes.next_number // NUMBERS_STEP == 1
+                )
+                assert state.head.restored == (last, state.allocations.next_id - 1)
+                assert (state.sessions.has(session), state.head.tail) == (True, tail)
+
+            with closing(Disk.open(tmp_path / "other")) as other:
+                formed([other.path], 1).close()
+                with pytest.raises(ExistsError, match="nothing was changed"):
+                    await migration.seed_from(config, [other], client)
+            with closing(Replica.open([other.path])) as replica:
+                assert replica.keeper.state.head.restored == (0, 0)

@@ -116,7 +116,6 @@ def _open_copy(path: Path, database: Path) -> SqliteState:
 
 def begin_again(state: SqliteState) -> None:
     """Prepare a backup's state for new entries, as the module's description says. Does not commit."""
-    before = state.head.applied
     state.begin()
     state.stripe_index.distrust()
     for session in state.sessions.all():
@@ -126,14 +125,20 @@ def begin_again(state: SqliteState) -> None:
     state.accounts.delete_logins([each.number for each in state.accounts.logins() + state.accounts.links()])
     # Memberships (core/auth/oidc.py) end too: a backup must not bring a group back.
     state.accounts.delete_logins([each.password_hash for each in state.accounts.all() if each.is_oidc])
+    # No session can replay entries that it kept before the restore: none may follow this tail.
+    skip_numbers(state, EntryOrigin(state.cluster.epoch + EPOCH_STEP, state.head.applied + 1))
+
+
+def skip_numbers(state: SqliteState, tail: EntryOrigin) -> None:
+    """Go on above all numbers that lost entries may have used, as one more entry. Does not commit."""
+    before = state.head.applied
     stripe_id = state.allocations.next_id + NUMBERS_STEP
     state.allocations.use_id(stripe_id)
     state.inodes.use_number(state.inodes.next_number + NUMBERS_STEP)
     state.sessions.use_id(state.sessions.next_id + NUMBERS_STEP)
     state.head.set_restored(Restored(before, stripe_id))
     state.cluster.set_epoch(state.cluster.epoch + EPOCH_STEP, 0)
-    # No session can replay entries that it kept before the restore: none may follow this tail.
-    state.head.set_applied(before + 1, state.cluster.epoch, EntryOrigin(state.cluster.epoch, before + 1))
+    state.head.set_applied(before + 1, state.cluster.epoch, tail)
 
 
 def refuse_metadata(disks: Sequence[Path]) -> None:

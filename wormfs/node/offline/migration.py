@@ -9,7 +9,7 @@ import trio
 
 from wormfs.core.errors import ConfigError, DiskError, UnavailableError, WormError
 from wormfs.etcd.client import EtcdClient
-from wormfs.metadata.etcd_seed import seed
+from wormfs.metadata.etcd_seed import is_just_restored, refuse_log, seed, skip_lost_numbers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.space import NodeFolders
@@ -26,9 +26,9 @@ from wormfs.store.mounting import refuse_unmounted
 async def migrate_metadata(config: NodeConfig) -> int:
     """Start etcd's log behind the metadata on this node's disks; returns the sequence of its last entry.
 
-    A managed member is started, and left running for the node. Nothing on the disks changes. Raises DiskError
-    (the node runs: its disks are in use), ExistsError (etcd has a log of that name), InvalidError (no
-    metadata here), UnavailableError (etcd does not answer).
+    A managed member is started, and left running for the node. Nobody can tell here whether the metadata is
+    the newest, so its numbers advance. Raises DiskError (the node runs: its disks are in use), ExistsError
+    (etcd has a log of that name), InvalidError (no metadata here), UnavailableError (etcd does not answer).
     """
     with disks_of(config) as disks:
         if not any(disk.cluster_id for disk in disks):
@@ -57,7 +57,11 @@ async def seed_from(config: NodeConfig, disks: list[Disk], client: EtcdClient) -
     """Start etcd's log behind the metadata on these disks; returns its last entry. Raises as `seed`."""
     replica = await open_stopped(config, [disk.path for disk in disks])
     try:
-        await seed(client, EtcdKeys(config.cluster.name), replica)
+        keys = EtcdKeys(config.cluster.name)
+        if not is_just_restored(replica):
+            await refuse_log(client, keys)
+            await skip_lost_numbers(replica)
+        await seed(client, keys, replica)
         return replica.sequence
     finally:
         replica.close()

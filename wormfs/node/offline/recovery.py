@@ -22,7 +22,7 @@ from wormfs.etcd.member.command import data_argument
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.member.process import find_running
 from wormfs.etcd.types import delete, prefix_end
-from wormfs.metadata.etcd_seed import seed
+from wormfs.metadata.etcd_seed import seed, skip_lost_numbers
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import TrimmedError
@@ -155,8 +155,10 @@ async def begin_anew(config: NodeConfig, disks: Sequence[Path], client: EtcdClie
         await replica.log.wait_durable(replica.sequence)  # etcd may have the only copy so far
         names = (keys.head, keys.epoch, keys.leader, keys.floor, keys.begun)
         await client.txn([], [*map(delete, names), delete(keys.log, prefix_end(keys.log))])
+        sequence = replica.sequence
+        await skip_lost_numbers(replica)  # this member may have been cut off long before the loss
         await seed(client, keys, replica)
         pointers.forget_sequences(disks)
-        return Recovered(replica.sequence, lacking if lacking > replica.sequence else 0)
+        return Recovered(sequence, lacking if lacking > sequence else 0)
     finally:
         replica.close()
