@@ -1,6 +1,7 @@
 """Planned stops of real nodes, under a mount."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor, wait
 from random import Random
 
 import pytest
@@ -37,7 +38,14 @@ def test_the_master_is_rebooted_without_a_repair(cluster) -> None:
     assert (code != 0, "stripes of files could not be read" in text, "quorum" in text) == (True, True, True)
 
     own = f"--node-config={servers.folder}/{name}/node.yaml"
-    done = run("node", "maintenance", "on", "--for", "1h", "--wait", "60", own)
+    with ThreadPoolExecutor(1) as pool:
+        asking, random = (
+            pool.submit(run, "node", "maintenance", "on", "--for", "1h", "--wait", "60", own),
+            Random(3),
+        )
+        while not wait([asking], timeout=0.2).done:  # a program writes during the handover
+            known.add(point / f"small-{len(known.digests)}", random.randbytes(1000))
+    done = asking.result()
     assert (done.returncode, "is the master now" in done.stdout) == (0, True), done
     assert servers.master() != old
     code, text = node(servers, "maintenance", "on", other)

@@ -35,7 +35,9 @@ _CHECK_S = 600.0
 """A check of several nodes may have to read the layout of every stripe on them."""
 _HANDOVER_S = 30.0
 _PAUSE_S = 0.3
-_CODES = "exit code 0: yes; 4: not while the cluster is degraded or others are in maintenance; 1: no"
+_CODES = (
+    "exit codes: 0 ok to stop, 4 not while the cluster is degraded or others are in maintenance, 1 not ok"
+)
 
 
 def add_maintenance_parsers(actions: Subparsers) -> None:
@@ -44,7 +46,7 @@ def add_maintenance_parsers(actions: Subparsers) -> None:
         actions,
         "ok-to-stop",
         _ok_to_stop,
-        f"say whether all files stay readable and writable without these nodes ({_CODES})",
+        "say whether all files stay readable and writable without these nodes",
         examples=["wormfs node ok-to-stop && reboot", "wormfs node ok-to-stop server-2 server-3 --wait 10m"],
     )
     summary = "announce a planned stop: the master's role moves away, and repair and alerts wait"
@@ -54,7 +56,7 @@ def add_maintenance_parsers(actions: Subparsers) -> None:
         states,
         "on",
         _on,
-        f"begin the maintenance if the nodes are ok to stop, or give it a new end ({_CODES})",
+        "begin the maintenance if the nodes are ok to stop, or give it a new end",
         examples=[
             "wormfs node maintenance on --for 1h && reboot",
             "wormfs node maintenance on server-2 --yes",
@@ -76,6 +78,8 @@ def add_maintenance_parsers(actions: Subparsers) -> None:
         "end the maintenance; exit code 1: with --wait, the nodes are not ready, and it goes on",
         examples=["wormfs node maintenance off --wait 5m", "wormfs node maintenance off server-2"],
     )
+    for parser in (check, on):
+        parser.epilog = f"{parser.epilog}\n{_CODES}"
     for parser in (check, on, off):
         parser.add_argument(
             "nodes", nargs="*", metavar="NAME", help="as `wormfs status` shows it (this server)"
@@ -212,7 +216,7 @@ def _off(arguments: argparse.Namespace) -> int:
         return 1
     request = pb.EndMaintenanceRequest(nodes=names, automatic=arguments.automatic)
     reply = _change(target, methods.MAINTENANCE_END_MAINTENANCE, request)
-    return report(arguments, to_plain(reply), *_states(reply, names))
+    return report(arguments, {"maintenance": to_plain(reply)["maintenance"]}, *_states(reply, names))
 
 
 def _states(reply: pb.MaintenanceReply, names: Sequence[str]) -> list[str]:
