@@ -62,6 +62,7 @@ GROUPS = (
             "share": ("share", "give machines access to a directory, and to nothing else"),
             "keys": ("keys", "save, bring back and replace the keys of encrypted shares"),
             "policy": ("policy", "choose for each directory how many disks its files may lose"),
+            "plan": ("plan", "show what a layout survives and how much is usable, also before you buy it"),
             "usage": ("usage", "show what directories take on the disks, and what is saved"),
             "settings": ("space_settings", "turn compression and dedup on or off for a directory"),
             "retention": ("retention", "keep files and snapshots unchangeable until a date"),

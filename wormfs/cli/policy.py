@@ -16,7 +16,7 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.escaping import escaped
 from wormfs.core.features import Feature, check_enabled
 from wormfs.core.limits import CHUNK_SIZE_MAX_BYTES
-from wormfs.core.wording import counted, human_bytes, human_time
+from wormfs.core.wording import human_bytes, human_time, survived_text
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -200,13 +200,7 @@ def policy_text(found: pb.DirectoryPolicy, path: str, *, changed: bool = False) 
 
 def survived(found: pb.DirectoryPolicy) -> str:
     """Such as `the loss of any 1 server, or of any 3 disks`."""
-    if not found.disks:
-        return "no loss of a disk"
-    disks = f"any {counted(found.disks, 'disk')}"
-    if not found.servers:
-        return f"the loss of {disks}, but of no server"
-    zones = f"any {counted(found.zones, 'zone')}, of " if found.zones else ""
-    return f"the loss of {zones}any {counted(found.servers, 'server')}, or of {disks}"
+    return survived_text(found.disks, found.servers, found.zones)
 
 
 def _short(policy: types_pb2.Policy) -> str:

@@ -7,7 +7,7 @@ import trio
 from wormfs.client.master.search import MasterSearch
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.core.placement.free_space import space_of
-from wormfs.core.wording import counted
+from wormfs.core.wording import counted, survived_text
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
 
@@ -80,10 +80,9 @@ def survival_text(reply: cluster_pb2.StatusReply) -> str:
         text = f"the loss of {disks}"
         early = left.writable_disks < left.disks
     elif left.servers:
-        text = f"the loss of any {counted(left.servers, 'server')}, or of {disks}"
+        text = survived_text(left.disks, left.servers, left.zones)
         early = left.writable_disks < left.disks or left.writable_servers < left.servers
         if left.zones:
-            text = text.replace("loss of", f"loss of any {counted(left.zones, 'zone')}, of", 1)
             early |= left.writable_zones < left.zones
         elif left.zones_reason:
             text += f", but of no zone: {left.zones_reason}"

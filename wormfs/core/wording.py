@@ -51,3 +51,14 @@ def plain_reason(error: BaseException) -> str:
 def one_of(names: Sequence[str], word: str = "or") -> str:
     """`a`, `a or b`, `a, b or c`."""
     return f" {word} ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
+def survived_text(disks: int, servers: int, zones: int = 0) -> str:
+    """Such as `the loss of any 1 zone, of any 1 server, or of any 2 disks`."""
+    counts = {"zone": zones, "server": servers, "disk": disks}
+    parts = [f"of any {counted(count, unit)}" for unit, count in counts.items() if count]
+    if not parts:
+        return "no loss of a disk"
+    if not servers:
+        return f"the loss {parts[-1]}, but of no server"
+    return "the loss " + ", or ".join(filter(None, (", ".join(parts[:-1]), parts[-1])))
