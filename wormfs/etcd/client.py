@@ -122,6 +122,12 @@ class EtcdClient:
         for endpoint in self._endpoints.all:
             endpoint.tls = tls
 
+    def use_endpoints(self, endpoints: tuple[str, ...]) -> None:
+        """Ask these members from now on."""
+        if endpoints != self._options.endpoints:
+            self._options = replace(self._options, endpoints=endpoints)
+            self._endpoints.use(self._options)
+
     def avoid(self, endpoints: Iterable[str]) -> None:
         """Ask these endpoints last from now on."""
         self._endpoints.avoided = frozenset(endpoints)
@@ -322,9 +328,9 @@ class EtcdClient:
 
     async def status_at(self, address: str, *, timeout_s: float | None = None) -> EtcdStatus:
         """As `status`, for one of the endpoints."""
-        endpoint = self._endpoints.at(address)
         limit_s = self._options.timeout_s if timeout_s is None else timeout_s
         try:
+            endpoint = self._endpoints.at(address)
             reply = await self._endpoints.status(endpoint, limit_s)
         except (CallFailedError, WormError) as error:
             return EtcdStatus(address, problem=str(error))
@@ -346,10 +352,11 @@ class EtcdClient:
         async def note(address: str) -> None:
             found[address] = await ask(address)
 
+        addresses = self._options.endpoints
         async with trio.open_nursery() as nursery:
-            for address in self._options.endpoints:
+            for address in addresses:
                 nursery.start_soon(note, address)
-        return {address: found[address] for address in self._options.endpoints}
+        return {address: found[address] for address in addresses}
 
     async def move_leader(self, endpoint: str, member: int) -> None:
         """Make the leader, which is at one of the endpoints, hand over to another member."""

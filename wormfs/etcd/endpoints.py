@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import trio
 from google.protobuf.message import Message
 
-from wormfs.core.errors import DeadlineError, UncertainError, WormError
+from wormfs.core.errors import DeadlineError, UnavailableError, UncertainError, WormError
 from wormfs.etcd import queries
 from wormfs.etcd.channel import STATUS, CallFailedError, EtcdEndpoint, EtcdMethod
 from wormfs.etcd.types import EtcdOptions
@@ -36,10 +36,8 @@ class EtcdEndpoints:
     def __init__(self, options: EtcdOptions) -> None:
         if options.tls is not None:
             options.tls.context()  # gRPC would say nothing but "cannot connect"
-        self.all = tuple(
-            EtcdEndpoint(address, options.tls, options.timeout_s, is_shared=options.shares_connections)
-            for address in options.endpoints
-        )
+        self.all = tuple(_endpoint(address, options) for address in options.endpoints)
+        self._retired: tuple[EtcdEndpoint, ...] = ()
         self._options = options
         self._token: str | None = None if options.user else ""  # None: not requested yet
         self._renewing = trio.Lock()
@@ -51,10 +49,22 @@ class EtcdEndpoints:
         self.avoided: frozenset[str] = frozenset()
         self.on_slow_call: Callable[[float], None] = lambda _: None
 
+    def use(self, options: EtcdOptions) -> None:
+        """Take other endpoints. Calls that are under way go on: connections are closed one change later."""
+        before, self._options = {each.address: each for each in self.all}, options
+        self.all = tuple(
+            before.pop(each) if each in before else _endpoint(each, options) for each in options.endpoints
+        )
+        for endpoint in self._retired:
+            endpoint.close()
+        self._retired = tuple(before.values())
+        if self._leader is not None and self._leader[0] not in self.all:
+            self._leader = None
+
     def close(self) -> None:
         """End calls, streams and connections."""
         self.closed = True
-        for endpoint in self.all:
+        for endpoint in (*self.all, *self._retired):
             endpoint.close()
 
     def best(self) -> EtcdEndpoint:
@@ -109,8 +119,11 @@ class EtcdEndpoints:
                     raise failure.as_error() from None
 
     def at(self, address: str) -> EtcdEndpoint:
-        """The endpoint with one of the configured addresses."""
-        return next(each for each in self.all if each.address == address)
+        """The endpoint with this address. Raises UnavailableError if it is none any more."""
+        for endpoint in self.all:
+            if endpoint.address == address:
+                return endpoint
+        raise UnavailableError(f"etcd at {address}: it is no member any more")
 
     async def call_at(self, address: str, method: EtcdMethod[Reply], request: Any, timeout_s: float) -> Reply:
         """As `call`, with one try at one endpoint."""
@@ -208,6 +221,10 @@ class EtcdEndpoints:
             self._failing_since_s = min(self._failing_since_s, now_s)
             pause_s = min(_PAUSE_S + _PAUSE_SHARE * (now_s - self._failing_since_s), _PAUSE_MAX_S)
             await trio.sleep_until(min(now_s + pause_s, deadline_s))
+
+
+def _endpoint(address: str, options: EtcdOptions) -> EtcdEndpoint:
+    return EtcdEndpoint(address, options.tls, options.timeout_s, is_shared=options.shares_connections)
 
 
 def _no_answer(failure: CallFailedError | None, limit_s: float) -> WormError:

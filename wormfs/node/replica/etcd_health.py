@@ -49,14 +49,11 @@ class EtcdHealth:
     def __init__(
         self, metadata: MetadataConfig, client: EtcdClient, keys: EtcdKeys, member: ManagedMember | None
     ) -> None:
-        self._metadata = metadata
         self._client = client
         self._keys = keys
         self._member = member
-        others = [each for each in metadata.endpoints if each != metadata.member]
-        self._links = [LinkProbe(each, partial(options_of, metadata), keys.probes) for each in others]
-        self._spare_count = len(metadata.endpoints) - quorum(len(metadata.endpoints))
-        self._disks = SlowDisks(len(metadata.endpoints))
+        self._watching = trio.CancelScope()
+        self.use(metadata)
         self._sampler = NodeWorker(
             "etcd-disks", "compares the disks of etcd's members", log, level=logging.DEBUG
         )
@@ -67,6 +64,15 @@ class EtcdHealth:
         """Set it while this node is master."""
         self.follows = False
         """Set it while another node is master."""
+
+    def use(self, metadata: MetadataConfig) -> None:
+        """Watch the members that these settings name. What was known about the earlier ones is forgotten."""
+        self._metadata = metadata
+        others = [each for each in metadata.endpoints if each != metadata.member]
+        self._links = [LinkProbe(each, partial(options_of, metadata), self._keys.probes) for each in others]
+        self._spare_count = len(metadata.endpoints) - quorum(len(metadata.endpoints))
+        self._disks = SlowDisks(len(metadata.endpoints))
+        self._watching.cancel()
 
     @property
     def is_cut_off(self) -> bool:
@@ -91,6 +97,12 @@ class EtcdHealth:
 
     async def run(self) -> None:
         """Watch until cancelled."""
+        while True:
+            with trio.CancelScope() as self._watching:
+                await self._watch()
+                await trio.sleep_forever()
+
+    async def _watch(self) -> None:
         with ExitStack() as stack:
             async with trio.open_nursery() as nursery:
                 for number, link in enumerate(self._links, 1):

@@ -7,6 +7,7 @@ CA.
 
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 
 from wormfs.core.errors import WormError
 from wormfs.etcd.client import EtcdClient
@@ -36,17 +37,18 @@ async def keep_etcd_trust(
         if not had_identity:  # it came while the node ran
             client.use_tls(files_of(config.metadata))
             had_identity = True
+        metadata = replace(config.metadata, endpoints=client.options.endpoints)
         mark = plain_mark(credentials.folder)
         if mark.exists():
             if not enforced():
                 return
             if member is not None and member.is_plain:
-                await restart_in_turn(config.metadata, config.cluster.name, member, with_tls=True)
-            elif not any(map(is_plain, await member_states(config.metadata))):
+                await restart_in_turn(metadata, config.cluster.name, member, with_tls=True)
+            elif not any(map(is_plain, await member_states(metadata))):
                 mark.unlink(missing_ok=True)
                 log.info("all etcd members talk TLS")
         elif member is not None and member.is_outdated:
-            await restart_in_turn(config.metadata, config.cluster.name, member)
+            await restart_in_turn(metadata, config.cluster.name, member)
 
     purpose = "restarts the etcd member when its trust changes"
     worker = NodeWorker("etcd-trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))
