@@ -1,6 +1,7 @@
 """The options that name a cluster."""
 
 import argparse
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -11,6 +12,9 @@ from wormfs.client.calls import (
 from wormfs.client.renewal import show_identity
 from wormfs.fs.nearby import find_again
 from wormfs.settings.client import load_client_config
+from wormfs.system.retry import retry
+
+_PAUSE_S = 0.5
 
 
 def add_cluster_options(parser: argparse.ArgumentParser) -> None:
@@ -26,10 +30,11 @@ def target_of(arguments: argparse.Namespace, wait_s: float = 0.0) -> Target:
     """The cluster that the options, the environment or a config file name. Raises ConfigError.
 
     A machine that joined without addresses looks on the local network for up to `wait_s`, and may raise
-    UnavailableError. From now on this process shows the machine's identity.
+    UnavailableError; so long it also waits for servers to renew an expired certificate.
+    From now on this process shows the machine's identity.
     """
     config = load_client_config(
         cluster=arguments.cluster, config=arguments.config, find=lambda read: find_again(read, wait_s)
     )
-    trio.run(show_identity, config)
+    trio.run(partial(retry, partial(show_identity, config), pause_s=_PAUSE_S, limit_s=wait_s))
     return Target(tuple(config.cluster), config.options.deadline_s)

@@ -155,9 +155,10 @@ def run_mount(arguments: argparse.Namespace) -> int:
     arguments.flag = [*arguments.flag, *flags_for_exports(point, arguments.flag)]
     if arguments.join:
         join_cluster(arguments)
+    until_s = time.monotonic() + arguments.wait
     target = target_of(arguments, arguments.wait)  # reports a wrong configuration before the process starts
     if arguments.wait > 0:
-        wait_for_master(target, arguments.wait)
+        wait_for_master(target, max(0.0, until_s - time.monotonic()))
     arguments.cluster = ",".join(target.addresses)  # they may have been found on the local network
     given = _process_command(arguments, point)
     log_file = _log_file(arguments.log_file, point)

@@ -4,11 +4,13 @@ import argparse
 import dataclasses
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from wormfs.cli.connection import target_of
 from wormfs.client.calls import Target, master_map
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import ConfigError, InvalidError
+from wormfs.settings.client import load_client_config
 from wormfs.system.mounts import kernel_mounts, read_record
 
 
@@ -65,6 +67,15 @@ def share_places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tupl
     return _target_for(arguments, given, found), next(iter(shares), ""), [each.path for each in found]
 
 
+def _with_newer_servers(source: str) -> tuple[str, ...]:
+    """The addresses with which a mount began. If client.yaml knows one of them, also its others."""
+    mounted = source.split(",")
+    with suppress(ConfigError):
+        if not set(mounted).isdisjoint(configured := load_client_config().cluster):
+            return tuple(dict.fromkeys((*mounted, *configured)))
+    return tuple(mounted)
+
+
 def _target_for(arguments: argparse.Namespace, given: Sequence[str], found: Sequence[ClusterPath]) -> Target:
     clusters = {each.cluster for each in found if each.cluster}
     if len(clusters) > 1:
@@ -73,10 +84,10 @@ def _target_for(arguments: argparse.Namespace, given: Sequence[str], found: Sequ
         )
     named = arguments.cluster is not None or arguments.config is not None
     if clusters and not named:
-        arguments.cluster = clusters.pop()
+        arguments.cluster = ",".join(_with_newer_servers(clusters.pop()))
     target = target_of(arguments)
     if clusters and named:
-        mounted = Target(tuple(clusters.pop().split(",")), target.deadline_s)
+        mounted = Target(_with_newer_servers(clusters.pop()), target.deadline_s)
         if master_map(mounted).cluster_id != master_map(target).cluster_id:
             raise InvalidError(
                 f"{', '.join(given)}: in a mount of another cluster than the one that the options name"

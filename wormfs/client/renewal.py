@@ -8,12 +8,14 @@ import datetime
 import logging
 import random
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import NoReturn
 
 import trio
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc import methods as m
@@ -31,6 +33,7 @@ from wormfs.security.credentials import (
 )
 from wormfs.security.renewal import sign_renewal
 from wormfs.settings.client import ClientConfig, identity_folders
+from wormfs.settings.known_servers import note_servers
 
 TIMEOUT_S = 5.0
 CHECK_S = 60.0
@@ -107,6 +110,13 @@ async def _trusted_by_cluster(credentials: Credentials, addresses: Sequence[str]
     return list(reply.message.certificates)
 
 
+async def _note_servers(addresses: Sequence[str]) -> None:
+    """For this machine's next start. A node keeps the list beside its identity itself."""
+    if (credentials := own()) is not None and credentials.identity.kind is Kind.CLIENT:
+        with suppress(OSError):  # a read-only folder
+            await trio.to_thread.run_sync(note_servers, credentials.folder, addresses)
+
+
 async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
     """Renew the certificate of this process's identity whenever it is due, until cancelled.
 
@@ -114,6 +124,7 @@ async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
     """
     failing = RepeatFilter()
     asked_for: Sequence[bytes] = ()
+    await _note_servers(addresses())
     while True:
         await trio.sleep(CHECK_S * (0.5 + random.random()))
         credentials = own()
@@ -122,6 +133,7 @@ async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
         try:
             credentials.reload()  # another process of this machine may have renewed it
             trusted = await _trusted_by_cluster(credentials, addresses()[:_ASKED])
+            await _note_servers(addresses())  # only while they answer: an admin may have named new ones
             are_others = trusted not in (asked_for, credentials.trusted())
             if are_others or is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)):
                 await renew(credentials, addresses())

@@ -24,6 +24,7 @@ from wormfs.settings.kinds import (
     optional,
     size,
 )
+from wormfs.settings.known_servers import known_servers
 from wormfs.settings.loader import Override, load, section, setting
 from wormfs.settings.metrics import MetricsConfig
 
@@ -133,6 +134,14 @@ def identity_folders(config: ClientConfig) -> list[Path]:
     return [*([system, own] if os.geteuid() == 0 else [own, system]), NODE_IDENTITY]
 
 
+def _servers_beside(config: ClientConfig, file: Path) -> tuple[str, ...]:
+    """Where the servers were seen last, by the identity of this file: another may be another cluster's."""
+    folders = [config.identity or file.with_name("identity")]
+    if file == SYSTEM_FILE and not config.identity and not os.path.exists(folders[0]):
+        folders.append(NODE_IDENTITY)
+    return known_servers(folders[-1])
+
+
 def load_client_config(
     *,
     cluster: str | None = None,
@@ -167,6 +176,8 @@ def load_client_config(
         overrides=overrides,
     )
     cluster_addresses = made.cluster or find(made)
+    if made.cluster and file is not None and cluster is None and "WORMFS_CLUSTER" not in variables:
+        cluster_addresses = tuple(dict.fromkeys((*made.cluster, *_servers_beside(made, file))))
     if cluster_addresses:
         return replace(made, cluster=cluster_addresses)
     looked = config or f"{user_file(env)} or {system_file}"

@@ -28,6 +28,7 @@ from wormfs.rpc.methods import CHUNKS_ECHO, CLUSTER_GET_CLUSTER_MAP, Method
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2, types_pb2
 from wormfs.security.credentials import own
+from wormfs.settings.known_servers import known_servers
 
 __all__ = ["Peer", "PeerTable", "usable_addresses"]
 Req = TypeVar("Req", bound=Message)
@@ -272,6 +273,7 @@ class PeerTable:
         self.map = cluster_pb2.ClusterMap()
         self.cluster_id = cluster_id
         self._reported_foreign_nodes = False
+        self._is_lost = False  # the last search has found no master
 
     def peer_of_disk(self, disk: int) -> Peer:
         """Return the node that serves a disk; NotFoundError for a disk the map does not know."""
@@ -451,6 +453,10 @@ class PeerTable:
         )
         candidates = [self.master_addresses(), *([seed] for seed in self._seeds)]
         candidates += [peer.addresses for peer in self._peers.values() if not peer.owner]
+        if self._is_lost and self.cluster_id and (credentials := own()) is not None:
+            # All servers may have new addresses. Nodes of other clusters are not used.
+            noted = await trio.to_thread.run_sync(known_servers, credentials.folder, abandon_on_cancel=True)
+            candidates = [*([each] for each in noted if not any(each in c for c in candidates)), *candidates]
         try:
             await search.run(candidates)
         except BaseException:
@@ -458,6 +464,7 @@ class PeerTable:
                 search.connection.close()
             raise
         self._tell_foreign_nodes(search)
+        self._is_lost = search.connection is None
         # The master's map always counts. Another node's map may be older than the one here.
         found = search.map
         if found is not None:
