@@ -1,8 +1,8 @@
 # One of three servers whose metadata is kept by etcd: any one of them may die, and the cluster goes on.
 # The other servers' files are the same but for what names the server: `name`, the addresses it listens
 # on, and `member`. Each server runs its etcd member itself; only the program etcd must be there.
-# Further servers: the same without `managed`, `member` and `folder`. A server that replaces a lost one:
-# `wormfs members remove` and `wormfs members add` first; docs/operate/operations.md has every step.
+# Further servers: the same without `managed`, `member` and `folder`. `wormfs init` and `wormfs join`
+# need no such file; docs/operate/operations.md has the steps for this one.
 name: server-1
 disks:   # each a mounted file system; to try it on plain folders, add `mounted_disks: false`
   - /srv/wormfs/disk-1

@@ -81,6 +81,11 @@ metadata:
   # master. It needs no `join`. cluster-etcd.yaml is an example.
   engine: embedded
 
+  # true, as `wormfs init` and `join` write it: the cluster chooses the engine. Its metadata moves to etcd when it
+  # has three such servers, and this node runs a member whenever the master says so. Of the settings for etcd only
+  # `member` (default: this node's host, port 2379), `folder` (`etcd` in `home`), `binary` and `local_leader` apply.
+  automatic: false
+
   # Where this node keeps its log and state (docs/operate/fast-disks.md). After a change it moves them by itself.
   # auto: in `home`, or on data disks, that are clearly faster than its other data disks; else as with `none`.
   # none: on the data disks. Or a list of folders, one for each fast drive, such as [/srv/ssd]; data disks may be among them.

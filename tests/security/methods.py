@@ -67,6 +67,7 @@ FOR_OTHERS = {
     "Rebuilds": "ReadChunks RebuildChunks",
     "Relays": "Attach DialBack",
     "Replication": "Acknowledge Digest Follow GetDurable GetSnapshot ScrubMetadata",
+    "Servers": "Exchange GetLayout RemoveNode",
     "Space": "GetUsage ListSettings SetSettings",
 }
 """Only machines with a role, administrators or nodes may call these."""

@@ -19,6 +19,13 @@ class CommandGroup:
 
 GROUPS = (
     CommandGroup(
+        "a server",
+        {
+            "init": ("setup", "make this machine the first server of a new cluster"),
+            "join": ("setup", "make this machine one more server, or the successor of a dead one"),
+        },
+    ),
+    CommandGroup(
         "a mount",
         {
             "mount": ("mount", "mount the file system; returns when it is usable"),

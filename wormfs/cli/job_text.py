@@ -28,6 +28,7 @@ def job_name(job: job_pb2.Job) -> str:
         job_pb2.JOB_KIND_SCRUB: "deep scrub" if job.deep else "scrub",
         job_pb2.JOB_KIND_PARITY: "parity scrub",
         job_pb2.JOB_KIND_COMPARE: "comparison of the metadata with the disks",
+        job_pb2.JOB_KIND_REMOVE: f"remove {escaped(''.join(job.found)) if job.cursor_index else disks}",
     }.get(job.kind, f"job {job.number}")
     return f"{name} {escaped(os.fsdecode(job.path))}" if job.path else name
 
@@ -39,6 +40,9 @@ def job_text(report: job_pb2.JobReport) -> str:
     if job.kind == job_pb2.JOB_KIND_COMPARE:
         going = f"waiting for {job.problem}" if job.problem else "no chunk is deleted until it is done"
         return f"{name}: {'done' if job.state == job_pb2.JOB_STATE_DONE else going}"
+    if job.kind == job_pb2.JOB_KIND_REMOVE:
+        states = {job_pb2.JOB_STATE_DONE: "done", job_pb2.JOB_STATE_CANCELLED: "cancelled"}
+        return f"{name}: {states.get(job.state) or escaped(job.problem) or 'started'}"
     done = f"{human_bytes(job.done_bytes)} {_DONE_WORD.get(job.kind, 'moved')}"
     if job.kind in SCRUBS:
         done += f", {counted(len(job.found), 'problem')}" if job.found else ", all well"

@@ -1,14 +1,16 @@
 """`wormfs members list|remove|add`: the members of etcd that keep a cluster's metadata log."""
 
 import argparse
+import subprocess
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 
 import trio
 
 from wormfs.cli.habits import add_json, add_yes, report, report_each
 from wormfs.cli.loss import data_loss_text
-from wormfs.cli.node_config import add_node_config, load_own_config
+from wormfs.cli.node_config import add_node_config, load_own_config, use_own_identity
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import OLDER, Subparsers, command, command_with_actions
 from wormfs.core.errors import ConfigError, InvalidError, UnavailableError
@@ -22,7 +24,9 @@ from wormfs.etcd.member.changes import (
     remove_member,
 )
 from wormfs.node.offline.recovery import find_loss, recover
-from wormfs.settings.node import MetadataConfig
+from wormfs.node.setup.files import NodeService
+from wormfs.settings.membership import effective_config, etcd_settings, load_membership
+from wormfs.settings.node import MetadataConfig, load_node_config
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -56,14 +60,16 @@ def add_parsers(subparsers: Subparsers) -> None:
         _recover,
         "let a cluster go on when most etcd members are lost for good; on one server that is left",
         examples=[
-            "systemctl stop wormfs-node",
             "wormfs members recover",
-            "systemctl start wormfs-node",
+            "systemctl stop wormfs-node; wormfs members recover   # with your own node.yaml; then start it",
         ],
     )
     add_yes(recovered, "go on without the question for the cluster's name")
     recovered.add_argument(
         "--confirm", metavar="NAME", help=f"{OLDER}as --yes, if NAME is the cluster's name"
+    )
+    recovered.add_argument(
+        "--no-restart", action="store_true", help="do not stop and start the node of `wormfs init` or `join`"
     )
     add_json(listed, removed, added, recovered)
     for each in (listed, removed, added, recovered):
@@ -71,10 +77,14 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 
 def _metadata(arguments: argparse.Namespace) -> MetadataConfig:
+    """An automatic server knows the members even if it runs none."""
     config = load_own_config(arguments)
-    if config.metadata.engine != "etcd":
-        raise ConfigError(f"{arguments.node_config}: metadata.engine is not etcd: there are no members")
-    return config.metadata
+    if config.metadata.engine == "etcd":
+        return config.metadata
+    if found := etcd_settings(config, load_membership(config)):
+        return found
+    why = "the metadata is on one server" if config.metadata.automatic else "metadata.engine is not etcd"
+    raise ConfigError(f"{arguments.node_config}: {why}: there are no members")
 
 
 def _list(arguments: argparse.Namespace) -> int:
@@ -107,7 +117,42 @@ def _add(arguments: argparse.Namespace) -> int:
     return report(arguments, plain, f"etcd member {metadata.member} {text}")
 
 
+def _recover_stopped(arguments: argparse.Namespace, service: NodeService) -> int:
+    """Stop the node, recover, and start it. The recovery gives up root, so it gets a process of its own."""
+    config = effective_config(load_node_config(arguments.node_config))
+    use_own_identity(config)
+    if config.metadata.engine == "etcd":
+        with suppress(UnavailableError):
+            healthy, voters = healthy_voters(trio.run(member_states, config.metadata))
+            if healthy >= quorum(voters):
+                raise InvalidError(f"nothing is lost: {healthy} of {voters} etcd members are healthy")
+    flags = [f"--{name}" for name in ("yes", "json") if getattr(arguments, name)]
+    flags += [] if arguments.confirm is None else [f"--confirm={arguments.confirm}"]
+    service.stop()
+    try:
+        command = [
+            sys.executable,
+            "-P",
+            "-m",
+            "wormfs.cli.main",
+            "members",
+            "recover",
+            "--no-restart",
+            *flags,
+        ]
+        return subprocess.run(command, check=False).returncode
+    finally:
+        service.start()
+
+
 def _recover(arguments: argparse.Namespace) -> int:
+    service = NodeService(arguments.node_config.absolute())
+    if (
+        service.is_managed
+        and not arguments.no_restart
+        and load_node_config(arguments.node_config).metadata.automatic
+    ):
+        return _recover_stopped(arguments, service)
     config = load_own_config(arguments)
     _metadata(arguments)
     loss = trio.run(find_loss, config)
@@ -136,9 +181,14 @@ def _recover(arguments: argparse.Namespace) -> int:
         )
     if done.lacking:
         print(f"entries {done.sequence + 1} to {done.lacking} are lost: this server had not got them yet")
+    first = (
+        "when wormfs-node runs here again, see"
+        if config.metadata.automatic
+        else "start wormfs-node here, then run"
+    )
     print(
-        f"the cluster goes on from entry {done.sequence}: start wormfs-node here, then run `wormfs fsck`.\n"
-        "On each new server run `wormfs members add`: until there are three, the loss of this one stops all"
+        f"the cluster goes on from entry {done.sequence}: {first} `wormfs fsck`.\n"
+        "On each new server run `wormfs join`: until there are three, the loss of this one stops all"
     )
     return 0
 

@@ -4,6 +4,7 @@ import argparse
 
 from wormfs.cli.connection import target_of
 from wormfs.cli.jobs import add_job_options, run_job
+from wormfs.cli.node_changes import add_change_parsers
 from wormfs.cli.node_maintenance import add_maintenance_parsers
 from wormfs.cli.node_ready import add_ready_parser
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
@@ -18,6 +19,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     _add_drain_parser(actions)
     add_ready_parser(actions)
     add_maintenance_parsers(actions)
+    add_change_parsers(actions)
 
 
 def _add_drain_parser(actions: Subparsers) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from wormfs.node.user import write_as_node_user
 from wormfs.security.credentials import Credentials, has_identity, use
+from wormfs.settings.membership import effective_config
 from wormfs.settings.node import NodeConfig, load_node_config
 from wormfs.system.processes import command_line
 
@@ -26,7 +27,7 @@ def add_node_config(parser: argparse.ArgumentParser, text: str) -> None:
 
 def load_own_config(arguments: argparse.Namespace) -> NodeConfig:
     """The configuration that the option names; the command acts with that node's user and identity."""
-    config = load_node_config(arguments.node_config)
+    config = effective_config(load_node_config(arguments.node_config))
     write_as_node_user(config)
     use_own_identity(config)
     return config

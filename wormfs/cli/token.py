@@ -10,13 +10,14 @@ from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, validity
 from wormfs.client.calls import call_any_node
 from wormfs.core.auth.identities import Kind
+from wormfs.core.auth.tokens import REUSABLE
 from wormfs.rpc import methods
 from wormfs.rpc.enrollment_messages import kind_number, kind_of
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 
 _USE = {
-    Kind.NODE: "on the new server:  wormfs-node --config FILE --join TOKEN",
+    Kind.NODE: "on the new server:  wormfs join TOKEN --disks FOLDER...",
     Kind.CLIENT: "on that machine:  wormfs mount --cluster HOST:PORT --join TOKEN /mnt/wormfs",
     Kind.HOST: "on the owner's machine:  wormfs-node --config FILE --join TOKEN",
 }
@@ -53,6 +54,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     create.add_argument(
         "--valid", type=validity, default=86400, metavar="TIME", help="until when it can be used (24h)"
     )
+    create.add_argument("--reusable", action="store_true", help="with --role node: for any number of servers")
     create.add_argument("--share", default="", metavar="NAME", help="the only share that the client may use")
     create.add_argument(
         "--read-only", action="store_true", help="with --share: the client may change nothing"
@@ -81,12 +83,14 @@ def _create(arguments: argparse.Namespace) -> int:
         valid_s=arguments.valid,
         name=arguments.name,
         share=arguments.share,
+        reusable=arguments.reusable,
         read_only=arguments.read_only,
         owner=arguments.owner.removeprefix(f"{Kind.USER}/"),
     )
     reply = call_any_node(target_of(arguments), methods.ENROLLMENT_CREATE_TOKEN, request)
     report(arguments, to_plain(reply.token) | {"token": reply.text}, reply.text)
-    print(f"\nfor one {kind}, until {time_text(reply.token.until_ns)}; {_USE[kind]}", file=sys.stderr)
+    whom = f"any number of {kind}s" if arguments.reusable else f"one {kind}"
+    print(f"\nfor {whom}, until {time_text(reply.token.until_ns)}; {_USE[kind]}", file=sys.stderr)
     if kind is Kind.HOST and not arguments.owner:
         print(_NO_OWNER, file=sys.stderr)
     return 0
@@ -111,7 +115,8 @@ def _state(token: pb.Token, now_ns: int) -> str:
     if token.revoked:
         return "revoked"
     until = time_text(token.until_ns)
-    return f"expired {until}" if now_ns > token.until_ns else f"can be used until {until}"
+    again = " again and again" if token.name == REUSABLE else ""
+    return f"expired {until}" if now_ns > token.until_ns else f"can be used{again} until {until}"
 
 
 def _remove(arguments: argparse.Namespace) -> int:

@@ -3,6 +3,7 @@
 import logging
 import socket
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -10,7 +11,7 @@ from cryptography import x509
 
 from wormfs.core.auth.identities import Kind, proper_name
 from wormfs.core.auth.tokens import NO_TOKEN, JoinToken
-from wormfs.core.errors import NotPermittedError, UnavailableError, WormError, WrongClusterError
+from wormfs.core.errors import InvalidError, NotPermittedError, UnavailableError, WormError, WrongClusterError
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.stream_client import StreamConnection, open_connection
@@ -23,8 +24,12 @@ from wormfs.security.credentials import (
     save_identity,
     unauthenticated_context,
 )
+from wormfs.system.durable import write_file
 
 TIMEOUT_S = 5.0
+_GLANCE_S = 2.0
+ADMITTED = "admitted"
+"""This file is beside a node's new identity until the node serves, if the cluster's etcd runs already."""
 log = logging.getLogger(__name__)
 
 
@@ -37,6 +42,7 @@ class Joiner:
     name: str = field(default_factory=lambda: proper_name(socket.gethostname()))
     cluster_id: str = ""
     """The only cluster that it may join; "" accepts any."""
+    server: pb.NewServer | None = None
 
 
 async def join(joiner: Joiner, addresses: Sequence[str], folder: Path) -> Credentials:
@@ -59,6 +65,8 @@ async def join(joiner: Joiner, addresses: Sequence[str], folder: Path) -> Creden
                 f"the disks here belong to cluster {joiner.cluster_id}, and the join token is of {found}"
             )
         note_ca(folder, unknown=reply.authority_unknown)
+        if reply.has_etcd:
+            write_file(folder / ADMITTED, b"")
         save_identity(
             folder, trusted_pem=reply.trusted, certificate_pem=reply.certificate, private_key_pem=key_pem(key)
         )
@@ -69,7 +77,7 @@ async def join(joiner: Joiner, addresses: Sequence[str], folder: Path) -> Creden
 def _worst(failures: Sequence[WormError]) -> WormError:
     """What the user must know first: why the token is refused, else why nobody answers."""
     for error in failures:
-        if isinstance(error, NotPermittedError | WrongClusterError):
+        if isinstance(error, NotPermittedError | WrongClusterError | InvalidError):
             return error
     return failures[0] if failures else UnavailableError("no address of a node is given to join")
 
@@ -82,6 +90,7 @@ async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityRepl
         kind=kind_number(joiner.kind),
         name=joiner.name,
         signing_request=signing_request(key),
+        server=joiner.server,
     )
     async with open_connection(
         [address],
@@ -104,6 +113,15 @@ async def _find_ca(token: JoinToken, address: str) -> bytes:
     if found is not None:
         return found
     raise WrongClusterError(f"{address} is a node of another cluster than the join token's")
+
+
+async def has_ca(address: str) -> bool:
+    """Whether a node with a CA answers at this address. Nothing proves which CA that is."""
+    with suppress(WormError):
+        tls = unauthenticated_context(None)
+        async with open_connection([address], timeout_s=_GLANCE_S, tls=tls) as connection:
+            return bool(await _trusted_by(connection))
+    return False
 
 
 async def _trusted_by(connection: StreamConnection) -> Sequence[bytes]:

@@ -76,6 +76,7 @@ class Feature(StrEnum):
     TOPOLOGY = "topology", (0, 6), Needs.FINALIZE, "zones and disk classes"
     CLUSTER_CONFIG = "cluster-config", (0, 6), Needs.FINALIZE, "settings of the whole cluster"
     MAINTENANCE = "maintenance", (0, 6), Needs.FINALIZE, "nodes in maintenance"
+    MEMBERSHIP = "membership", (0, 6), Needs.FINALIZE, "automatic etcd members, and the removal of nodes"
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
     RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
     STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"

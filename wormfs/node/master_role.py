@@ -27,7 +27,10 @@ from wormfs.node.admin.enrollment import take_over
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.metadata import replica_digests
 from wormfs.node.admin.operations import Cluster, register_operations
+from wormfs.node.admin.servers import Removals
 from wormfs.node.handover import resign_when
+from wormfs.node.membership.keeper import MemberKeeper
+from wormfs.node.membership.parity import raise_parity
 from wormfs.node.monitoring.receivers import post_events
 from wormfs.node.oidc.service import OidcService
 from wormfs.node.parts import NodeParts
@@ -253,6 +256,9 @@ class MasterRole:
             own_disk_count=lambda: len(parts.disks) + len(parts.missing()),
             replication=self._replication,
             log_members=parts.log_members,
+            members=MemberKeeper(
+                machine, nodes, links, parts.membership.state, lambda: parts.settings.current.repair_after_s
+            ),
             trail=parts.trail,
             access=parts.access,
             past=parts.past,
@@ -299,6 +305,10 @@ class MasterRole:
         nursery.start_soon(self._check_stripes, cluster)
         self._start_saving(cluster, nursery)
         nursery.start_soon(cluster.jobs.run)
+        assert cluster.members is not None
+        nursery.start_soon(cluster.members.run)
+        nursery.start_soon(Removals(cluster).run)
+        nursery.start_soon(raise_parity, machine, master, nodes, cluster.jobs, parts.membership.state)
         nursery.start_soon(self._start_disk_care, cluster, nursery)
         cluster.hosting.start(nursery)
         nursery.start_soon(cluster.share_marker.run)

@@ -24,6 +24,9 @@ from wormfs.node.children.supervision import keep_admin_running
 from wormfs.node.chunks.disks import FORGET, DiskList, NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
+from wormfs.node.membership.parity import fitting_policy
+from wormfs.node.membership.service import MembershipService, refuse_removed
+from wormfs.node.membership.state import MembershipState
 from wormfs.node.own_files import restore_small_files
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
@@ -61,7 +64,8 @@ async def run_node(
     while True:
         try:
             with listing_workers({}), damage.remembered():
-                return await _run_once(listed.applied(config) if listed else config, hosting, listed)
+                await _run_once(listed.applied(config) if listed else config, hosting, listed)
+                continue  # in another role
         except BaseException as error:
             # Any part may open a file. The reserve of descriptors makes this rare, but cannot rule it out.
             if not descriptors.is_shortage(error):
@@ -74,8 +78,12 @@ async def run_node(
 
 
 async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList | None) -> None:
+    """Returns when the node must start again in another role."""
     choose_cache_bytes(config.metadata_cache_bytes)
     restore_small_files(config)
+    membership = MembershipService(MembershipState(config))
+    await refuse_removed(membership.state)
+    config = membership.state.config
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config, listed)
     trail = open_trail(config)
@@ -94,7 +102,7 @@ async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList |
             config.check_advertised()
             if config.is_master or config.metadata.engine == "etcd":
                 await disks.fast.open()
-            await _Node(config, disks, credentials, trail, hosting).run()
+            await _Node(config, disks, credentials, trail, hosting, membership).run()
     finally:
         disks.close()
         trail.close()
@@ -139,6 +147,7 @@ class _Node:
         credentials: Credentials | None,
         trail: Trail,
         hosting: NodeHosting,
+        membership: MembershipService,
     ) -> None:
         self.config = config
         self.credentials = credentials
@@ -148,11 +157,11 @@ class _Node:
         joins = bool(config.join) and config.metadata.engine == "embedded"
         seeds = list(config.join) if joins else config.stream_addresses()
         self.seeds = seeds
-        self.parts = NodeParts(config, disks, seeds, credentials, trail, hosting)
+        self.parts = NodeParts(config, disks, seeds, credentials, trail, hosting, membership=membership)
         self.registration: NodeRegistration | ReplicaRole | StandingRole | None = None
 
     async def run(self) -> None:
-        """Serve until cancelled; the parts outlive the cancellation until the drain is over."""
+        """Serve until cancelled, or until the role must change. The parts go on until the drain is over."""
         listening = _ListenStatus()
         services = trio.CancelScope(shield=True)
         async with trio.open_nursery() as nursery:
@@ -165,11 +174,14 @@ class _Node:
             nursery.start_soon(keep_s3_running, self.config, self.parts.s3)
             nursery.start_soon(follow_closing, self.config, lambda: self.parts.access, self.seeds)
             try:
-                await trio.sleep_forever()
+                await self.parts.membership.run()
             finally:
                 with trio.CancelScope(shield=True):
-                    tell_stopping()
-                    log.info("stopping: letting running work end")
+                    if self.parts.membership.state.is_restarting:
+                        log.info("this node's role changes: letting running work end")
+                    else:
+                        tell_stopping()
+                        log.info("stopping: letting running work end")
                     until_s = trio.current_time() + self.config.drain_s
                     await self.parts.gateway.finish(self.config.drain_s)  # its chunks go to this node, too
                     await self.parts.drain.finish(max(0.0, until_s - trio.current_time()))
@@ -177,6 +189,7 @@ class _Node:
                     if self.registration is not None:
                         await self.registration.say_goodbye()
                 services.cancel()
+                nursery.cancel_scope.cancel()
 
     async def _tell_ready(self, listening: "_ListenStatus") -> None:
         until = trio.current_time() + READY_S
@@ -227,6 +240,7 @@ class _Node:
             self.trail,
             self.parts.hosting,
             s3=self.parts.s3,
+            membership=self.parts.membership,
         )
 
     # A node beside the master
@@ -295,6 +309,8 @@ class _Node:
                 "node has it"
             ) from error
         if not machine.cluster.id:
+            if self.parts.membership.state.now.raises_parity:
+                policy = fitting_policy(policy, len(self.disks))
             cluster_id, closed = self.parts.new_cluster_id(), self.parts.credentials is not None
             given = self.config.cluster
             machine.cluster.form(cluster_id, given.name, policy, enforced=closed, trash_s=given.trash_s)

@@ -18,6 +18,7 @@ from wormfs.metadata.keeper import StateKeeper
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1.replication_pb2 import ScrubMetadataReply, ScrubMetadataRequest
+from wormfs.settings import known_servers, membership
 from wormfs.settings.node import NodeConfig
 from wormfs.store import layout
 from wormfs.store.disk import Disk
@@ -29,7 +30,15 @@ _SPINNING_ROUNDS = 24
 _COPY_LIST = "metadata/members.json"
 _ON_DISKS = (layout.IDENTITY_NAME, layout.HEALTH_NAME, _COPY_LIST)
 _CERTIFICATES = ("identity.pem", "trusted.pem", "authority.pem", "web-authority.pem", "web.pem", "s3.pem")
-_OF_SECURITY = (*_CERTIFICATES, "sealing.json", "access", "enrolled", "joined-with", "found-nearby")
+_OF_SECURITY: tuple[str, ...] = (
+    *_CERTIFICATES,
+    "sealing.json",
+    "access",
+    "enrolled",
+    "joined-with",
+    "found-nearby",
+)
+_OF_SECURITY += (membership.FILE_NAME, known_servers.FILE_NAME)
 log = logging.getLogger(__name__)
 
 

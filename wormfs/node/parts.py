@@ -25,6 +25,8 @@ from wormfs.node.chunks.service import ChunkService
 from wormfs.node.config_copy import ConfigCopy
 from wormfs.node.gateways import Gateways
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
+from wormfs.node.membership.service import MembershipService
+from wormfs.node.membership.state import MembershipState
 from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.own_files import OwnFiles
 from wormfs.node.people import People
@@ -60,6 +62,7 @@ class NodeParts:
         hosting: NodeHosting = NO_HOSTING,
         *,
         s3: S3Figures | None = None,
+        membership: MembershipService | None = None,
     ) -> None:
         """`seeds`: addresses where the gateway finds the cluster. `credentials`: None in an open cluster."""
         self.trail = trail
@@ -108,6 +111,8 @@ class NodeParts:
         self.gateway = Gateways(lambda: list(seeds), self.gateway_label)
         self.gateway.register(self.registry)
         register_trust(self.registry, lambda: self.access.table.trusted)
+        self.membership = membership or MembershipService(MembershipState(config))
+        self.membership.register(self.registry)
         self.log_members: LogMembers | None = None
         self.past: PastKeeper | None = None
         AuditService(config.name, config.audit_folder, lambda: self.past).register(self.registry)

@@ -32,7 +32,7 @@ from wormfs.etcd.member.replacement import may_be_replacing
 from wormfs.etcd.types import EtcdFullError, EtcdOptions, put
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.etcd_quota import QuotaGuard
-from wormfs.metadata.etcd_seed import refuse_other_history
+from wormfs.metadata.etcd_seed import refuse_other_history, seed
 from wormfs.metadata.etcd_trim import LogTrimmer
 from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.election import Mastership, campaign, current_leader
@@ -44,6 +44,8 @@ from wormfs.metadata.log.stand_in import standing_in
 from wormfs.metadata.replica import Replica, TrimmedError, read_floor
 from wormfs.node.handover import leaves_to_others
 from wormfs.node.master_role import MasterRole
+from wormfs.node.membership.own_member import OwnMember
+from wormfs.node.membership.state import MembershipState
 from wormfs.node.not_master import naming, say_goodbye, serve_as_not_master
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
@@ -58,6 +60,7 @@ from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.space import places_of, reserve_for_metadata
 from wormfs.node.trust.first_servers import enrolls_alone
 from wormfs.node.trust.first_start import was_formed
+from wormfs.node.trust.joining import was_admitted
 from wormfs.node.trust.lost_ca import refuse_lost_identity
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import cluster_pb2, replication_pb2
@@ -118,14 +121,19 @@ class ReplicaRole:
             refuse_lost_identity(parts.config, self._replica.keeper.identity.access.table)
         # A fast disk may have been lost with both the replica and the member's data.
         has_run = self._replica.sequence > 0 or bool(parts.fast_disks.pointers)
-        member = etcd_member(parts.config, has_run=has_run)
+        state = parts.membership.state
+        state.is_replica_empty = lambda: not self._replica.sequence
+        runner = None
+        if parts.config.metadata.managed:
+            runner = OwnMember(state, has_run=has_run or was_admitted(parts.config), start_wait_s=_wait_s())
+        member = runner.member if runner is not None else None
         try:
             async with (
                 trio.open_nursery() as self._nursery,
                 EtcdClient(etcd_options(parts.config)) as self._client,
             ):
-                if member is not None:
-                    await self._nursery.start(member.run)
+                if runner is not None:
+                    await self._nursery.start(runner.run)
                 await self._nursery.start(self._replica.run)
                 parts.own_files.add_replica(lambda: self._replica.keeper, member)
                 parts.keep_past(self._nursery, lambda: self._replica.keeper)
@@ -135,6 +143,7 @@ class ReplicaRole:
                 self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
                 self._alarm.register(parts.registry)
                 self._watch_etcd(member)
+                self._nursery.start_soon(self._follow_members, state)
                 serve_as_not_master(self._parts, NOBODY, seen=self._seen)
                 await parts.serve(self._nursery)
                 self._nursery.start_soon(parts.gateway.run)
@@ -155,11 +164,33 @@ class ReplicaRole:
         if self._parts.log_members is not None:
             self._parts.log_members.diagnoses = self._health.diagnoses
 
+    async def _follow_members(self, state: MembershipState) -> NoReturn:
+        """Ask the members that etcd has now. A change of this node's own member restarts the node."""
+        used = self._parts.config.metadata
+        while True:
+            changed, wanted = state.changed, state.etcd
+            if wanted is not None and wanted != used and wanted.managed == used.managed:
+                log.info("etcd's members are at %s now", ", ".join(wanted.endpoints))
+                self._client.use_endpoints(wanted.endpoints)
+                self._health.use(used := wanted)
+                if self._parts.log_members is not None:
+                    self._parts.log_members.metadata = wanted
+            await changed.wait()
+
+    async def _seed(self) -> None:
+        """After the move to etcd: start its log behind the metadata that this server had alone."""
+        state = self._parts.membership.state
+        if state.now.is_seeding:
+            await seed(self._client, self._keys, self._replica)
+            await state.change(lambda now: replace(now, is_seeding=False))
+            log.info("the metadata is in etcd, from entry %d on", self._replica.sequence)
+
     async def _take_turns(self, member: ManagedMember | None) -> NoReturn:
         silent = False
         while True:
             await self._replace_lost_disk()
             try:
+                await self._seed()
                 # Before the replica is registered in etcd, and other nodes ask for its checkpoint.
                 await refuse_other_history(self._client, self._keys, self._replica)
                 self._alarm.vouches = True
@@ -529,9 +560,12 @@ def etcd_member(config: NodeConfig, *, has_run: bool) -> ManagedMember | None:
     """The member that the node looks after, if it does. `has_run`: see ManagedMember."""
     if not config.metadata.managed:
         return None
-    credentials = own()
-    # Servers may join this one before there is a quorum of members: do not let them wait.
-    wait_s = _NEW_WAIT_S if credentials is not None and enrolls_alone(credentials) else START_WAIT_S
     return ManagedMember(
-        config.metadata, cluster_name=config.cluster.name, has_run=has_run, start_wait_s=wait_s
+        config.metadata, cluster_name=config.cluster.name, has_run=has_run, start_wait_s=_wait_s()
     )
+
+
+def _wait_s() -> float:
+    """Servers may join this one before there is a quorum of members: do not let them wait."""
+    credentials = own()
+    return _NEW_WAIT_S if credentials is not None and enrolls_alone(credentials) else START_WAIT_S

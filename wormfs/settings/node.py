@@ -66,6 +66,7 @@ _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 _ETCD_HOST = re.compile(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]")  # what a member's name in etcd may hold
 _AUTO, _NONE = Path("auto"), Path("none")
 _FAST_DISKS_MAX = 16
+_OF_MEMBER = ("member", "folder", "binary", "local_leader")
 _CODECS = {"auto": Codec.UNSPECIFIED, "zfec": Codec.ZFEC, "isal": Codec.ISAL_CAUCHY}
 
 
@@ -121,7 +122,7 @@ def policy_problem(policy: Policy) -> str:
 
 @dataclass(frozen=True, slots=True)
 class MetadataConfig:
-    """`metadata:`. All but `engine` and `fast_disks` is for the engine etcd."""
+    """`metadata:`. All but `engine`, `fast_disks` and `automatic` is for the engine etcd."""
 
     engine: str = setting(choice("embedded", "etcd"), default="embedded")
     endpoints: tuple[str, ...] = setting(list_of(address(ETCD_PORT)), default=())
@@ -137,6 +138,7 @@ class MetadataConfig:
     user: str = setting(optional(FULL_TEXT), default="")
     password_file: Path | None = setting(optional(PATH), default=None)  # noqa: RUF009
     fast_disks: tuple[Path, ...] = setting(FOLDERS, default=(_AUTO,))
+    automatic: bool = setting(BOOLEAN, default=False)
 
     def __post_init__(self) -> None:
         for name in ("folder", "binary", "ca_file", "cert_file", "key_file", "password_file"):
@@ -168,7 +170,8 @@ class MetadataConfig:
         return read_secret(self.password_file, "metadata.password_file") if self.password_file else ""
 
     def _embedded_problem(self) -> str:
-        names = [item.name for item in fields(self) if item.name not in ("engine", "fast_disks")]
+        allowed = ("engine", "fast_disks", "automatic", *(_OF_MEMBER if self.automatic else ()))
+        names = [item.name for item in fields(self) if item.name not in allowed]
         given = [name for name in names if getattr(self, name)]
         return f"{', '.join(given)}: only for `engine: etcd`, and the engine is embedded" if given else ""
 
@@ -190,9 +193,9 @@ class MetadataConfig:
         return self._member_problem()
 
     def _member_problem(self) -> str:
-        own = [name for name in ("member", "folder", "binary", "local_leader") if getattr(self, name)]
+        own = [name for name in _OF_MEMBER if getattr(self, name)]
         if not self.managed:
-            return f"{', '.join(own)}: only for `managed: true`" if own else ""
+            return f"{', '.join(own)}: only for `managed: true`" if own and not self.automatic else ""
         if not self.member:
             return "member is missing; managed needs the one of endpoints that this node runs"
         if self.member not in self.endpoints:
@@ -367,6 +370,8 @@ class NodeConfig:
         if self.advertise or self.is_master or self.metadata.engine != "embedded":
             self.check_advertised()  # else it may be a hosted node, which needs no `advertise`
         self._check_certificate_folder()
+        if self.metadata.automatic and (self.home is None or not self.security.enforce):
+            raise ConfigError("metadata.automatic needs `home`, and a closed cluster (security.enforce)")
 
     def _check_folders(self) -> None:
         places = [path.absolute() for path in self.disks]
@@ -418,6 +423,11 @@ class NodeConfig:
         return not self.join and not self.join_token and self.metadata.engine == "embedded"
 
     @property
+    def address(self) -> str:
+        """Where other machines reach this node."""
+        return self.advertise or self.listen
+
+    @property
     def security_folder(self) -> Path | None:
         """Where the node keeps its identity. None: it has no place for one."""
         return self.security.folder or (self.home / "security" if self.home else None)
@@ -461,10 +471,15 @@ def load_node_config(
     file: Path | None, *, environment: Mapping[str, str] | None = None, overrides: Iterable[Override] = ()
 ) -> NodeConfig:
     """Read a node's configuration. Raises ConfigError, a line for each problem."""
-    return load(
+    config = load(
         NodeConfig,
         file=file,
         environment=os.environ if environment is None else environment,
         prefix=ENVIRONMENT_PREFIX,
         overrides=overrides,
     )
+    if config.metadata.automatic and config.metadata.engine == "etcd":
+        raise ConfigError(
+            f"{file or 'metadata'}: with `automatic` the cluster chooses the engine: leave it out"
+        )
+    return config

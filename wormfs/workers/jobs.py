@@ -104,6 +104,7 @@ class Jobs:
         inode: int = 0,
         deep: bool = False,
         found: tuple[str, ...] = (),
+        node: int = 0,
     ) -> Job:
         """Begin a job, or return the one that does the same. core/model/jobs.py explains the arguments.
 
@@ -112,7 +113,7 @@ class Jobs:
         jobs = self._machine.jobs()
         for job in jobs:
             same = (job.kind, job.inode, job.deep) == (kind, inode, deep) and set(job.disks) >= set(disks)
-            if same and job.holds:
+            if same and job.holds and kind is not JobKind.REMOVE:
                 return job
         if kind is JobKind.DRAIN:
             self._check_drain(disks, target)
@@ -126,6 +127,7 @@ class Jobs:
             disks=tuple(disks),
             target=target,
             deep=deep,
+            cursor_index=node,
             began_ns=now_ns,
             found=found,
         )

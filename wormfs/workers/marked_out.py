@@ -74,8 +74,9 @@ class MarkedOutDisks:
             if disk not in gone
         ]
 
-    def give_up_now(self) -> list[int]:
-        """Give up all offline disks now; returns the numbers of those that were not marked out before."""
-        waited_for = [each.disk for each in self.pending()]
-        self._speculative = self._nodes.offline()
+    def give_up_now(self, only: Collection[int] = ()) -> list[int]:
+        """Give up all offline disks now, or `only` these; returns those that were not marked out before."""
+        meant = {disk: since_s for disk, since_s in self._nodes.offline().items() if not only or disk in only}
+        waited_for = [each.disk for each in self.pending() if each.disk in meant]
+        self._speculative |= meant
         return waited_for

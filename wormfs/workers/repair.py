@@ -231,9 +231,9 @@ class Repair:
         found = self._damage.stripes(self._machine, list(self.damaged))
         return [(each.stripe, self.damaged[each.stripe.stripe_id]) for each in found]
 
-    def start_now(self) -> list[int]:
-        """Rebuild the chunks of all offline disks now; returns the disks that were still waited for."""
-        disks = self._marked_out.give_up_now()
+    def start_now(self, only: Sequence[int] = ()) -> list[int]:
+        """Rebuild the chunks of all offline disks now, or `only` these; returns those still waited for."""
+        disks = self._marked_out.give_up_now(only)
         if disks:
             log.warning("marked out now, as asked: disk %s", ", ".join(map(str, disks)))
             self.wake()

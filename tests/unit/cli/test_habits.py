@@ -111,7 +111,6 @@ def test_messages_and_the_manual_use_no_alias() -> None:
     found = [
         f"{file.relative_to(ROOT)}: {match}"
         for file in files
-        if file.name != "operations.md"
         for match in old.findall(file.read_text(encoding="utf-8"))
     ]
     assert found == []

@@ -4,11 +4,16 @@ A token is text: `worm1.AUTHORITY.NUMBER.SECRET`. AUTHORITY is the SHA-256 of th
 cluster's CA, so a machine sends the secret to nodes of this cluster only. The metadata keeps a hash of
 the secret.
 
-One machine can use a token. It may repeat the request with the same key, because a reply can be lost.
+One machine can use a token. It may repeat the request with the same key, because a reply can be lost. A
+reusable token gets a used one beside it for each server.
+
+The SECRET of a server's token ends with `x` and the addresses of some servers, in base 32.
 """
 
+import base64
 import hashlib
 import hmac
+import re
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
@@ -18,6 +23,8 @@ from wormfs.core.errors import InvalidError, RefusedError
 _FORMAT = "worm1"
 _PARTS = 4
 _CA_DIGITS = 64
+REUSABLE = "*"
+"""The name in a token that any number of servers may use."""
 SHOWN_NS = 30 * 86400 * 10**9
 """A token is shown for this long after it expired."""
 _MAKE_ANOTHER = "make another one with `wormfs token create`"
@@ -36,6 +43,18 @@ class JoinToken(NamedTuple):
     def text(self) -> str:
         """As people copy it. Whoever reads it can join."""
         return ".".join((_FORMAT, *self))
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Of servers of the cluster; none in the tokens of clients and of older releases."""
+        coded = self.secret.partition("x")[2].upper()
+        try:
+            found = base64.b32decode(coded + "=" * (-len(coded) % 8)).decode("ascii").split()
+        except ValueError:
+            found = [""]
+        if not all(re.fullmatch(r"[\w.:\[\]-]+:[0-9]{1,5}", each) for each in found):
+            raise InvalidError(f"this is no whole join token: copy all of it, from `{_FORMAT}.` on")
+        return tuple(found)
 
     def __repr__(self) -> str:
         return f"JoinToken({self.number})"
@@ -57,6 +76,12 @@ def parse_token(text: str) -> JoinToken:
     if not is_whole or len(parts[1]) != _CA_DIGITS or not text.isascii():
         raise InvalidError(f"this is no whole join token: copy all of it, from `{_FORMAT}.` on")
     return JoinToken(*parts[1:])
+
+
+def with_addresses(secret: str, addresses: Iterable[str]) -> str:
+    """A secret of hexadecimal digits that also names these addresses. Its hash protects them."""
+    coded = base64.b32encode(" ".join(addresses).encode()).decode().rstrip("=").lower()
+    return f"{secret}x{coded}" if coded else secret
 
 
 def hash_secret(secret: str) -> str:
@@ -151,6 +176,9 @@ def decide_join(view: JoiningView, joining: JoinView, now_ns: int) -> Token:
             f"join token {token.number} is for a {token.kind}, not for a {joining.kind}: "
             f"make one with `wormfs token create --role {joining.kind}`"
         )
+    if token.name == REUSABLE:
+        number = f"{token.number}-{joining.key_hash[:8]}"
+        token = view.token(number) or token._replace(number=number, secret_hash="", name="")
     if token.used_by:
         return token
     if token.name.rpartition("/")[2] or token.kind is Kind.NODE:  # a server set up anew is the same node

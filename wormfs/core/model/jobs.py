@@ -19,6 +19,7 @@ class JobKind(IntEnum):
     DEDUP = 131  # let the files of a directory share stripes that are equal
     PARITY = 140  # a deep scrub that also checks whether the chunks of each stripe fit together
     COMPARE = 150  # after a restore: compare the metadata with the disks; only the master starts and ends it
+    REMOVE = 500  # take a node out of the cluster: node/membership/removal.py
 
 
 SCRUBS: tuple[int, ...] = (JobKind.SCRUB, JobKind.PARITY)
@@ -46,7 +47,7 @@ class Job(NamedTuple):
     done_bytes: int = 0
     left_bytes: int = 0
     cursor: int = 0  # a scrub's place: the inode of the last stripe that it checked; COMPARE: which restore
-    cursor_index: int = 0  # and the stripe's place in the file
+    cursor_index: int = 0  # and the stripe's place in the file; REMOVE: the node that leaves, or 0 for none
     began_ns: int = 0  # since 1970 UTC
     ended_ns: int = 0  # 0: it runs
     problem: str = ""  # why it cannot go on now; one line
@@ -66,6 +67,11 @@ class Job(NamedTuple):
 def drained_disks(jobs: list[Job]) -> frozenset[int]:
     """Disks that take no new chunks: those of all drains that were not cancelled."""
     return frozenset(disk for job in jobs if job.kind == JobKind.DRAIN and job.holds for disk in job.disks)
+
+
+def leaving_nodes(jobs: list[Job]) -> frozenset[int]:
+    """Nodes that are being removed."""
+    return frozenset(job.cursor_index for job in jobs if job.kind == JobKind.REMOVE and job.runs) - {0}
 
 
 def outdated(jobs: list[Job], new: Job) -> list[int]:

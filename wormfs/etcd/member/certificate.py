@@ -71,18 +71,22 @@ def trusts_as_node(folder: Path) -> bool:
     return trusted.read_bytes() == credentials.trusted_file.read_bytes()
 
 
-def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, first: bool) -> bool:
+def certify(
+    metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, first: bool, former: str = ""
+) -> bool:
     """Issue the member's certificate, unless it has one for long enough. Returns True for a new one.
 
     `first`: also when it had none; a member that began without TLS needs more than a certificate. A node
     without the CA's key gives the member its own certificate. Raises ConfigError when that does not
-    name the member's addresses.
+    name the member's addresses. `former`: an endpoint at which others may still dial it.
     """
     credentials, file = own(), folder / _CERTIFICATE
     if metadata.ca_file is not None or credentials is None or not (first or file.exists()):
         return False
-    addresses = _addresses(metadata)
-    if file.exists() and _is_good(file, credentials, addresses, now):
+    hosts = [host_of(each) for each in (metadata.member, former) if each]
+    names = [each for each in hosts if not _is_address(each)]
+    addresses = [*_addresses(metadata), *(ip_address(each) for each in hosts[1:] if each not in names)]
+    if file.exists() and _is_good(file, credentials, addresses, now) and not _lacks(file, credentials, names):
         return False
     ca = credentials.ca()
     if ca is not None and file.exists() and not ca.is_valid_at(now):
@@ -95,8 +99,7 @@ def certify(metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, f
             )
         write_file(file, credentials.identity_file.read_bytes(), mode=0o600)
     else:
-        key, host = new_key(), host_of(metadata.member)
-        names = [] if _is_address(host) else [host]
+        key = new_key()
         certificate = ca.issue(
             signing_request(key), credentials.identity, now, addresses=addresses, names=names
         )
@@ -121,6 +124,13 @@ def _is_good(
         )
     except (OSError, ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.ExtensionNotFound):
         return False  # the file is damaged
+
+
+def _lacks(file: Path, credentials: Credentials, names: list[str]) -> bool:
+    """Whether this node can issue a certificate with host names that the present one does not have."""
+    extensions = x509.load_pem_x509_certificate(file.read_bytes()).extensions
+    named = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return credentials.ca() is not None and not set(names) <= set(named.get_values_for_type(x509.DNSName))
 
 
 def _is_of_newest(found: x509.Certificate, credentials: Credentials) -> bool:

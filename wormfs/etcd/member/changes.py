@@ -55,6 +55,12 @@ class MemberState:
         return _address((*self.member.client_urls, *self.member.peer_urls)[0])
 
     @property
+    def endpoint(self) -> str:
+        """A managed member's address for clients, as it follows from where the others dial it."""
+        host, _, port = _address(self.member.peer_urls[0]).rpartition(":")
+        return f"{host}:{int(port) - 1}"
+
+    @property
     def leads(self) -> bool:
         """True if the member says that it is the leader."""
         return not self.problem and self.status.leader == self.member.id
@@ -197,20 +203,25 @@ async def add_member(metadata: MetadataConfig) -> bool:
     """
     if not metadata.managed:
         raise ConfigError("the configuration has no managed etcd member to be added (metadata.managed)")
-    others = [each for each in metadata.endpoints if each != metadata.member]
+    return await add_learner(metadata, metadata.member)
+
+
+async def add_learner(metadata: MetadataConfig, endpoint: str) -> bool:
+    """As add_member, for the member of any server."""
+    others = [each for each in metadata.endpoints if each != endpoint]
     if not others:
         raise ConfigError("metadata.endpoints names no other member: there is no cluster to be added to")
     asked = replace_endpoints(metadata, others)
     states = await _states_once(asked, lambda states: not any(state.problem for state in states))
     plain = any(is_plain(state) for state in states)
-    url = etcd_command.url(peer_address(metadata.member), None if plain else files_of(metadata))
+    url = etcd_command.url(peer_address(endpoint), None if plain else files_of(metadata))
     for state in states:
         if url in state.member.peer_urls:
             if not state.member.name:
                 return False
             raise ExistsError(
-                f"{metadata.member} is a member of the etcd cluster already; if it lost its data, first run "
-                f"`wormfs members remove {metadata.member}`"
+                f"{endpoint} is a member of the etcd cluster already; if it lost its data, first run "
+                f"`wormfs members remove {endpoint}`"
             )
     for state in states:
         if state.problem:
@@ -245,6 +256,26 @@ async def correct_address(metadata: MetadataConfig, tls: TlsFiles | None) -> Non
             else:
                 return
             await trio.sleep(_LOOK_PAUSE_S)
+
+
+async def take_new_address(metadata: MetadataConfig, former_endpoint: str) -> bool:
+    """Have the others dial this node's member at its present address. Raises UnavailableError.
+
+    True once all members that answer have theirs: the URL for clients is new at once, and shows the others.
+    """
+    async with EtcdClient(options_of(metadata, endpoints=[metadata.member])) as client:
+        members = await client.members()
+        for member in members:
+            scheme, _, address = member.peer_urls[0].partition("//")
+            if former_endpoint and address == peer_address(former_endpoint) != peer_address(metadata.member):
+                own = (await client.status_at(metadata.member)).member_id
+                if member.id == own:  # else another member has taken the former address
+                    url = f"{scheme}//{peer_address(metadata.member)}"
+                    await client.update_member(member.id, (url,), timeout_s=CHANGE_S)
+                    log.info("the other etcd members reach this one at %s now", url)
+                    return False
+    started = [each for each in members if each.client_urls]
+    return all(peer_address(_address(each.client_urls[0])) == _address(each.peer_urls[0]) for each in started)
 
 
 async def promote(metadata: MetadataConfig) -> None:

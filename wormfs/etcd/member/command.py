@@ -95,11 +95,11 @@ def check_files(metadata: MetadataConfig) -> None:
 
 
 def environment(ours: Mapping[str, str]) -> dict[str, str]:
-    """Our variables without those that would change etcd's settings, or send its peers through a proxy."""
+    """Our variables without those that change etcd's settings, name a proxy, or let it report to systemd."""
     return {
         name: value
         for name, value in ours.items()
-        if not name.startswith("ETCD_") and not name.lower().endswith("_proxy")
+        if not name.startswith("ETCD_") and not name.lower().endswith("_proxy") and name != "NOTIFY_SOCKET"
     }
 
 

@@ -70,8 +70,11 @@ class ManagedMember:
         has_run: bool = False,
         alone: bool = False,
         start_wait_s: float = START_WAIT_S,
+        former_endpoint: str = "",
     ) -> None:
         """`alone`: the member keeps its data, and removes all other members for good.
+
+        `former_endpoint`: where it was before its address changed; its certificate names that host, too.
 
         Raises ConfigError when `metadata` does not configure a managed member.
         """
@@ -81,6 +84,12 @@ class ManagedMember:
         self._cluster_name = cluster_name
         self._has_run = has_run
         self._alone = alone
+        self._former_endpoint = former_endpoint
+        self.proxy = ""
+        """From its next start on, the member dials the others through this HTTP proxy."""
+        self.was_removed = False
+        self.failure = ""
+        """Why it died, until its first start has succeeded."""
         self._start_wait_s = start_wait_s
         self._folder = metadata.folder.absolute()
         self._data = self._folder / "data"
@@ -112,7 +121,7 @@ class ManagedMember:
         Also raises ConfigError for a member that was removed from the cluster. If this is noticed later, the
         log gets a line, and the node goes on without a member.
         """
-        self._ended = trio.Event()
+        self._ended, self._scope = trio.Event(), trio.CancelScope()
         try:
             self._binary = etcd_command.find_binary(self._metadata.binary)
             await etcd_command.check_version(self._binary)
@@ -166,6 +175,11 @@ class ManagedMember:
                     log.info("the etcd member stopped")
                     return
                 log.warning("the etcd member (process %d) did not end by %s", process.pid, number.name)
+
+    def use(self, metadata: MetadataConfig) -> None:
+        """Take settings that name other members beside this one."""
+        self._metadata = metadata
+        self._replacement.use(metadata)
 
     def suspend(self, for_s: float) -> None:
         """Kill the member, and start it again after this time. On SIGTERM it would try to hand over first."""
@@ -310,8 +324,9 @@ class ManagedMember:
             cluster=beginning.cluster,
         ) + ([etcd_command.ALONE] if self._alone and self._has_data() else [])
         try:
+            proxy = {"HTTPS_PROXY": self.proxy} if self.proxy else {}
             self._process = etcd_process.start(
-                command, self._log_file, etcd_command.member_environment(os.environ)
+                command, self._log_file, etcd_command.member_environment(os.environ) | proxy
             )
             etcd_process.record(self._pid_file, self._process)
         except OSError as error:
@@ -363,6 +378,7 @@ class ManagedMember:
     async def _wait_healthy(self) -> None:
         while True:  # etcd does not report this by itself
             if await etcd_queries.is_healthy(self._metadata.member, self._tls, timeout_s=_ANSWER_S):
+                self.failure = ""
                 return
             await trio.sleep(_HEALTH_POLL_S)
 
@@ -383,7 +399,9 @@ class ManagedMember:
 
     def _certify(self, *, first: bool = False) -> None:
         now = datetime.datetime.now(datetime.UTC)
-        if etcd_certificate.certify(self._metadata, self._folder, now, first=first):
+        if etcd_certificate.certify(
+            self._metadata, self._folder, now, first=first, former=self._former_endpoint
+        ):
             log.info("the etcd member has a new certificate, in %s", self._folder)
 
     async def _supervise(self, nursery: trio.Nursery) -> None:
@@ -410,6 +428,7 @@ class ManagedMember:
                     continue
                 words = await trio.to_thread.run_sync(etcd_output.last_words, self._log_file, self._log_start)
                 log.error("the etcd member died (%s): %s; starting it again in %g s", how, words, delay_s)
+                self.failure = f"etcd ended with: {words.partition('; ')[0]}"
                 await self._judge_death()
             if self._replacement.is_pending:
                 await self._make_room()
@@ -447,6 +466,10 @@ class ManagedMember:
 
     def _taken_out(self) -> None:
         self._pid_file.unlink(missing_ok=True)
+        self.was_removed = True
+        if self._metadata.automatic:
+            log.info("the etcd member was removed from the cluster")
+            return
         message = (
             f"metadata.member {self._metadata.member} was taken out of the etcd cluster and may not come "
             f"back under its old identity: remove {self._data}, run `wormfs members add --node-config FILE` "

@@ -40,13 +40,17 @@ class Replacement:
     """The steps for the member whose data is in the folder `data`. Methods raise WormError."""
 
     def __init__(self, metadata: MetadataConfig, cluster_name: str, data: Path) -> None:
-        self._metadata = metadata
-        self._others = [each for each in metadata.endpoints if each != metadata.member]
+        self.use(metadata)
         self._cluster_name = cluster_name
         self._data = data
         self._old_data = data.with_name("data.damaged")
         self._mark = data.with_name("replacing")
         self._unwritten_reason = ""  # while the disk refuses the mark
+
+    def use(self, metadata: MetadataConfig) -> None:
+        """Take these settings from now on."""
+        self._metadata = metadata
+        self._others = [each for each in metadata.endpoints if each != metadata.member]
 
     @property
     def is_pending(self) -> bool:

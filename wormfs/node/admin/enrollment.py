@@ -7,12 +7,13 @@ from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.auth.tokens import Certificate, Token, outdated_tokens
-from wormfs.core.errors import NotSupportedError
+from wormfs.core.errors import InvalidError, NotSupportedError, WrongClusterError
 from wormfs.core.events import CertificateIssued, Event, NewFormatUsed, TokenRemoved, TokenSet
 from wormfs.core.features import Feature
 from wormfs.core.shares.membership import share_named
 from wormfs.core.shares.share_access import decide_grant
 from wormfs.core.state import Decision
+from wormfs.master.joining_rules import check_new_server
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.operations import Cluster, operation
@@ -22,6 +23,10 @@ from wormfs.rpc.enrollment_messages import certificate_record, token_record
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.settings.hosting import HOSTING_IS_OFF
+from wormfs.settings.known_servers import valid_servers
+
+_SERVERS_IN_TOKEN = 2
+"""Each makes the token 25 characters longer."""
 
 
 class MetadataRecords:
@@ -90,7 +95,13 @@ async def create_token(cluster: Cluster, _: Principal, request: pb.CreateTokenRe
         if not cluster.nodes.is_hosting:
             raise NotSupportedError(HOSTING_IS_OFF)
         cluster.master.formats.require(Feature.HOSTING)
-    return await enroller_of(cluster).create_token(request)
+    if request.reusable:
+        cluster.master.formats.require(Feature.MEMBERSHIP)
+    online = sorted(
+        (node for node in cluster.nodes.trusted() if node.online), key=lambda node: not node.master
+    )
+    servers = valid_servers(node.addresses[-1] for node in online)[:_SERVERS_IN_TOKEN]
+    return await enroller_of(cluster).create_token(request, servers)
 
 
 @operation(m.ENROLLMENT_LIST_TOKENS, Permission.VIEW)
@@ -108,7 +119,21 @@ async def revoke_token(cluster: Cluster, _: Principal, request: pb.RevokeTokenRe
 @operation(m.ENROLLMENT_JOIN, Permission.ENROLL)
 async def join(cluster: Cluster, _: Principal, request: pb.JoinRequest) -> pb.IdentityReply:
     """Give a machine with a join token its identity."""
-    return await enroller_of(cluster).join(request)
+
+    def check(name: str) -> None:
+        if not request.HasField("server"):
+            return
+        if request.server.cluster_id not in ("", own := cluster.machine.cluster.id):
+            raise WrongClusterError(
+                f"the disks belong to cluster {request.server.cluster_id}, and the token to {own}"
+            )
+        if name != request.name:
+            raise InvalidError(f"this token is for {name}: add `--name {name}`")
+        check_new_server(name, request.server, cluster.nodes.map())
+
+    reply = await enroller_of(cluster).join(request, check)
+    reply.has_etcd = cluster.engine == "etcd" and request.kind == pb.MACHINE_KIND_NODE
+    return reply
 
 
 @operation(m.ENROLLMENT_RENEW, Permission.ENROLL)

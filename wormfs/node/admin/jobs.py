@@ -22,6 +22,8 @@ async def start_job(cluster: Cluster, principal: Principal, request: pb.StartJob
     await cluster.master.admit_to_names()
     disks = _disks_of(cluster, request.disks, request.node)
     kind = _kind(request.kind)
+    if kind is JobKind.REMOVE:
+        raise InvalidError("`wormfs node remove` starts the removal of a node")
     if kind is JobKind.DRAIN and not disks:
         raise InvalidError("name the disks or the node to drain")
     check_path(cluster.machine, principal, request.path)

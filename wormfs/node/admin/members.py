@@ -1,11 +1,9 @@
 """Changes of etcd's members, asked of the master. `wormfs members` calls the same functions on a server."""
 
-from dataclasses import replace
-
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError
 from wormfs.core.values.addresses import ETCD_PORT
-from wormfs.etcd.member.changes import add_member, remove_member
+from wormfs.etcd.member.changes import add_learner, remove_member
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -17,8 +15,7 @@ from wormfs.settings.node import MetadataConfig
 @operation(m.CLUSTER_ADD_LOG_MEMBER, Permission.ADMINISTER)
 async def add_log_member(cluster: Cluster, _: Principal, request: pb.LogMemberRequest) -> Empty:
     """Make room for the member of a new server. Raises InvalidError, and as add_member."""
-    own, member = _metadata(cluster), _address(request)
-    await add_member(replace(own, member=member, endpoints=tuple(dict.fromkeys((*own.endpoints, member)))))
+    await add_learner(_metadata(cluster), _address(request))
     return Empty()
 
 

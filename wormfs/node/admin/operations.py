@@ -41,6 +41,7 @@ from wormfs.node.admin.forwarding import register_forwarding
 from wormfs.node.admin.hosting_port import MasterHosting
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.audit.past_keeper import PastKeeper
+from wormfs.node.membership.keeper import MemberKeeper
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.webhooks import Webhooks
 from wormfs.rpc.access_copy import AccessCopy
@@ -89,6 +90,7 @@ class Cluster:
     replication: ReplicationStatus | None = None
     """None with the embedded engine, as log_members."""
     log_members: LogMembers | None = None
+    members: MemberKeeper | None = None
     hosting: MasterHosting = field(default_factory=MasterHosting)
     retention: BackupRetention | None = None
     catalog: Catalog | None = None

@@ -10,6 +10,7 @@ from enum import IntEnum
 from typing import Literal
 
 from wormfs.core.alert_names import AlertName
+from wormfs.core.features import Feature
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.topology import Topology
 from wormfs.core.wording import counted, human_bytes, human_time
@@ -209,6 +210,9 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
                 remedy = f"check the MTU of {host_of(node)} and of its network"
             if member:
                 text += f" and an etcd member{_last_reserve(reply)}"
+            if Feature.MEMBERSHIP in reply.map.features and reply.map.closed and not node.owner:
+                remedy += f"; if it is lost, `wormfs join TOKEN --replace {node.name}` on its successor"
+            elif member:
                 remedy += f"; if it is lost, `wormfs members remove {member}`"
             yield Problem(Grade.DEGRADED, text + _rebuilding(reply, disks), remedy, "NodeOffline", node.name)
     for disk in reply.map.disks:

@@ -33,6 +33,7 @@ from wormfs.node.admin.relayed_clients import relayed_clients
 from wormfs.node.admin.retention_reports import retention_figures
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
+from wormfs.node.admin.servers import layout_problems
 from wormfs.node.admin.topology import members_part, replicas_part, topology_notes
 from wormfs.node.admin.upgrade import waiting_features
 from wormfs.node.admin.weak_points import weak_points
@@ -132,6 +133,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     problems += webhook_problems(reply.webhooks, cluster.machine.now_ns())
     problems += running_out(cluster, reply)
     problems += relayed_clients(cluster, reply.master)
+    problems += layout_problems(cluster, reply.master)
     problems += add_old_clients(cluster, reply)
     problems = with_maintenance(cluster, reply, problems)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)

@@ -10,14 +10,14 @@ import shutil
 import signal
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import trio
 
 from wormfs.core.errors import ConfigError, DataLossError, InvalidError, UnavailableError
 from wormfs.etcd.client import EtcdClient
-from wormfs.etcd.member.changes import options_of, quorum
+from wormfs.etcd.member.changes import CHANGE_S, options_of, quorum
 from wormfs.etcd.member.command import data_argument
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.member.process import find_running
@@ -30,7 +30,8 @@ from wormfs.node.offline.data_loss import NO_LOSS, DataLoss, find_data_loss
 from wormfs.node.offline.migration import disks_of, open_stopped
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.rpc.v1.replication_pb2 import LogHead
-from wormfs.settings.node import NodeConfig
+from wormfs.settings.membership import Member, load_membership, save_membership
+from wormfs.settings.node import MetadataConfig, NodeConfig, peer_address
 
 KEPT_NAME = "data-before-recovery"
 LAST_NAME = "data-before-last-recovery"
@@ -108,6 +109,7 @@ async def recover(config: NodeConfig) -> Recovered:
         ):
             try:
                 await nursery.start(member.run)
+                await _take_address(metadata, client)
                 recovered = await begin_anew(config, paths, client)
             except Exception as error:  # raised below: the nursery would wrap it in a group
                 failure = error
@@ -116,8 +118,19 @@ async def recover(config: NodeConfig) -> Recovered:
                 nursery.cancel_scope.cancel()
     if failure is not None:
         raise failure
+    if (before := load_membership(config)).members:
+        own = Member(config.name, metadata.member, has_started=True, is_automatic=metadata.automatic)
+        save_membership(config, replace(before, members=(own,), is_moving=False))
     await trio.to_thread.run_sync(end_keeping, metadata.folder)
     return recovered
+
+
+async def _take_address(metadata: MetadataConfig, client: EtcdClient) -> None:
+    """The server may have a new address, at which new members must find this one."""
+    for member in await client.members():
+        url = f"{member.peer_urls[0].partition('//')[0]}//{peer_address(metadata.member)}"
+        if member.name == metadata.member and member.peer_urls != (url,):
+            await client.update_member(member.id, (url,), timeout_s=CHANGE_S)
 
 
 def keep_data(folder: Path) -> None:

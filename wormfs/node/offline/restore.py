@@ -1,10 +1,12 @@
 """Restores a backup's metadata to a stopped node, for either engine."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import trio
 
-from wormfs.core.errors import ConfigError, WormError, WrongClusterError
+from wormfs.client.joining import has_ca
+from wormfs.core.errors import ConfigError, ExistsError, WormError, WrongClusterError
 from wormfs.discovery.search import FOUND_FILE
 from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.etcd_seed import refuse_log
@@ -14,6 +16,7 @@ from wormfs.metadata.state.restored import Backup, check_backup, install, refuse
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.fast_disks import folders
 from wormfs.node.offline.migration import disks_of, seed_from, with_etcd
+from wormfs.settings.membership import Membership, MetadataAt, has_member_data, member_folder, save_membership
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
 
@@ -26,6 +29,8 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
     cluster, or added after the backup), DiskError (the node runs, a disk fails), ConfigError (a node that
     keeps no metadata), UnavailableError (etcd does not answer).
     """
+    if config.metadata.automatic:
+        config = await _alone(config)
     if config.metadata.engine == "embedded" and not config.is_master:
         raise ConfigError(
             "this node has `join` addresses or a token: another one keeps the metadata; restore there, or "
@@ -46,6 +51,10 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
                     "the configuration"
                 )
         refuse_metadata([*folders.with_copies(config), *(disk.path for disk in disks)])
+        if config.metadata.automatic:
+            assert config.security_folder is not None
+            config.security_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            save_membership(config, Membership(MetadataAt.HERE))
         if config.metadata.engine == "etcd":
             await with_etcd(config, lambda client: _restore_with_etcd(config, file, disks, client))
         else:
@@ -54,6 +63,19 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
         (config.security_folder / FOUND_FILE).unlink(missing_ok=True)
     NodeDisks(config).forget_missing()  # the disks with the old metadata are not needed any more
     return backup
+
+
+async def _alone(config: NodeConfig) -> NodeConfig:
+    """An automatic server keeps restored metadata alone. It moves to etcd again when the others are back."""
+    if has_member_data(config):
+        raise ExistsError(
+            f"{member_folder(config)} holds etcd's data: see `wormfs members recover`, or move it away"
+        )
+    others = [each for each in config.join if await has_ca(each)]
+    if others:
+        raise ExistsError(f"the node at {others[0]} runs: stop all nodes before a restore")
+    metadata = replace(config.metadata, engine="embedded", endpoints=(), managed=False)
+    return replace(config, metadata=metadata, join=(), join_token="")
 
 
 async def _install(file: Path, disks: list[Disk], copies: int) -> None:

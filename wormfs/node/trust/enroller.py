@@ -7,11 +7,12 @@ that has no master yet (first_servers.py).
 import datetime
 import logging
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from wormfs.core.auth.identities import Identity, Kind, check_name
 from wormfs.core.auth.tokens import (
+    REUSABLE,
     Certificate,
     JoiningView,
     JoinToken,
@@ -19,6 +20,7 @@ from wormfs.core.auth.tokens import (
     Token,
     decide_join,
     hash_secret,
+    with_addresses,
 )
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnavailableError
 from wormfs.rpc.enrollment_messages import kind_of, token_message
@@ -77,8 +79,13 @@ class Enroller:
     def __init__(self, records: EnrollmentRecords) -> None:
         self._records = records
 
-    async def create_token(self, request: pb.CreateTokenRequest) -> pb.CreateTokenReply:
-        """Make a join token. Raises InvalidError, NotFoundError, UnavailableError."""
+    async def create_token(
+        self, request: pb.CreateTokenRequest, servers: Sequence[str] = ()
+    ) -> pb.CreateTokenReply:
+        """Make a join token; one for a node names these `servers`.
+
+        Raises InvalidError, NotFoundError, UnavailableError.
+        """
         _, ca = self._issuer()
         kind, now_ns = kind_of(request.kind), wall_time_ns()
         if not 0 < request.valid_s <= _VALID_MAX_S:
@@ -91,14 +98,18 @@ class Enroller:
             raise InvalidError("a node serves all shares: only a client can be held to one")
         if request.read_only and not request.share:
             raise InvalidError("name the share that the client may read")
+        if request.reusable and (kind is not Kind.NODE or request.name):
+            raise InvalidError("only a token for servers can be reusable, and it cannot name them")
         number, secret = secrets.token_hex(_NUMBER_BYTES), secrets.token_hex(_SECRET_BYTES)
+        secret = with_addresses(secret, servers if kind is Kind.NODE else ())
+        name = REUSABLE if request.reusable else request.name
         token = Token(
             number,
             hash_secret(secret),
             kind,
             now_ns,
             now_ns + request.valid_s * _S_NS,
-            f"{request.owner}/{request.name}" if request.owner else request.name,
+            f"{request.owner}/{name}" if request.owner else name,
             share=self._records.share_number(request.share) if request.share else 0,
             read_only=request.read_only,
         )
@@ -126,19 +137,24 @@ class Enroller:
         await self._records.keep([token])
         return _shown(token)
 
-    async def join(self, request: pb.JoinRequest) -> pb.IdentityReply:
-        """Certify a machine that shows a join token. Raises RefusedError, InvalidError."""
+    async def join(
+        self, request: pb.JoinRequest, check: Callable[[str], None] = lambda _: None
+    ) -> pb.IdentityReply:
+        """Certify a machine that shows a join token. Raises RefusedError, InvalidError.
+
+        `check` gets the name of a machine with a good token, and may refuse it before the token is used up.
+        """
         if not request.number:
             raise RefusedError(f"this cluster exists already: {_WITH_TOKEN}")
         credentials, ca = self._issuer()
         key_hash = public_key_hash(request.signing_request)
         joining = JoinView(request.number, request.secret, kind_of(request.kind), request.name, key_hash)
-        before = self._records.token(request.number)
         token = decide_join(self._records, joining, wall_time_ns())
-        if before == token:  # it was used before, by the same machine
+        if self._records.token(token.number) == token:  # it was used before, by the same machine
             known = self._records.certificate(token.used_by)
             self._refuse_revoked(token.used_by, known.made_ns // _S_NS if known is not None else 0)
         name = token.used_by.partition("/")[2]
+        check(name)
         identity = Identity(credentials.identity.cluster_id, token.kind, name, restricted=token.share != 0)
         reply = await self._certify(credentials, ca, identity, request.signing_request, token)
         log.info("%s has joined with token %s", identity.short, token.number)

@@ -9,18 +9,17 @@ import logging
 import uuid
 from pathlib import Path
 
+from wormfs.client.joining import ADMITTED
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import ConfigError, InvalidError, WrongClusterError
 from wormfs.node.trust.file_records import note_certificate
-from wormfs.node.trust.joining import has_joined
+from wormfs.node.trust.joining import FORMED, has_joined
 from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import Credentials, has_identity
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
 from wormfs.system.durable import write_file
 
-_FORMED = "formed"
-"""This file is in the security folder once the cluster has metadata: never form it under its id again."""
 log = logging.getLogger(__name__)
 
 
@@ -67,13 +66,14 @@ def own_credentials(config: NodeConfig, cluster_id: str, now: datetime.datetime)
 
 def was_formed(folder: Path) -> bool:
     """Whether the cluster of this identity had metadata when this node last belonged to it."""
-    return (folder / _FORMED).exists()
+    return (folder / FORMED).exists()
 
 
 def note_formed(folder: Path) -> None:
     """Record that the cluster of this identity has metadata."""
     if not was_formed(folder):
-        write_file(folder / _FORMED, b"")
+        write_file(folder / FORMED, b"")
+    (folder / ADMITTED).unlink(missing_ok=True)
 
 
 def _set_aside(folder: Path, cluster_id: str) -> None:

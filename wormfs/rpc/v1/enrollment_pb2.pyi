@@ -68,18 +68,34 @@ class TrustedReply(_message.Message):
     def __init__(self, certificates: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
-    __slots__ = ("number", "secret", "kind", "name", "signing_request")
+    __slots__ = ("number", "secret", "kind", "name", "signing_request", "server")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     SIGNING_REQUEST_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
     number: str
     secret: str
     kind: MachineKind
     name: str
     signing_request: bytes
-    def __init__(self, number: _Optional[str] = ..., secret: _Optional[str] = ..., kind: _Optional[_Union[MachineKind, str]] = ..., name: _Optional[str] = ..., signing_request: _Optional[bytes] = ...) -> None: ...
+    server: NewServer
+    def __init__(self, number: _Optional[str] = ..., secret: _Optional[str] = ..., kind: _Optional[_Union[MachineKind, str]] = ..., name: _Optional[str] = ..., signing_request: _Optional[bytes] = ..., server: _Optional[_Union[NewServer, _Mapping]] = ...) -> None: ...
+
+class NewServer(_message.Message):
+    __slots__ = ("address", "replaces", "disk_uuids", "cluster_id", "has_identity")
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_FIELD_NUMBER: _ClassVar[int]
+    DISK_UUIDS_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    HAS_IDENTITY_FIELD_NUMBER: _ClassVar[int]
+    address: str
+    replaces: str
+    disk_uuids: _containers.RepeatedScalarFieldContainer[str]
+    cluster_id: str
+    has_identity: bool
+    def __init__(self, address: _Optional[str] = ..., replaces: _Optional[str] = ..., disk_uuids: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., has_identity: _Optional[bool] = ...) -> None: ...
 
 class RenewRequest(_message.Message):
     __slots__ = ("certificate", "signing_request", "signature")
@@ -92,14 +108,16 @@ class RenewRequest(_message.Message):
     def __init__(self, certificate: _Optional[bytes] = ..., signing_request: _Optional[bytes] = ..., signature: _Optional[bytes] = ...) -> None: ...
 
 class IdentityReply(_message.Message):
-    __slots__ = ("certificate", "trusted", "authority_unknown")
+    __slots__ = ("certificate", "trusted", "authority_unknown", "has_etcd")
     CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     TRUSTED_FIELD_NUMBER: _ClassVar[int]
     AUTHORITY_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
+    HAS_ETCD_FIELD_NUMBER: _ClassVar[int]
     certificate: bytes
     trusted: bytes
     authority_unknown: bool
-    def __init__(self, certificate: _Optional[bytes] = ..., trusted: _Optional[bytes] = ..., authority_unknown: _Optional[bool] = ...) -> None: ...
+    has_etcd: bool
+    def __init__(self, certificate: _Optional[bytes] = ..., trusted: _Optional[bytes] = ..., authority_unknown: _Optional[bool] = ..., has_etcd: _Optional[bool] = ...) -> None: ...
 
 class GetAuthorityRequest(_message.Message):
     __slots__ = ()
@@ -112,20 +130,22 @@ class AuthorityReply(_message.Message):
     def __init__(self, authority: _Optional[bytes] = ...) -> None: ...
 
 class CreateTokenRequest(_message.Message):
-    __slots__ = ("kind", "valid_s", "name", "share", "read_only", "owner")
+    __slots__ = ("kind", "valid_s", "name", "share", "read_only", "owner", "reusable")
     KIND_FIELD_NUMBER: _ClassVar[int]
     VALID_S_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     READ_ONLY_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
+    REUSABLE_FIELD_NUMBER: _ClassVar[int]
     kind: MachineKind
     valid_s: int
     name: str
     share: str
     read_only: bool
     owner: str
-    def __init__(self, kind: _Optional[_Union[MachineKind, str]] = ..., valid_s: _Optional[int] = ..., name: _Optional[str] = ..., share: _Optional[str] = ..., read_only: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
+    reusable: bool
+    def __init__(self, kind: _Optional[_Union[MachineKind, str]] = ..., valid_s: _Optional[int] = ..., name: _Optional[str] = ..., share: _Optional[str] = ..., read_only: _Optional[bool] = ..., owner: _Optional[str] = ..., reusable: _Optional[bool] = ...) -> None: ...
 
 class CreateTokenReply(_message.Message):
     __slots__ = ("text", "token")

@@ -18,6 +18,7 @@ class JobKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_KIND_DEDUP: _ClassVar[JobKind]
     JOB_KIND_PARITY: _ClassVar[JobKind]
     JOB_KIND_COMPARE: _ClassVar[JobKind]
+    JOB_KIND_REMOVE: _ClassVar[JobKind]
 
 class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -34,6 +35,7 @@ JOB_KIND_PACK: JobKind
 JOB_KIND_DEDUP: JobKind
 JOB_KIND_PARITY: JobKind
 JOB_KIND_COMPARE: JobKind
+JOB_KIND_REMOVE: JobKind
 JOB_STATE_UNSPECIFIED: JobState
 JOB_STATE_RUNNING: JobState
 JOB_STATE_DONE: JobState

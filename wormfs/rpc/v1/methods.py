@@ -1,7 +1,7 @@
 """Every method of every service. Made from proto/ by `make proto`: do not edit."""
 
 from wormfs.rpc.method import Method
-from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, config_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, maintenance_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, trash_pb2, types_pb2
+from wormfs.rpc.v1 import access_pb2, accounts_pb2, audit_pb2, buckets_pb2, chunk_pb2, clients_pb2, cluster_pb2, config_pb2, disk_care_pb2, enrollment_pb2, filesystem_pb2, hosts_pb2, job_pb2, loss_pb2, maintenance_pb2, metadata_pb2, monitoring_pb2, objects_pb2, oidc_pb2, own_disks_pb2, people_pb2, quotas_pb2, rebuild_pb2, relay_pb2, replication_pb2, retention_pb2, s3_gateways_pb2, s3_keys_pb2, servers_pb2, shares_pb2, slices_pb2, snapshots_pb2, space_pb2, storage_credits_pb2, trash_pb2, types_pb2
 
 ACCESS_FETCH_TABLE = Method("wormfs.v1.Access/FetchTable", access_pb2.FetchTableRequest, access_pb2.AccessTable)
 ACCESS_FORWARD = Method("wormfs.v1.Access/Forward", access_pb2.ForwardRequest, access_pb2.ForwardReply)
@@ -242,6 +242,9 @@ S3KEYS_CREATE_OWN_S3_KEY = Method("wormfs.v1.S3Keys/CreateOwnS3Key", s3_keys_pb2
 S3KEYS_LIST_OWN_S3_KEYS = Method("wormfs.v1.S3Keys/ListOwnS3Keys", types_pb2.Empty, s3_keys_pb2.ListS3KeysReply)
 S3KEYS_REVOKE_OWN_S3_KEY = Method("wormfs.v1.S3Keys/RevokeOwnS3Key", s3_keys_pb2.RevokeS3KeyRequest, types_pb2.Empty)
 S3KEYS_FIND_S3_KEY = Method("wormfs.v1.S3Keys/FindS3Key", s3_keys_pb2.FindS3KeyRequest, s3_keys_pb2.FindS3KeyReply)
+SERVERS_EXCHANGE = Method("wormfs.v1.Servers/Exchange", servers_pb2.ServerReport, servers_pb2.ServerReport)
+SERVERS_GET_LAYOUT = Method("wormfs.v1.Servers/GetLayout", servers_pb2.GetLayoutRequest, servers_pb2.LayoutReply)
+SERVERS_REMOVE_NODE = Method("wormfs.v1.Servers/RemoveNode", servers_pb2.RemoveNodeRequest, job_pb2.JobReport)
 SNAPSHOTS_CREATE_SNAPSHOT = Method("wormfs.v1.Snapshots/CreateSnapshot", snapshots_pb2.CreateSnapshotRequest, snapshots_pb2.Snapshot)
 SNAPSHOTS_LIST_SNAPSHOTS = Method("wormfs.v1.Snapshots/ListSnapshots", snapshots_pb2.ListSnapshotsRequest, snapshots_pb2.ListSnapshotsReply)
 SNAPSHOTS_DELETE_SNAPSHOT = Method("wormfs.v1.Snapshots/DeleteSnapshot", snapshots_pb2.DeleteSnapshotRequest, types_pb2.Empty)

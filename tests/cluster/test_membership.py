@@ -1,0 +1,248 @@
+"""`wormfs init`, `join` and `node remove` with real nodes and etcd. `make test-life` does it with systemd."""
+
+import re
+import shutil
+import socket
+from contextlib import ExitStack
+from random import Random
+
+import pytest
+
+from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
+from tests.cluster.joined_servers import LIMIT_S, Server
+from tests.harness import WORMFS, run, run_command, wait_until
+from tests.live_files import contents_under
+
+pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
+
+
+@pytest.fixture
+def servers(tmp_path):
+    """Makes servers by number."""
+    with ExitStack() as stack:
+
+        def make(number, disk_count=2):
+            server = Server(tmp_path, number, disk_count)
+            stack.callback(server.end)
+            stack.callback(lambda: print(f"--- {server.name}\n{server.text()[-6000:]}"))
+            return server
+
+        yield make
+
+
+@pytest.fixture
+def mounted(tmp_path, servers):
+    """Mounts the cluster on a server."""
+    with ExitStack() as stack:
+
+        def mount(server):
+            point = tmp_path / f"mount-{server.name}"
+            point.mkdir()
+            server.run("mount", point, "--log-file", server.folder / "mount.log")
+            stack.callback(run, "umount", "--force", point)
+            return point
+
+        yield mount
+
+
+def _three(servers):
+    made = [servers(number) for number in (1, 2, 3)]
+    token = made[0].begin("init")["token"]
+    for server in made[1:]:
+        server.begin("join", token)
+    return token, *made
+
+
+def _files(folder, seed):
+    (folder := folder / f"files-{seed}").mkdir()
+    return KnownFiles.write(folder, Random(seed), {SMALL_BYTES: 3, SHORT_BYTES: 3, LONG_BYTES // 4: 1})
+
+
+def _wait_healthy(server):
+    def is_done():
+        status = server.status()
+        return status.get("health") == "healthy" and not [
+            job for job in status["jobs"] if job["job"]["state"] == "running"
+        ]
+
+    wait_until(is_done, "the cluster is healthy, and has no job", LIMIT_S)
+    return server.status()
+
+
+def test_a_cluster_grows_from_one_disk_to_etcd_and_replaces_its_first_server(servers, mounted):
+    one, two, three, four = servers(1, disk_count=1), servers(2), servers(3), servers(4)
+    token = one.begin("init")["token"]
+    point = mounted(one)
+    before = _files(point, 1)
+    assert two.begin("join", token)["metadata_servers"] == []
+    assert three.begin("join", token)["metadata_servers"] == ["s1", "s2", "s3"]
+    after = _files(point, 2)
+    status = _wait_healthy(two)
+    assert (status["engine"], status["survival"]["servers"]) == ("etcd", 1)
+    assert {each["policy"]["m"] for each in status["policies"]} == {2}  # the first files had no parity
+
+    one.kill()
+    assert four.begin("join", token, "--replace", "s1", "--cluster", two.host)["metadata_servers"] == [
+        "s2",
+        "s3",
+        "s4",
+    ]
+    assert [node["name"] for node in _wait_healthy(four)["nodes"]] == ["s2", "s3", "s4"]
+    assert sorted(four.members()) == [two.host, three.host, four.host]
+    two.kill()  # the mount of the first server goes on with servers that it has never been told of
+    _files(point, 3).check()
+    before.check()
+    after.check()
+
+
+def test_bad_input_changes_nothing(servers, tmp_path):
+    one, two, other = servers(1), servers(2), servers(3)
+    one.begin("init")
+    token = one.run("token create", "--role", "node").strip()
+    (tmp_path / "photos").mkdir()
+    (tmp_path / "photos/a.jpg").touch()
+    files = dict(contents_under(two.folder))
+
+    def refused(server, *words):
+        done = server.set_up(*words)
+        assert done.returncode in (1, 2)
+        assert (done.stdout, done.stderr.count("\n")) == ("", 1), done.stderr
+        return done.stderr
+
+    assert "no whole join token" in refused(two, "join", token[:60])
+    assert "does not know this join token" in refused(
+        two, "join", token.replace("x", "0x", 1), "--cluster", one.host
+    )
+    assert "No such file" in refused(two, "join", token, "--disks", tmp_path / "none")
+    assert "a.jpg" in refused(two, "join", token, "--disks", tmp_path / "photos")
+    assert "lies within" in refused(two, "join", token, "--disks", two.disks[0])
+    assert "no address or name of this machine" in refused(two, "join", token, "--address", "192.0.2.7")
+    assert "no node s9 to replace" in refused(two, "join", token, "--replace", "s9")
+    with socket.create_server((two.host, 7401)):
+        assert "7401 is in use" in refused(two, "join", token)
+    assert "sets this server up already" in refused(one, "init", "--policy", "2+1")
+    assert "belong to a cluster already" in refused(two, "init", "--disks", one.disks[0])
+    assert "needs" not in refused(two, "init", "--cluster-name", "a/b")
+    assert dict(contents_under(two.folder)) == files == {}
+    assert [list(disk.iterdir()) for disk in two.disks] == [[], []]
+    assert "alone has the metadata" in one.call("node remove", "s1").stderr
+    assert "there is no node s9" in one.call("node remove", "s9").stderr
+
+    two.begin("join", token)  # no refusal has used the token up
+    assert "has used join token" in refused(other, "join", token)
+
+
+@pytest.mark.unsampled
+def test_a_server_with_a_new_system_disk_keeps_its_chunks_and_gets_a_new_member(servers, mounted):
+    _, one, two, _ = _three(servers)
+    known = _files(mounted(two), 1)
+    _wait_healthy(two)
+    ids, disks = two.members(), [(disk["number"], disk["uuid"]) for disk in two.status()["disks"]]
+    one.kill()
+    shutil.rmtree(one.folder)
+    one.folder.mkdir()
+    assert "run `wormfs join TOKEN`" in one.set_up("init", "--existing").stderr  # it would be a second master
+    one.begin("join", two.run("token create", "--role", "node").strip())
+    status = _wait_healthy(two)
+    assert [(disk["number"], disk["uuid"]) for disk in status["disks"]] == disks
+    assert status["repair"]["rebuilt_stripes"] == 0
+    assert [host for host, member in two.members().items() if member != ids[host]] == [one.host]
+    known.check()
+
+
+@pytest.mark.unsampled
+def test_a_member_that_has_lost_its_data_is_added_anew_without_a_command(servers):
+    _, one, _, three = _three(servers)
+    before = one.members()
+    three.kill()
+    shutil.rmtree(three.folder / "home/etcd")
+    three.start()
+    is_new = lambda: one.members().get(three.host, before[three.host]) != before[three.host]  # noqa: E731
+    wait_until(is_new, "s3 has a new member", LIMIT_S)
+    _wait_healthy(one)
+
+
+@pytest.mark.unsampled
+def test_five_servers_have_five_members_and_the_master_can_be_removed(servers, mounted):
+    token, *made = _three(servers)
+    made += [servers(4), servers(5)]
+    assert len(made[3].begin("join", token)["metadata_servers"]) == 3
+    assert len(made[4].begin("join", token)["metadata_servers"]) == 5
+    leaving = next(each for each in made if each.name == made[4].status()["master"])
+    asked = next(each for each in made if each is not leaving)
+    known = _files(mounted(asked), 1)
+    assert asked.run("node remove", leaving.name) == f"{leaving.name} is removed\n"
+    assert leaving.process.wait(60) == 2
+    assert "was removed from its cluster" in leaving.text().splitlines()[-1]
+    assert asked.run("node remove", leaving.name) == f"{leaving.name} is removed\n"
+    assert len(_wait_healthy(asked)["nodes"]) == 4
+    wait_until(lambda: len(asked.members()) == 3, "three members are left", LIMIT_S)
+    assert asked.run("security rights").count("revoked") == 1
+    known.check()
+    for disk in leaving.disks:
+        shutil.rmtree(disk)
+        disk.mkdir()
+    leaving.begin("join", token)
+    assert len(_wait_healthy(asked)["nodes"]) == 5
+
+
+@pytest.mark.unsampled
+@pytest.mark.parametrize(
+    "words", ["preparing etcd's members", "s3 gets an etcd member", "the metadata moves there", "is in etcd"]
+)
+def test_the_move_to_etcd_goes_on_after_a_kill_of_the_first_server(servers, mounted, words):
+    one, two, three = servers(1), servers(2), servers(3)
+    token = one.begin("init")["token"]
+    two.begin("join", token)
+    known = _files(point := mounted(two), 1)
+    three.set_up("join", token)
+    three.start(wait=False)
+    wait_until(lambda: words in one.text(), words, LIMIT_S)
+    one.kill()
+    one.start()
+    assert three.finish("join", token)["metadata_servers"] == ["s1", "s2", "s3"]
+    _wait_healthy(two)
+    one.kill()
+    _files(point, 2)
+    known.check()
+
+
+@pytest.mark.unsampled
+def test_a_server_that_cannot_run_a_member_leaves_the_metadata_where_it_is(servers, mounted):
+    one, two, three = servers(1), servers(2), servers(3)
+    token = one.begin("init")["token"]
+    two.begin("join", token)
+    three.set_up("join", token)
+    with socket.create_server((three.host, 2380)):
+        three.start()
+        done = three.set_up("join", token)
+        assert done.returncode == 1
+        assert re.search("s3 got no etcd member: .* address already in use", done.stderr)
+        assert (one.status()["engine"], one.status()["health"]) == ("embedded", "degraded")
+        _files(mounted(two), 1).check()
+    three.stop()
+    three.start()
+    assert three.finish("join", token)["metadata_servers"] == ["s1", "s2", "s3"]
+
+
+@pytest.mark.unsampled
+def test_a_restored_cluster_moves_to_etcd_again(servers, mounted, tmp_path):
+    _, *made = _three(servers)
+    data = Random(1).randbytes(LONG_BYTES)
+    (tmp_path / "file").write_bytes(data)
+    made[0].run("put", tmp_path / "file", "/")
+    made[0].run("metadata backup", tmp_path / "backup")
+    restore = [WORMFS, "metadata", "restore", str(tmp_path / "backup"), "--node-config", str(made[1].config)]
+    for server in reversed(made):
+        server.kill()
+    assert "holds etcd's data" in run_command(restore).stderr
+    for server in made:
+        lost = [*server.folder.glob("home/etcd"), *server.folder.glob("home/metadata-*")]
+        for folder in [*lost, *(disk / "metadata" for disk in server.disks)]:
+            shutil.rmtree(folder, ignore_errors=True)
+    assert run_command(restore).returncode == 0
+    for server in made:
+        server.start(wait=False)
+    wait_until(lambda: len(made[0].status().get("replicas", ())) == 3, "three replicas", LIMIT_S)
+    _wait_healthy(made[0])
+    assert (mounted(made[2]) / "file").read_bytes() == data

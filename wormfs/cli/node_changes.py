@@ -1,0 +1,134 @@
+"""`wormfs node remove` and `wormfs node readdress`."""
+
+import argparse
+import os
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import add_json, add_yes, report, report_each
+from wormfs.cli.jobs import LOOK_S, MASTER_S
+from wormfs.cli.parsing import Subparsers, argument, command
+from wormfs.client.calls import Target, call_master
+from wormfs.core.errors import InvalidError, NotFoundError, WormError
+from wormfs.core.escaping import escaped
+from wormfs.node.setup.files import SYSTEM_FILE, NodeService
+from wormfs.node.setup.readdress import readdress_client, readdress_server
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import cluster_pb2, job_pb2, servers_pb2
+from wormfs.settings.kinds import ADDRESS, list_of
+
+
+def add_change_parsers(actions: Subparsers) -> None:
+    """Add `remove` and `readdress` to the actions of `node`."""
+    remove = command(
+        actions,
+        "remove",
+        _remove,
+        "take a server out for good, dead or alive: its chunks, its etcd member and its identity",
+        examples=["wormfs node remove server-2", "wormfs node remove server-2 --cancel"],
+    )
+    remove.add_argument("nodes", nargs="+", metavar="NAME", help="as `wormfs node list` shows it")
+    remove.add_argument("--cancel", action="store_true", help="end a removal that is under way")
+    remove.add_argument("--no-wait", action="store_true", help="return at once; the master goes on")
+    add_yes(remove, "do not ask on a terminal")
+    add_cluster_options(remove)
+    readdress = command(
+        actions,
+        "readdress",
+        _readdress,
+        "tell this server or client the servers' new addresses; run it on each machine, in any order",
+        examples=[
+            "wormfs node readdress 10.1.0.1 10.1.0.2 10.1.0.3",
+            "wormfs node readdress fs1.example.com fs2.example.com",
+        ],
+    )
+    readdress.add_argument(
+        "servers",
+        type=argument(list_of(ADDRESS)),
+        nargs="+",
+        metavar="HOST[:PORT]",
+        help="new addresses of servers",
+    )
+    readdress.add_argument(
+        "--address", type=argument(ADDRESS), metavar="HOST", help="this server's (found among them)"
+    )
+    readdress.add_argument("--node-config", type=Path, metavar="FILE", help=f"of a server ({SYSTEM_FILE})")
+    readdress.add_argument("--config", type=Path, metavar="FILE", help="the client.yaml of a client")
+    add_json(remove, readdress)
+
+
+def _remove(arguments: argparse.Namespace) -> int:
+    target = target_of(arguments)
+    if arguments.cancel:
+        return report_each(arguments, arguments.nodes, lambda name: _cancel(target, name), "cancelled")
+    if not arguments.yes and sys.stdin.isatty():
+        print(f"Remove {', '.join(arguments.nodes)} for good? [y/N] ", end="", file=sys.stderr, flush=True)
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            raise InvalidError("nothing was changed")
+
+    def remove(name: str) -> str:
+        request = servers_pb2.RemoveNodeRequest(name=name)
+        job = call_master(target, m.SERVERS_REMOVE_NODE, request, patience_s=MASTER_S / 4).job
+        if arguments.no_wait and job.state == job_pb2.JOB_STATE_RUNNING:
+            return f"{name} is being removed: `wormfs status` says how far that is"
+        _wait(target, job)
+        return f"{name} is removed"
+
+    return report_each(arguments, arguments.nodes, remove)
+
+
+def _wait(target: Target, job: job_pb2.Job) -> None:
+    """The job's row goes with the last of its disks."""
+    said, done = "", job_pb2.Job(state=job_pb2.JOB_STATE_DONE)
+    while job.state == job_pb2.JOB_STATE_RUNNING:
+        if job.problem not in ("", said):
+            said = job.problem
+            print(f"{escaped(said)} ...", file=sys.stderr)
+        time.sleep(LOOK_S)
+        jobs = call_master(
+            target, m.CLUSTER_LIST_JOBS, cluster_pb2.ListJobsRequest(), patience_s=MASTER_S
+        ).jobs
+        same = (
+            each.job for each in jobs if (each.job.number, each.job.began_ns) == (job.number, job.began_ns)
+        )
+        job = next(same, done)
+    if job.state == job_pb2.JOB_STATE_CANCELLED:
+        raise WormError(f"the removal of {job.found[0]} was cancelled")
+
+
+def _cancel(target: Target, name: str) -> str:
+    call_master(
+        target, m.CLUSTER_CANCEL_JOBS, cluster_pb2.CancelJobsRequest(kind=job_pb2.JOB_KIND_REMOVE, node=name)
+    )
+    with suppress(NotFoundError):  # it was offline
+        call_master(
+            target,
+            m.CLUSTER_CANCEL_JOBS,
+            cluster_pb2.CancelJobsRequest(kind=job_pb2.JOB_KIND_DRAIN, node=name),
+        )
+    return f"{name} stays in the cluster"
+
+
+def _readdress(arguments: argparse.Namespace) -> int:
+    servers = list(dict.fromkeys(each for given in arguments.servers for each in given))
+    if any(each.startswith("unix:") for each in (*servers, arguments.address or "")):
+        raise InvalidError("name hosts, not unix sockets")
+    file = Path(os.path.abspath(arguments.node_config or SYSTEM_FILE))
+    if not arguments.node_config and (arguments.config or not file.exists()):
+        file = readdress_client(servers, arguments.config)
+        text = f"{file} has the new addresses; running mounts find them, too"
+        return report(arguments, {"config": str(file), "servers": servers}, text)
+    if not file.exists():
+        raise InvalidError(f"{file} does not exist")
+    config, service = readdress_server(file, servers, arguments.address or ""), NodeService(file)
+    if service.is_managed:
+        service.start(again=True)
+    then = "its node restarts" if service.is_managed else f"restart `{service.start_command}`"
+    return report(
+        arguments,
+        {"name": config.name, "address": config.address, "servers": servers},
+        f"{config.name} is at {config.address} now: {then}; `wormfs node ready --wait 5m` waits for all",
+    )

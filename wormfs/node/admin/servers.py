@@ -1,0 +1,178 @@
+"""Servers that leave the cluster for good, and the servers that run etcd's members."""
+
+import logging
+from collections.abc import Iterator
+from contextlib import suppress
+
+from wormfs.core.auth.access import EVERYTHING, Permission, Principal
+from wormfs.core.auth.identities import Kind, proper_name
+from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.events import JobSet
+from wormfs.core.features import Feature
+from wormfs.core.model.jobs import Job, JobKind, JobState
+from wormfs.core.state import Decision
+from wormfs.core.wording import counted
+from wormfs.metadata.state.convert import job_message
+from wormfs.node.admin.access import revoke
+from wormfs.node.admin.disks import forget_disk
+from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.admin.problems import Grade, Problem
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import access_pb2, cluster_pb2, job_pb2
+from wormfs.rpc.v1 import servers_pb2 as pb
+from wormfs.system.worker import Worker, item
+from wormfs.workers.walk import count_stripes
+
+_OURSELVES = Principal("the removal of a node", permissions=EVERYTHING)
+_LOOK_S = 1.0
+_COUNT_PATIENCE_S = 10.0
+log = logging.getLogger(__name__)
+
+
+@operation(m.SERVERS_GET_LAYOUT, Permission.VIEW)
+async def get_layout(cluster: Cluster, _: Principal, __: pb.GetLayoutRequest) -> pb.LayoutReply:
+    """Where the metadata is, and what the master is changing about that."""
+    return cluster.members.reply() if cluster.members is not None else pb.LayoutReply()
+
+
+def layout_problems(cluster: Cluster, master: str) -> Iterator[Problem]:
+    """For `status`."""
+    if cluster.members is None:
+        return
+    if cluster.members.is_held_back():
+        text = f"the metadata stays on {master} alone, although the cluster has three servers"
+        yield Problem(Grade.NOTE, text, f"to move it to etcd, run `wormfs init --existing` on {master}")
+    if problem := cluster.members.problem:
+        yield Problem(Grade.DEGRADED, problem, "mend that, and restart wormfs-node there")
+    elif activity := cluster.members.activity:
+        yield Problem(Grade.NOTE, activity)
+
+
+@operation(m.SERVERS_REMOVE_NODE, Permission.ADMINISTER)
+async def remove_node(
+    cluster: Cluster, principal: Principal, request: pb.RemoveNodeRequest
+) -> job_pb2.JobReport:
+    """Start the removal of a node, or return the job that is under way.
+
+    Raises NotFoundError; InvalidError or NoSpaceError if the cluster cannot do without the node.
+    """
+    await cluster.master.admit()
+    cluster.master.formats.require(Feature.MEMBERSHIP)
+    lost_count = (await cluster.health.counted(_COUNT_PATIENCE_S)).lost
+    name, known = request.name, cluster.nodes.map()
+    for job in cluster.machine.jobs():
+        if job.kind == JobKind.REMOVE and job.runs and job.found == (name,):
+            return job_pb2.JobReport(job=job_message(job))
+    done = job_pb2.JobReport(job=job_message(Job(0, JobKind.REMOVE, JobState.DONE, found=(name,))))
+    node = next((each for each in known.nodes if each.name == name), None)
+    if node is None:
+        rights = cluster.machine.cluster.access.rights.get(_identity_of(name))
+        if not request.successor and (rights is None or not rights.revoked_s):
+            raise NotFoundError(
+                f"there is no node {name}; there are {', '.join(n.name for n in known.nodes)}"
+            )
+        await _shut_out(cluster, principal, name)  # its successor has taken all its disks
+        return done
+    stays = request.successor == name
+    disks = [each.number for each in known.disks if each.node == node.number]
+    disks = [each for each in disks if not (stays and cluster.nodes.is_online(each))]
+    if stays and not disks:
+        return done
+    if not stays:
+        _check_leaving(cluster, node, disks, lost_count)
+    job = cluster.jobs.start(JobKind.REMOVE, disks=disks, found=(name,), node=0 if stays else node.number)
+    cluster.nodes.touch()  # the workers for removals and for etcd's members begin at once
+    await cluster.machine.log.wait_durable(cluster.machine.sequence)
+    return job_pb2.JobReport(job=job_message(job))
+
+
+def _check_leaving(cluster: Cluster, node: cluster_pb2.NodeInfo, disks: list[int], lost_count: int) -> None:
+    if node.master and cluster.resign is None:
+        raise InvalidError(f"{node.name} alone has the metadata: join servers until there are three others")
+    if node.master and len(cluster.nodes.trusted()) == 1:
+        raise InvalidError(f"{node.name} is the only server: nothing would be left")
+    if lost_count and not node.online:
+        raise InvalidError(
+            f"{counted(lost_count, 'stripe')} cannot be read now, and may need {node.name}: bring servers "
+            "back, or see `wormfs status`"
+        )
+    if node.online and disks:
+        cluster.jobs.start(JobKind.DRAIN, disks=disks)  # refused if the others cannot take the chunks
+
+
+def _identity_of(name: str) -> str:
+    return name if name.startswith(f"{Kind.HOST}/") else f"{Kind.NODE}/{proper_name(name)}"
+
+
+async def _shut_out(cluster: Cluster, principal: Principal, name: str) -> None:
+    """Revoke a node's identity, unless another node has it, too: the nodes of one machine may share one."""
+    identity, nodes = _identity_of(name), cluster.nodes
+    if not any(identity == each and nodes.is_up(node) for node, each in nodes.identities.items()):
+        with suppress(NotFoundError):  # an open cluster
+            await revoke(cluster, principal, access_pb2.RevokeRequest(identity=identity))
+
+
+class Removals:
+    """Does the jobs of the kind REMOVE. Each step follows from the present state, so any master can go on.
+
+    The node is shut out last: until then it can come back, if a second fault makes its chunks valuable.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._worker = Worker("removals", "takes removed nodes out of the cluster", log)
+        cluster.nodes.listen(self._worker.wake)
+
+    async def run(self) -> None:
+        """Work until cancelled, or until this node is no longer master."""
+        await self._cluster.master.admit()
+        pause_s = lambda: _LOOK_S if self._running() else 60 * _LOOK_S  # noqa: E731
+        await self._worker.run(self._round, pause_s, _LOOK_S, share=0.1, at_once=True)
+
+    def _running(self) -> list[Job]:
+        return [job for job in self._cluster.machine.jobs() if job.kind == JobKind.REMOVE and job.runs]
+
+    async def _round(self) -> None:
+        for job in self._running():
+            with item(f"the removal of {job.found[0]}"):
+                try:
+                    waiting = await self._step(job)
+                except InvalidError as error:
+                    waiting = error.message
+                ended = job._replace(state=JobState.DONE, ended_ns=self._cluster.machine.now_ns(), problem="")
+                now = job._replace(problem=waiting) if waiting else ended
+                if now != job and job in self._running():
+                    self._cluster.machine.change(lambda _, now=now: Decision((JobSet(now),)))  # type: ignore[misc]
+
+    async def _step(self, job: Job) -> str:
+        """Returns what the job waits for; nothing when it is done."""
+        cluster, known = self._cluster, self._cluster.nodes.map()
+        node = next((each for each in known.nodes if each.number == job.cursor_index), None)
+        if node is not None:
+            disks = [each.number for each in known.disks if each.node == node.number]
+        else:  # a disk that has turned up on another server stays
+            disks = [each.number for each in known.disks if each.number in job.disks]
+            disks = [each for each in disks if not cluster.nodes.is_online(each)]
+        if online := [each for each in disks if cluster.nodes.is_online(each)]:
+            cluster.jobs.start(JobKind.DRAIN, disks=online)
+        counts = (await count_stripes(cluster.machine)).stripes()
+        if needed := [each for each in disks if counts[each]]:
+            cluster.repair.start_now(needed)
+            return "its chunks are being moved" if online else "its chunks are being rebuilt"
+        if node is not None and cluster.members is not None:
+            if cluster.members.has_member(node.name):
+                return "its etcd member is being removed"
+            if job not in self._running():
+                return "it was cancelled"
+            if node.online:
+                await cluster.members.dismiss(node)
+                return "its node is stopping"
+        if job.cursor_index:
+            await _shut_out(cluster, _OURSELVES, job.found[0])
+        for disk in disks:
+            await forget_disk(cluster, _OURSELVES, cluster_pb2.ForgetDiskRequest(disk=disk))
+        if node is not None and not disks:
+            cluster.machine.cluster.forget_node(node.number)
+            cluster.nodes.touch()
+        log.warning("%s is removed", job.found[0] if job.cursor_index else f"what {job.found[0]} has lost")
+        return ""

@@ -1,0 +1,1 @@
+"""Who belongs to the cluster, and which servers run etcd's members (docs/design/membership.md)."""

@@ -1,0 +1,124 @@
+"""This server's etcd member, while the cluster's members and addresses change."""
+
+import logging
+from contextlib import suppress
+from dataclasses import replace
+
+import trio
+
+from wormfs.core.errors import DiskError, WormError
+from wormfs.core.repeats import RepeatFilter
+from wormfs.etcd.member.changes import take_new_address
+from wormfs.etcd.member.detour import serve_detour
+from wormfs.etcd.member.discard import discard_member, end_member
+from wormfs.etcd.member.managed import START_WAIT_S, ManagedMember
+from wormfs.etcd.member.turns import restart_in_turn
+from wormfs.node.membership.state import MembershipState
+from wormfs.settings.membership import MetadataAt, own_endpoint
+
+_PAUSE_S = 2.0
+_SHORT_WAIT_S = 1.0
+log = logging.getLogger(__name__)
+
+
+class OwnMember:
+    """Runs the member of `state.etcd`. The arguments are those of ManagedMember."""
+
+    def __init__(self, state: MembershipState, *, has_run: bool, start_wait_s: float = START_WAIT_S) -> None:
+        assert state.etcd is not None
+        self._state = state
+        name, now = state.given.cluster.name, state.now
+        if state.given.metadata.automatic:
+            is_first = state.etcd.endpoints == (state.etcd.member,) and now.metadata_at is MetadataAt.HERE
+            has_run = not is_first  # all others are added to a cluster that runs
+            name = f"{name}-{now.generation}" if is_first else name  # etcd derives its ids from this
+        self.member = ManagedMember(
+            state.etcd,
+            cluster_name=name,
+            has_run=has_run,
+            start_wait_s=_SHORT_WAIT_S if now.is_moving else start_wait_s,  # the node must find the others
+            former_endpoint=now.former_endpoint,
+        )
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """As ManagedMember.run(). An automatic member that cannot run does not stop its node."""
+        failure: WormError | None = None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._follow_endpoints)
+            if self._state.now.is_moving:
+                await end_member(self._state.given)  # it may use the proxy of an earlier process
+                self.member.proxy = await nursery.start(serve_detour, self._state.route)
+                nursery.start_soon(self._finish_move)
+            try:
+                await self._keep(_Once(task_status))
+            except WormError as error:  # raised below: the nursery would wrap it
+                failure = error
+            nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
+
+    async def _keep(self, status: "_Once") -> None:
+        if not self._state.given.metadata.automatic:
+            return await self.member.run(task_status=status)
+        causes = RepeatFilter()
+        while self._state.etcd is not None and self._state.etcd.managed:
+            try:
+                await self.member.run(task_status=status)
+                if not self.member.was_removed:
+                    return None
+            except WormError as error:
+                self._state.problem = "" if self.member.was_removed else error.message
+                if self._state.problem and causes.is_news(error.message):
+                    log.error("the etcd member cannot run: %s", error.message)
+            status.started()
+            if self.member.was_removed:
+                with suppress(DiskError):
+                    return await self._give_up()
+            await trio.sleep(_PAUSE_S)
+            self._state.problem = ""
+        return status.started()
+
+    async def _give_up(self) -> None:
+        own = own_endpoint(self._state.given)
+        await discard_member(self._state.given)
+        await self._state.change(
+            lambda now: replace(now, members=tuple(each for each in now.members if each.endpoint != own))
+        )
+
+    async def _follow_endpoints(self) -> None:
+        while True:
+            await self._state.changed.wait()
+            if self._state.etcd is not None and self._state.etcd.managed:
+                self.member.use(self._state.etcd)
+            else:  # the master has given it up before it could start
+                await self.member.end()
+
+    async def _finish_move(self) -> None:
+        """Tell etcd the new address, and then run without the proxy."""
+        state, causes = self._state, RepeatFilter()
+        while state.now.is_moving:
+            await trio.sleep(_SHORT_WAIT_S)
+            assert state.etcd is not None
+            try:
+                if not await take_new_address(state.etcd, state.now.former_endpoint):
+                    continue
+                proxy, self.member.proxy = self.member.proxy, ""
+                try:
+                    if await restart_in_turn(state.etcd, state.given.cluster.name, self.member):
+                        await state.change(lambda now: replace(now, is_moving=False))
+                finally:
+                    self.member.proxy = proxy if state.now.is_moving else ""
+            except WormError as error:
+                if causes.is_news(type(error).__name__):
+                    log.info("etcd does not have this member's new address yet: %s", error.message)
+        log.info("all etcd members have their new addresses")
+
+
+class _Once(trio.TaskStatus[None]):
+    def __init__(self, status: trio.TaskStatus[None]) -> None:
+        self._status = status
+
+    def started(self, value: None = None) -> None:
+        """Pass the first call on."""
+        status, self._status = self._status, trio.TASK_STATUS_IGNORED
+        status.started()
