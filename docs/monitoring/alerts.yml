@@ -58,7 +58,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The etcd member {{ $labels.member }} does not work"
-          description: "`wormfs status` has the cause. If its server is lost, use `wormfs members remove`."
+          description: "`wormfs status` has the cause. If its server is lost, use `wormfs join --replace`."
 
       - alert: WormFSMetadataProblem
         expr: max by (job, problem) (wormfs_cluster_problems{problem=~"FewMetadataCopies|MetadataDamaged|ReplicaBehind|EtcdSpaceLow|KeyMissing"}) > 0
