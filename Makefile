@@ -45,6 +45,7 @@ help:
 	@echo 'make test-kernels  the FUSE tests and the quick start on the kernels of Debian 12 and 13 (x86-64)'
 	@echo 'make screenshots  pictures of the web page, into docs/screenshots (root)'
 	@echo 'make test-deb  install, use and purge the Debian package, in namespaces (root)'
+	@echo 'make test-life  one cluster from the package through ten years of events, on machines with systemd (root)'
 	@echo 'make proto     generate the stubs in wormfs/rpc/v1 from proto/'
 	@echo 'make setup     Debian packages, .venv, locked dependencies'
 	@echo 'make clean     remove what the commands above made, .venv too'
@@ -163,6 +164,10 @@ image:
 
 test-deb: deb
 	@packaging/deb/try.sh
+
+.PHONY: test-life
+test-life: deb
+	@$(python) -m tests.life
 
 test-release: setup
 	@packaging/install_releases.sh

@@ -1,0 +1,1 @@
+"""`make test-life`: one cluster through the events of ten years, on machines with systemd."""
