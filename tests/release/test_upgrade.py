@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import stat
 from collections.abc import Callable
 from pathlib import Path
@@ -13,6 +14,7 @@ import yaml
 
 from tests.acls import ACCESS, ANNA, BERT, DEFAULT, FOR_ANNA, STAFF, TEAM, acl, may_read
 from tests.cluster.files import scatter
+from tests.cluster.trees import describe
 from tests.harness import Cluster
 from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
 from tests.release.load import Load
@@ -238,3 +240,19 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
         assert "waiting" not in NEW.ask(cluster, "upgrade", "status")
         for name, release in (("old", OLD), ("new", NEW)):
             assert (release.mount(cluster, name) / "note").read_bytes() == b"before, after"
+
+
+def test_a_mount_of_the_last_release_fills_the_trash(short_folder: Callable[[], Path]) -> None:
+    with cluster_in(short_folder()) as cluster:
+        size = ("--nodes", "1", "--disks", "3", "--policy", "2+1", "--no-admin", "--no-s3")
+        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        if shortage := json.loads(NEW.ask(cluster, "trash", "set", "1h", "--json"))["shortage"]:
+            pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+        top = OLD.mount(cluster, "old") / "tree"
+        for number in range(50):
+            (top / str(number % 5)).mkdir(parents=True, exist_ok=True)
+            (top / str(number % 5) / str(number)).write_text(str(number))
+        before = describe(top)
+        shutil.rmtree(top)
+        NEW.ask(cluster, "undelete", "/tree")
+        assert describe(top) == before
