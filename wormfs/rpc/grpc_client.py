@@ -22,6 +22,8 @@ _OPTIONS = (
     ("grpc.enable_http_proxy", 0),
 )
 
+_BROKEN = "the connection broke before the end: run the command again"
+
 
 class GrpcClient:
     """A channel to one node ("host:port"); connects on the first call.
@@ -93,15 +95,17 @@ class GrpcClient:
         ended = threading.Event()
         watch = threading.Thread(target=turn.watch, args=(timeout_s, call.cancel, ended), daemon=True)
         watch.start()
+        has_replied = False
         try:
             for reply in call:
                 turn.end()
+                has_replied = True
                 yield reply
                 turn.begin()
         except grpc.RpcError as error:
             if turn.passed_s() >= timeout_s:
                 raise DeadlineError(f"{self.address}: no reply for {timeout_s:g} s") from None
-            self._raise(error)
+            self._raise(error, has_replied=has_replied)
         finally:
             ended.set()
             call.cancel()
@@ -146,11 +150,12 @@ class GrpcClient:
         finally:
             call.cancel()
 
-    def _raise(self, error: Any) -> NoReturn:
+    def _raise(self, error: Any, *, has_replied: bool = False) -> NoReturn:
         trailing = {key: str(value) for key, value in error.trailing_metadata() or ()}
         found = from_status(error.code().name, error.details() or "", trailing)
         if isinstance(found, UnavailableError) and not trailing:
-            found = type(found)(f"{self.address}: {explain(found.message, secured=self._secured)}")
+            why = _BROKEN if has_replied else explain(found.message, secured=self._secured)
+            found = type(found)(f"{self.address}: {why}")
         raise found from None
 
 
