@@ -168,3 +168,39 @@ def test_no_writer_lacks_space_because_of_the_trash(short_folder, request, size_
             shutil.rmtree(top)
         print(cluster.wormfs("trash status"))
         cluster.fsck()
+
+
+@pytest.mark.unsampled
+def test_a_removed_encrypted_share_comes_back_after_a_drain_and_the_loss_of_a_disk(cluster, monkeypatch):
+    monkeypatch.setenv("WORMFS_NODE_PACK_INLINE_AFTER", "1s")
+    one = cluster(nodes=1, disks=5, policy="2+1")
+    if shortage := asked(one, "trash set", "1h")["shortage"]:
+        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    mount = one.mount()
+    (mount / "volume").mkdir()
+    one.wormfs("share create", "/volume", "--encrypted")
+    make_tree(mount / "volume" / "tree")
+    for number in range(40):
+        with (mount / "volume" / str(number)).open("wb", buffering=0) as file:
+            file.write(os.urandom(30_000))
+            os.fsync(file.fileno())
+    before = describe(mount / "volume")
+    one.wormfs("share remove", "volume")
+    shutil.rmtree(mount / "volume")
+    one.unmount(mount)
+    one.wormfs("metadata backup", one.folder / "backup")
+    one.wormfs("disk drain", "5")
+    one.lose_disk(1, 4)
+
+    def is_repaired():
+        run("repair", "now", "--cluster", one.addresses)
+        status = json.loads(run("status", "--json", "--cluster", one.addresses).stdout)
+        disks = {disk["number"]: disk for disk in status["disks"]}
+        return disks[4]["state"] != "online" and not status["missing_chunk_count"]
+
+    wait_until(is_repaired, "the files in the trash are repaired", 120)
+    one.lose_disk(1, 3)
+    one.wormfs("undelete", "/volume")
+    assert describe(one.mount() / "volume") == before
+    one.wormfs("share create", "/volume")
+    assert asked(one, "share list")[0]["encrypted"]

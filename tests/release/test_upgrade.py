@@ -242,6 +242,7 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
             assert (release.mount(cluster, name) / "note").read_bytes() == b"before, after"
 
 
+@pytest.mark.unsampled
 def test_a_mount_of_the_last_release_fills_the_trash(short_folder: Callable[[], Path]) -> None:
     with cluster_in(short_folder()) as cluster:
         size = ("--nodes", "1", "--disks", "3", "--policy", "2+1", "--no-admin", "--no-s3")

@@ -116,10 +116,10 @@ def _list(arguments: argparse.Namespace) -> int:
         path=clean_path(paths[0] if paths else "/"), share=share, limit=arguments.limit
     )
     reply = call_master(_with_trash(target), methods.TRASH_LIST_TRASH, request)
-    if not reply.entries:
+    if reply.complete and not reply.entries:
         return report(arguments, to_plain(reply), "Nothing here. `wormfs trash status` says what is kept.")
     if not (reply.complete or arguments.json):
-        print("There are older entries: raise --limit, or give a path.", file=sys.stderr)
+        print("There may be more entries: raise --limit, or give a longer path.", file=sys.stderr)
     return report(arguments, to_plain(reply), entry_table(reply.entries))
 
 

@@ -149,11 +149,15 @@ class _Undelete:
                     return clean_path(posixpath.join(above, *names[depth:]))
         return clean_path(given)
 
-    def _entries(self, given: str, *, exact: bool) -> list[trash_pb2.TrashEntry]:
+    def _listing(self, given: str, *, exact: bool) -> trash_pb2.ListTrashReply:
         if not self.has_trash:
-            return []
+            return trash_pb2.ListTrashReply(complete=True)
         request = trash_pb2.ListTrashRequest(path=self._real(given), share=self._share, exact=exact)
-        return list(call_master(self._cluster, methods.TRASH_LIST_TRASH, request).entries)
+        return call_master(self._cluster, methods.TRASH_LIST_TRASH, request)
+
+    def _may_have_entries_below(self, given: str) -> bool:
+        below = self._listing(given, exact=False)
+        return bool(below.entries) or not below.complete
 
     def _copies(self, given: str) -> list[SnapshotVersion]:
         if self._tree is None or not self.has_snapshots:
@@ -168,7 +172,7 @@ class _Undelete:
 
     def show(self, given: str) -> None:
         """List the versions of a path."""
-        entries, copies = self._entries(given, exact=True), self._copies(given)
+        entries, copies = self._listing(given, exact=True).entries, self._copies(given)
         if not (entries or copies):
             raise self._missing(given)
         if entries:
@@ -186,10 +190,10 @@ class _Undelete:
 
     def by_path(self, given: str) -> None:
         """Bring back the newest version of a path, or what was last deleted in a directory that exists."""
-        entries, copies = self._entries(given, exact=True), self._copies(given)
+        entries, copies = self._listing(given, exact=True).entries, self._copies(given)
         if entries and copies and copies[0].taken_ns > entries[0].deleted_ns and not self._exists(given):
             self._from_snapshot(copies[0], given)
-        elif entries or (not self._to and self._entries(given, exact=False)):
+        elif entries or (not self._to and self._may_have_entries_below(given)):
             self._from_trash(trash_pb2.UndeleteRequest(path=self._real(given)))
         elif copies:
             self._from_snapshot(copies[0], given)

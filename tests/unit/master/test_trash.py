@@ -17,6 +17,7 @@ from wormfs.core.model.records import Amount
 from wormfs.core.namespace.own_names import PUT_PREFIX, S3_NAME, UPLOAD_PREFIX
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
+from wormfs.master.trash import search
 from wormfs.master.trash.undelete import Undelete
 from wormfs.metadata.state import checks
 from wormfs.node.admin.shares import create_share, remove_share
@@ -264,6 +265,19 @@ async def test_removing_a_path_takes_all_its_versions_and_all_below_it(world):
         assert [await t.exists(each) for each in files] == [False, False]
         assert (await t.empty(share="photos"), await t.listed()) == (1, ["/a", "/a"])
         assert await t.empty() == 4
+
+
+async def test_a_listing_reads_only_the_newest_entries_of_a_large_directory(world, monkeypatch):
+    async with world() as t:
+        monkeypatch.setattr(search, "PAGE", 2)
+        paths = [f"/{directory}/{number}" for number in range(20) for directory in ("photos", "music")]
+        t.make(*paths)
+        t.remove(*paths)
+        statements = []
+        t.machine.keeper.state.connection.set_trace_callback(statements.append)
+        assert await t.listed(limit=3) == paths[:-4:-1]
+        assert sum("ORDER BY number DESC" in each for each in statements) == 3
+        assert await t.listed() == paths[::-1]
 
 
 # --- rights ---------------------------------------------------------------------------------------

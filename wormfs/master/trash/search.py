@@ -3,7 +3,7 @@
 An entry names its directory by inode, so it follows renames. That directory has a name, or an entry itself.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from functools import partial
 from typing import NamedTuple
 
@@ -141,15 +141,13 @@ class TrashSearch:
             self._names[row.inode] = state.names.of_inode(row.parent, row.inode)
         return self._names[row.inode]
 
-    async def holders_below(self, top: int) -> list[int]:
+    async def holders_below(self, top: int) -> AsyncIterator[int]:
         """The live directories that have entries, and that the asker can list its way to from `top`."""
-        holders: list[int] = []
-        parent: int | None = 0
-        while parent := self._read(partial(_next_parent, after=parent or 0)):
+        parent: int | None = NUMBER_MAX
+        while parent := self._read(partial(_parent_before, before=parent or 0)):
             if self._read(partial(self._is_below, directory=parent, top=top)):
-                holders.append(parent)
+                yield parent
             await self.pacer.rest_if_due()
-        return holders
 
     def _is_below(self, state: SqliteState, directory: int, top: int) -> bool:
         row = state.inodes.get(directory)
@@ -159,11 +157,14 @@ class TrashSearch:
             row = state.inodes.get(row.above)
         return False
 
-    async def pages(self, parent: int) -> AsyncIterator[list[TrashEntry]]:
-        """All entries of a directory, whoever may see them. The caller may remove those that it has got."""
-        last = None
-        while page := self._read(partial(_page, parent=parent, after=last)):
-            last = page[-1]
+    async def pages(self, parent: int, oldest: Callable[[], int] = int) -> AsyncIterator[list[TrashEntry]]:
+        """A directory's entries, whoever may see them, the newest first. The caller may remove a page.
+
+        `oldest`: no further page is needed below this number.
+        """
+        before = NUMBER_MAX
+        while before > oldest() and (page := self._read(partial(_page, parent=parent, before=before))):
+            before = page[-1].number
             yield page
             await self.pacer.rest_if_due()
 
@@ -177,9 +178,9 @@ def live_child(state: SqliteState, parent: int, name: bytes) -> Inode | None:
     return state.inodes.get(state.names.get(parent, name) or 0)
 
 
-def _next_parent(state: SqliteState, after: int) -> int | None:
-    return state.trash.next_parent(after)
+def _parent_before(state: SqliteState, before: int) -> int | None:
+    return state.trash.parent_before(before)
 
 
-def _page(state: SqliteState, parent: int, after: TrashEntry | None) -> list[TrashEntry]:
-    return state.trash.page(parent, after, PAGE)
+def _page(state: SqliteState, parent: int, before: int) -> list[TrashEntry]:
+    return state.trash.page(parent, before, PAGE)

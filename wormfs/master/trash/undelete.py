@@ -89,7 +89,7 @@ class Undelete:
     async def fill(self, directory: int, path: bytes) -> AsyncGenerator[pb.UndeleteProgress, None]:
         """Bring back what was last deleted below a directory that exists. NotFoundError: there is nothing."""
         self._progress.path = path
-        holders = await self._search.holders_below(directory)
+        holders = [each async for each in self._search.holders_below(directory)]
         async for report in self._find_since(each for holder in holders for each in self._below(holder)):
             yield report
         for holder in holders:

@@ -572,6 +572,7 @@ CREATE TABLE IF NOT EXISTS trash (
     parent_acls BLOB NOT NULL
 );
 CREATE INDEX IF NOT EXISTS trash_by_name ON trash (parent, name);
+CREATE INDEX IF NOT EXISTS trash_by_parent ON trash (parent);
 CREATE INDEX IF NOT EXISTS trash_by_inode ON trash (inode);
 CREATE INDEX IF NOT EXISTS trash_by_age ON trash (share, deleted_ns);
 CREATE TABLE IF NOT EXISTS trash_shares (

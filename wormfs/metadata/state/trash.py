@@ -59,21 +59,14 @@ class TrashRows:
         order = "ORDER BY name DESC, number DESC LIMIT 1"
         return next(iter(self._select(f"parent = ? AND name < ? {order}", parent, name)), None)
 
-    def page(self, parent: int, after: TrashEntry | None, limit: int) -> list[TrashEntry]:
-        """A directory's entries by name and number."""
-        name, number = (b"", 0) if after is None else (after.name, after.number)
-        # Two queries: SQLite would compare the pair with every entry of that name.
-        same = self._select(
-            "parent = ? AND name = ? AND number > ? ORDER BY number LIMIT ?", parent, name, number, limit
-        )
-        return same or self._select(
-            "parent = ? AND name > ? ORDER BY name, number LIMIT ?", parent, name, limit
-        )
+    def page(self, parent: int, before: int, limit: int) -> list[TrashEntry]:
+        """A directory's entries with numbers below `before`, the newest first."""
+        return self._select("parent = ? AND number < ? ORDER BY number DESC LIMIT ?", parent, before, limit)
 
-    def next_parent(self, after: int) -> int | None:
-        """The next directory that has entries."""
+    def parent_before(self, before: int) -> int | None:
+        """The directory with the next lower inode number that has entries."""
         found: int | None
-        (found,) = self._execute("SELECT min(parent) FROM trash WHERE parent > ?", (after,)).fetchone()
+        (found,) = self._execute("SELECT max(parent) FROM trash WHERE parent < ?", (before,)).fetchone()
         return found
 
     def restore(self, number: int) -> Restore | None:

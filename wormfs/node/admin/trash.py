@@ -1,9 +1,10 @@
 """The trash: its entries, the way back, its times, and emptying it."""
 
-import heapq
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from functools import partial
+
+import trio
 
 from wormfs.core.auth.access import Permission, Principal, user_with
 from wormfs.core.auth.permissions import READ, SEARCH
@@ -24,6 +25,8 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import trash_pb2 as pb
 
 LIST_DEFAULT = 100
+LIST_S = 5.0
+"""A listing that has searched for so long ends, and is not complete."""
 LIST_MAX_BYTES = 2 << 20
 """Of the paths in a reply."""
 
@@ -61,17 +64,19 @@ async def list_trash(
         raise InvalidError(f"a listing has {TRASH_LIST_MAX} entries at most")
     await cluster.master.admit_to_delegated()
     search = _search(cluster, principal, request.share)
-    live, found = await search.at(request.path)
-    holders = [each.row.inode for each in found[:1] if each.row.is_dir and search.asker.may(each.row, READ)]
-    if live is not None and live.is_dir and not request.exact:
-        holders = await search.holders_below(live.inode)
-    for holder in () if request.exact else holders:
-        async for page in search.pages(holder):
-            found += search.visible(page)
-            if len(found) > 2 * limit + PAGE:
-                found = _newest(found, limit + 1)
-    reply, path_bytes = pb.ListTrashReply(complete=len(found) <= limit), 0
-    for each in _newest(found, limit):
+    live, versions = await search.at(request.path)
+    newest = _Newest(search, versions, limit + 1)
+    with trio.move_on_after(LIST_S) as searching:
+        if request.exact:
+            pass
+        elif live is not None and live.is_dir:
+            async for holder in search.holders_below(live.inode):
+                await newest.add_from(holder)
+        elif versions and versions[0].row.is_dir and search.asker.may(versions[0].row, READ | SEARCH):
+            await newest.add_from(versions[0].row.inode)
+    reply = pb.ListTrashReply(complete=len(newest.found) <= limit and not searching.cancelled_caught)
+    path_bytes = 0
+    for each in newest.found[:limit]:
         if path_bytes > LIST_MAX_BYTES:
             reply.complete = False
             break
@@ -82,8 +87,21 @@ async def list_trash(
     return reply
 
 
-def _newest(found: list[Found], count: int) -> list[Found]:
-    return heapq.nlargest(count, found, key=lambda each: each.entry.number)
+class _Newest:
+    """The newest entries of several directories. Of a large one it reads only the first pages."""
+
+    def __init__(self, search: TrashSearch, found: list[Found], count: int) -> None:
+        self._search, self._count = search, count
+        self.found = found[:count]
+
+    def _oldest(self) -> int:
+        return self.found[-1].entry.number if len(self.found) == self._count else 0
+
+    async def add_from(self, directory: int) -> None:
+        async for page in self._search.pages(directory, self._oldest):
+            oldest = self._oldest()
+            if more := self._search.visible([each for each in page if each.number > oldest]):
+                self.found = sorted(self.found + more, key=lambda each: -each.entry.number)[: self._count]
 
 
 def _message(found: Found, path: bytes) -> pb.TrashEntry:
@@ -220,7 +238,7 @@ async def _all_at(search: TrashSearch, path: bytes) -> AsyncIterator[list[int]]:
     Directories come last, from the bottom up: a repeated request must still find what is left in them.
     """
     live, versions = await search.at(path)
-    holders = await search.holders_below(live.inode) if live is not None and live.is_dir else []
+    holders = [each async for each in search.holders_below(live.inode)] if live and live.is_dir else []
     while versions or holders:
         directories = [each.entry.number for each in versions]
         holders += [each.row.inode for each in versions if each.row.is_dir]

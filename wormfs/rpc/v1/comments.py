@@ -378,7 +378,7 @@ COMMENTS = {
     'ListTrashRequest.exact': 'nothing below the path',
     'ListTrashReply': 'Entries of the trash.',
     'ListTrashReply.entries': 'the newest first',
-    'ListTrashReply.complete': 'false: there are older ones',
+    'ListTrashReply.complete': 'false: there may be more, beyond the limit or 5 s of searching',
     'UndeleteRequest': 'Brings back the newest entry at a path. For a directory that exists: what was last deleted below it.',
     'UndeleteRequest.path': 'give this or `id`',
     'UndeleteRequest.id': 'of an entry',

@@ -39,7 +39,7 @@ class TrashEntries(BaseModel):
     """Entries of the trash."""
 
     entries: list[TrashEntry] = Field(description="the newest first")
-    complete: bool = Field(description="false: there are older ones")
+    complete: bool = Field(description="false: there may be more")
 
 
 class Undelete(Input):

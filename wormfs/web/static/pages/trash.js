@@ -48,7 +48,7 @@ export function TrashOf({ path }) {
         ${entries.length > 1 && may("write") && html`<${Button} kind="small" onClick=${() => restoreAll(path)}>Restore all<//>`}
       </div>
       <${Table} label="Trash" rows=${entries} columns=${columns} actions=${actions} empty="The trash has nothing of this folder." />
-      ${!complete && html`<${Notice} tone="info" text="There are older entries. Open a folder below this one to see more of them." />`}`}
+      ${!complete && html`<${Notice} tone="info" text="There may be more entries. Open a folder below this one to see more of them." />`}`}
     <//>`;
 }
 
