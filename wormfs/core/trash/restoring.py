@@ -123,7 +123,8 @@ def decide_restore(
             raise ExistsError("an interrupted undelete has put a part of it elsewhere: name that with --to")
         return Decision((), existing_inode(view, found))
     if found is not None:
-        raise ExistsError("the name is in use: --to brings the old one back under another name")
+        inside = ", and a short --since what was deleted in the new one" * row.is_dir
+        raise ExistsError(f"the name is in use: --to brings the old one back under another name{inside}")
     check_not_reserved(name)
     if not holder.nlink:
         raise NotFoundError("its directory was removed")
