@@ -2,6 +2,7 @@
 
 import json
 import os
+from collections import Counter
 from random import Random
 
 import pytest
@@ -56,3 +57,29 @@ def test_old_files_are_spread_over_zones_that_are_named_later(cluster) -> None:
     for node in (2, 5):
         six.stop(node, kill=True)
     assert (point / "old").read_bytes() == content
+
+
+def test_a_lost_zone_is_rebuilt_in_the_others_and_takes_its_share_when_it_returns(cluster) -> None:
+    six = cluster(nodes=6, disks=2, policy="4+2", engine="etcd", zones=3)
+    point, content = six.mount(), Random(3).randbytes(24 << 20)
+    (point / "file").write_bytes(content)
+    six.unmount(point)
+    planned = json.loads(six.wormfs("plan", "--json"))
+    assert (planned["metadata"]["zones"], planned["policies"][0]["stages"][0]["zones"]) == (1, 1)
+
+    def shapes() -> set[tuple[int, ...]]:
+        """For each stripe, how many chunks the zones have."""
+        stripes = json.loads(six.wormfs("locate", "--json", "/file"))["stripes"]
+        counts = [Counter(int(chunk["node"][-1]) % 3 for chunk in each["chunks"]) for each in stripes]
+        return {tuple(each[zone] for zone in (1, 2, 0)) for each in counts}
+
+    assert shapes() == {(2, 2, 2)}
+    for node in (3, 6):
+        six.stop(node)
+    wait_until(lambda: "rebuilding" in six.wormfs("repair now"), "the loss is seen")
+    wait_until(lambda: shapes() == {(2, 2, 0)}, "stripes survive another zone", 90)
+    for node in (3, 6):
+        six.start(node)
+    wait_until(lambda: shapes() == {(2, 2, 2)} and survived_zones(six) == 1, "stripes are wide again", 90)
+    assert (six.mount() / "file").read_bytes() == content
+    six.fsck()

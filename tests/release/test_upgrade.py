@@ -15,7 +15,7 @@ import yaml
 from tests.acls import ACCESS, ANNA, BERT, DEFAULT, FOR_ANNA, STAFF, TEAM, acl, may_read
 from tests.cluster.files import scatter
 from tests.cluster.trees import describe
-from tests.harness import Cluster
+from tests.harness import Cluster, wait_until
 from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
 from tests.release.load import Load
 
@@ -215,6 +215,9 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
         cluster.stop(node)
         release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node), codes=codes)
 
+    def zones():
+        return [node["zone"] for node in NEW.status(cluster)["nodes"]]
+
     with cluster_in(short_folder()) as cluster:
         size = ("--nodes", "2", "--disks", "1", "--policy", "1+1", "--no-admin")
         OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
@@ -226,14 +229,21 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
             assert "no other server" in NEW.run("wormfs", "node", "ok-to-stop", "node-1", *asked, codes=(1,))
             NEW.run("wormfs", "node", "maintenance", "on", "node-2", "--yes", *asked, codes=(1,))
             NEW.run("wormfs", "config", "set", "repair_after=1h", *asked, codes=(1,))
+            NEW.run("wormfs", "policy", "set", "/", "1+1", "--cold", "1+1", *asked, codes=(1,))
+            file = node_file(cluster, node)
+            file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | {"zone": f"rack-{node}"}))
             replace(node, NEW)
             NEW.ask(cluster, "node", "ready", "--wait", "60")
         assert "`wormfs upgrade finalize`: packs, feature-table" in NEW.ask(cluster, "status")
+        assert zones() == ["", ""]
         NEW.ask(cluster, "upgrade", "finalize")
+        wait_until(lambda: zones() == ["rack-1", "rack-2"], "the zones count")
         assert NEW.ask(cluster, "config", "set", "repair_after=1h") == "repair_after is 1h\n"
         with (old / "note").open("ab") as file:
             file.write(b", after")
         cluster.unmount(old)
+        file = node_file(cluster, 1)  # the last release would refuse the setting before the state
+        file.write_text(file.read_text().replace("zone: rack-1\n", ""))
         replace(1, OLD, codes=(3,))
         assert any("upgrade WormFS" in line for line in cluster.log_tails(40))
         NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
