@@ -105,3 +105,17 @@ def test_a_lost_chunk_is_rebuilt_in_its_class_unless_that_costs_a_zone_or_server
         free = {disk.number: merit(disk) for disk in disks if disk.number not in new.disks}
         moves = plan_moves(stripe_on(new.disks, new.k, new.m), levels)
         assert [free[move.new_disk] for move in moves] == sorted(free.values())[-1:], seed
+
+
+def test_a_rebalance_fills_a_new_disk_of_a_class_that_is_fuller_than_the_others() -> None:
+    policy, ssds = Policy(1, 1, MIB, disk_class="ssd"), (1, 2, 3)
+    used_bytes = {1: 90 * MIB, 2: 90 * MIB}
+    disks = [
+        DiskView(disk, disk, FREE_RESERVE_BYTES + 100 * MIB - used_bytes.get(disk, 0), disk_class="ssd")
+        for disk in ssds
+    ]
+    disks.append(DiskView(4, 4, 10_000 * MIB, disk_class="hdd"))
+    levels = Levels(disks, used_bytes, policies={0: policy})
+    for _ in range(90):
+        plan_moves(stripe_on((1, 2), 1, 1), levels, spread=True, even=True)
+    assert [round(levels.used_bytes[disk] / MIB / 10) for disk in (1, 2, 3, 4)] == [6, 6, 6, 0]
