@@ -12,6 +12,7 @@ from random import Random
 from wormfs.core.errors import WormError
 from wormfs.core.placement.classes import spills
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.members import Candidate, choose
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, candidates, place_stripes
 from wormfs.core.placement.survival import Tolerance, servers_outlived
 from wormfs.core.placement.topology import Topology
@@ -62,15 +63,12 @@ def stages(disks: Sequence[DiskView], policy: Policy) -> list[Stage]:
 
 
 def metadata_tolerance(topology: Topology) -> Tolerance:
-    """What etcd's majority survives, with three or five members on as many servers and zones as possible."""
-    servers = topology.servers()
-    zones = FailureDomains(list(Counter(map(topology.zone_of, servers)).values()))
-    found = [
-        Tolerance(servers_outlived(zones.chunks_on_each(size), size // 2), size // 2)
-        for size in (3, 5)
-        if size <= len(servers)
-    ]
-    return max(found, key=lambda each: (each.zones > 0, each.servers), default=Tolerance())
+    """What etcd's majority survives with the members that the cluster chooses."""
+    members = choose([], [Candidate(server) for server in topology.servers()], topology)
+    if not members:
+        return Tolerance()
+    spare, in_zones = (len(members) - 1) // 2, Counter(topology.zone_of(each.node) for each in members)
+    return Tolerance(servers_outlived(in_zones.values(), spare), spare)
 
 
 def _trial(disks: Sequence[DiskView], policy: Policy) -> Iterator[Stage]:
