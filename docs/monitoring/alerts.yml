@@ -18,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} stripes of files in {{ $labels.job }} cannot be read"
-          description: "Bring the disks back that are offline."
+          description: "Bring the disks back that are offline. `wormfs loss list` names the files."
 
       - alert: WormFSCannotWrite
         expr: max by (job) (wormfs_cluster_problems{problem="CannotWrite"}) > 0

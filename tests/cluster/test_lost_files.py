@@ -3,6 +3,8 @@
 import errno
 import json
 import os
+import shutil
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -12,6 +14,7 @@ import pytest
 from tests.cluster.test_etcd_members import config_file
 from tests.cluster.test_moved_disks import disk, online
 from tests.cluster.test_quorum_lost import lose
+from tests.cluster.test_trash import with_trash
 from tests.conftest import ClusterFactory
 from tests.harness import Cluster, run, run_well, wait_until
 
@@ -135,6 +138,20 @@ def test_a_loss_is_reported_accepted_and_undone(cluster: ClusterFactory) -> None
     top = one.remount(top)
     assert (top / ".snapshots/one/wide/removed").read_bytes() == (top / "wide/copy").read_bytes() == data
     assert (top / "wide/small/2").read_bytes() == data[2:5002]
+
+
+@pytest.mark.unsampled
+def test_a_lost_file_in_the_trash_has_its_path(short_folder: Callable[[], Path]) -> None:
+    with with_trash(short_folder()) as one:
+        top = one.mount()
+        (top / "a/b").mkdir(parents=True)
+        write(top / "a/b/file", bytes(range(256)) * 4096)
+        shutil.rmtree(top / "a/b")
+        one.unmount(top)
+        disk(one, 1, "detach", "--yes", *list(online(one))[1:])
+        wait_until(lambda: len(online(one)) == 1, "the master misses the disks")
+        said = run("loss", "list", "--cluster", one.addresses).stdout
+        assert said == "/a/b/file: all 1.0 MiB; in the trash\n"
 
 
 @pytest.mark.unsampled

@@ -9,6 +9,7 @@ import pytest
 import yaml
 
 from tests.cluster.test_etcd_members import config_file
+from tests.cluster.test_metadata_backup import load
 from tests.conftest import ClusterFactory
 from tests.harness import STATUS_CODES, Cluster, run, run_well, wait_until
 from wormfs.store.disk import Disk
@@ -39,7 +40,7 @@ def online(made: Cluster) -> dict[str, tuple[str, int]]:
 
 
 def with_metadata(made: Cluster, node: int) -> Path:
-    return next((made.folder / f"node-{node}").glob("disk-*/metadata/state")).parents[1]
+    return next((made.folder / f"node-{node}").glob("disk-*/metadata/state/state.db")).parents[2]
 
 
 class Content:
@@ -104,6 +105,21 @@ def test_disks_come_and_go_while_their_nodes_run(cluster: ClusterFactory, tmp_pa
 
 
 @pytest.mark.unsampled
+def test_a_removed_disk_is_used_again_when_it_was_emptied(cluster: ClusterFactory) -> None:
+    one = cluster(nodes=1, disks=3, policy="1+1")
+    path, away = one.disk(1, 3), one.disk(1, 4)
+    path.rename(away)
+    wait_until(lambda: len(online(one)) == 2, "the disk is missed")
+    one.wormfs("disk remove", "3")
+    away.rename(path)
+    assert "has been forgotten; nothing on it is needed" in refused(one, 1, "add", path)
+    shutil.rmtree(path)
+    path.mkdir()
+    assert disk(one, 1, "add", path) == f"{path} is disk 4\n"
+
+
+@pytest.mark.fuse
+@pytest.mark.unsampled
 def test_a_disk_with_another_nodes_replica_is_adopted(cluster: ClusterFactory, tmp_path: Path) -> None:
     three = cluster(nodes=3, disks=2, policy="4+2", engine="etcd")
     content, before = Content(three, tmp_path), online(three)
@@ -124,6 +140,19 @@ def test_a_disk_with_another_nodes_replica_is_adopted(cluster: ClusterFactory, t
     wait_until(lambda: online(three) == before, "its old node has not taken it back")
     assert disk(three, 1, "detach", old) == f"{old} is detached\n"
     content.check()
+
+    # Each node gives up the disk with its state and takes it back, while files are written.
+    mount = three.mount()
+    with load(mount) as written:
+        for node in (2, 3):
+            path = with_metadata(three, node)
+            disk(three, node, "detach", path, "--yes")
+            assert not (path / "metadata").exists()
+            disk(three, node, "add", path)
+    assert written
+    assert [path for path, data in written.items() if path.read_bytes() != data] == []
+    three.unmount(mount)
+    assert "3 of 3 replicas have one state" in three.wormfs("metadata verify")
 
     # A reinstalled server has no records, and its disks have other paths.
     three.stop(2)

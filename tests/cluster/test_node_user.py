@@ -98,6 +98,15 @@ def test_root_adds_disks_that_the_node_could_not_write(server: Path, node: "subp
     assert secret.stat().st_uid == 0
     assert node.poll() is None
 
+    disk("detach", "--yes")
+    before = (server / "node.yaml").read_text()
+    script = f'mount -t tmpfs none {new} && exec "$0" disk add {new} --node-config {server}/node.yaml'
+    done = subprocess.run(
+        with_user(server, "sh", "-c", script, WORMFS), capture_output=True, timeout=60, check=False
+    )
+    assert b"the node does not see what is mounted there" in done.stderr  # its mounts are its own
+    assert (server / "node.yaml").read_text() == before
+
 
 def test_folders_with_content_and_targets_of_the_users_links_stay_roots(server: Path) -> None:
     (server / "disk/letter").touch()

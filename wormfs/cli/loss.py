@@ -56,15 +56,16 @@ def add_parsers(subparsers: Subparsers) -> None:
 
 def lost_file_text(file: pb.LostFile) -> str:
     """One line for people."""
-    name = printable(file.path) or f"inode {file.inode}, which is deleted or has no name yet"
+    name = printable(file.path) or f"inode {file.inode}, which has no name"
     if file.lost_bytes == file.size_bytes:
         part = f"all {human_bytes(file.size_bytes)}"
     else:
         ranges = [f"{each.offset_bytes}-{each.offset_bytes + each.length_bytes - 1}" for each in file.ranges]
         part = f"{human_bytes(file.lost_bytes)} of {human_bytes(file.size_bytes)} (bytes {_some(ranges)})"
-    notes = [part, *["retained"] * file.is_retained]
+    notes = [part, *["retained"] * file.is_retained, *["in the trash"] * file.is_in_trash]
     if file.snapshots:
-        where = f"{'also' if file.is_current else 'only'} in snapshot{'s' * (len(file.snapshots) > 1)}"
+        where = "also" if file.is_current or file.is_in_trash else "only"
+        where += " in snapshots" if len(file.snapshots) > 1 else " in snapshot"
         notes.append(f"{where} {escaped(_some(list(file.snapshots)))}")
     return f"{name}: {'; '.join(notes + ['accepted'] * file.is_accepted)}"
 

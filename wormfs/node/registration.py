@@ -373,8 +373,8 @@ class NodeRegistration:
 
 
 def must_register(disks: list[Disk], registered: list[Disk]) -> bool:
-    """Whether a node's disks have changed since it registered with those in `registered`."""
-    return disks != registered or any(disk.online and not disk.number for disk in disks)
+    """Whether a node's disks have changed, or one is back, since it registered with `registered`."""
+    return disks != registered or any(disk.online and disk.refusal is None for disk in disks)
 
 
 def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> None:
@@ -389,6 +389,7 @@ def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> N
             disk.fail(given.problem)
         elif disk.online and (disk.cluster_id, disk.node, disk.number) != (cluster_id, node, given.number):
             disk.assign(cluster_id=cluster_id, node=node, number=given.number)
-        disk.refusal = "" if given.number and given.node in (0, node) else given.problem
+        if disk.number or not disk.online:  # else it came back just now, and has to be numbered
+            disk.refusal = "" if given.number and given.node in (0, node) else given.problem
     except WormError as error:
         disk.fail(error.message, may_return=isinstance(error, NoSpaceError))

@@ -347,6 +347,7 @@ class Disk:
                 self._prepare()
                 if not self.may_return:  # a call that hung has failed meanwhile
                     return
+                self.refusal = None  # it may have been removed from the cluster meanwhile
                 self.online, self.problem = True, ""
                 logger.warning("disk %d (%s) is back", self.number, self.path)
             self.runs.expire()

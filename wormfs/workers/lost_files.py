@@ -120,6 +120,8 @@ class LostFiles:
 
     async def _find_ancestors(self) -> None:
         self._scratch.run("INSERT OR IGNORE INTO directories (inode) SELECT parent FROM names")
+        # A file in the trash has no name, but a parent.
+        self._scratch.run("INSERT OR IGNORE INTO directories (inode) SELECT inode FROM files")
         while rows := self._scratch.run("SELECT inode FROM directories WHERE is_done = 0 LIMIT ?", (PAGE,)):
             for (directory,) in rows:
                 parents = self._read(partial(_all_parents, directory=directory))
@@ -130,15 +132,19 @@ class LostFiles:
             await self._rest()
 
     def _names(self, inode: int, snapshot: Snapshot | None) -> list[tuple[int, bytes]]:
-        """The names that an inode has in a snapshot, or now; each with its directory."""
+        """The names of an inode in a snapshot, or now, or else in the trash; each with its directory."""
         noted = self._scratch.run("SELECT parent, name FROM names WHERE inode = ?", (inode,))
-        return self._read(
-            lambda state: [
+
+        def names(state: SqliteState) -> list[tuple[int, bytes]]:
+            found = [
                 (parent, name)
                 for parent, name in noted
                 if real_inode(state.names.get(_shown(parent, snapshot), name) or 0) == inode
             ]
-        )
+            deleted = None if found or snapshot else state.trash.of_inode(inode)
+            return [(deleted.parent, deleted.name)] if deleted else found
+
+        return self._read(names)
 
     def _path(self, directory: int, snapshot: Snapshot | None) -> bytes:
         """Without a slash at its end. A part that was renamed during the search is `...`."""
@@ -175,7 +181,9 @@ class LostFiles:
                     found[key].MergeFrom(lost)
                 if snapshot is None:
                     row = self._read(lambda state: state.inodes.get(inode))
-                    found[key].is_current, found[key].is_retained = True, bool(row and is_sealed(row))
+                    found[key].is_in_trash = bool(path and row and not row.nlink)
+                    found[key].is_current = not found[key].is_in_trash
+                    found[key].is_retained = bool(row and is_sealed(row))
                 else:
                     found[key].snapshots.append(snapshot.name)
         return list(found.values())
@@ -214,5 +222,5 @@ def _shown(inode: int, snapshot: Snapshot | None) -> int:
 
 
 def _all_parents(state: SqliteState, directory: int) -> set[int]:
-    row = state.inodes.get(directory)
-    return {row.parent if row else 0, *(parent for _, parent in kept_versions(state, directory))} - {0}
+    now = (each.parent for each in (state.inodes.get(directory), state.trash.of_inode(directory)) if each)
+    return {*now, *(parent for _, parent in kept_versions(state, directory))} - {0}

@@ -8,6 +8,7 @@ import pytest
 
 from tests.unit.node.serving import POLICY, join, open_machine
 from wormfs.core.errors import InvalidError, UnavailableError
+from wormfs.core.model.records import Stripe
 from wormfs.core.placement.new_stripes import place_stripes
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
@@ -138,6 +139,19 @@ def test_a_moved_disk_does_not_give_its_new_server_the_old_ones_number(
     assert number == (new if own else 3)
     assert [nodes.node_of(disk) for disk in (1, 2)] == [old, number]
     assert nodes.map().nodes[0].name == "old"
+
+
+@pytest.mark.parametrize("name", ["other", "host/anna/box"])
+def test_a_removed_disk_that_files_need_returns_but_not_to_a_host(
+    machine: Machine, nodes: Nodes, name: str
+) -> None:
+    """A host could claim any number, and forge the chunks of plain files."""
+    assert beat(nodes, join(nodes, "old", ["one", "two"]), [1], [2])
+    machine.keeper.state.begin()
+    machine.keeper.state.content.put_stripe(99, Stripe(0, 1, 0, 2, 0, 64, 9, 9, (1, 2)))
+    nodes.forget_disk(2)
+    disks = restart(nodes, 0, name, {2: "two", 0: "new"}, "y:1").disks
+    assert [disk.number for disk in disks] == [2 if name == "other" else 0, 3]
 
 
 def test_a_renamed_node_keeps_its_number_but_takes_no_other_nodes_name(nodes: Nodes) -> None:

@@ -141,6 +141,7 @@ def _check_new(config: NodeConfig, path: Path) -> None:
 def _wait_served(config: NodeConfig, path: Path, wait_s: float) -> int:
     request, until_s = pb.AddDiskRequest(path=str(path), device=path.stat().st_dev), time.monotonic() + wait_s
     while (reply := _call(config, m.OWNDISKS_ADD_DISK, request)).waiting or not reply.number:
+        request.only_asks = True
         if time.monotonic() < until_s:  # its old server may not have missed it yet
             time.sleep(_PAUSE_S)
         elif reply.waiting:

@@ -242,14 +242,14 @@ class NodeDisks:
         await worker.run(look, pause_s, at_once=True)
 
     def serve(self, disk: Disk) -> bool:
-        """Give a disk to the store once the master has answered about it. True if the store has it."""
+        """Give a disk to the store once the master has accepted it. True if both have happened."""
         store = self._store()
         if store is None:
             return False
         if disk.number and disk.online and disk.refusal == "" and not store.has(disk):
             store.add_disk(disk)
             log.info("disk %d (%s) is served", disk.number, disk.path)
-        return store.has(disk)
+        return disk.refusal == "" and store.has(disk)
 
     def at(self, path: Path) -> Disk | None:
         """The disk that was opened at a path, be it online or not."""

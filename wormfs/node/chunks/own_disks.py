@@ -49,7 +49,7 @@ class OwnDisksService:
                 raise InvalidError(f"{path} is not in the running node's `disks`: {_OTHER_SOURCE}")
             await trio.to_thread.run_sync(_check_same_view, path, request.device, abandon_on_cancel=True)
             before = disks.at(path)
-            if before is None or not before.refusal:
+            if not request.only_asks:
                 await disks.add(path)
             disk = disks.at(path)
         if disk is None:

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14wormfs/v1/loss.proto\x12\twormfs.v1\"\x1c\n\x0bLossRequest\x12\r\n\x05\x64isks\x18\x01 \x03(\r\"v\n\nLossCounts\x12\"\n\x05\x64isks\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.LostDisk\x12\x14\n\x0clost_stripes\x18\x02 \x01(\x04\x12\x18\n\x10\x61\x63\x63\x65pted_stripes\x18\x03 \x01(\x04\x12\x14\n\x0c\x63luster_name\x18\x04 \x01(\t\"6\n\x08LostDisk\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\t\"\x16\n\x14ListLostFilesRequest\"A\n\x0eLostFilesReply\x12\"\n\x05\x66iles\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.LostFile\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x08\"\xc6\x01\n\x08LostFile\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\r\n\x05inode\x18\x02 \x01(\x04\x12\x12\n\nis_current\x18\x03 \x01(\x08\x12\x11\n\tsnapshots\x18\x04 \x03(\t\x12\x12\n\nsize_bytes\x18\x05 \x01(\x04\x12\x12\n\nlost_bytes\x18\x06 \x01(\x04\x12$\n\x06ranges\x18\x07 \x03(\x0b\x32\x14.wormfs.v1.LostRange\x12\x13\n\x0bis_accepted\x18\x08 \x01(\x08\x12\x13\n\x0bis_retained\x18\t \x01(\x08\"7\n\tLostRange\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x02 \x01(\x04\x32\xce\x01\n\x04Loss\x12:\n\tCountLoss\x12\x16.wormfs.v1.LossRequest\x1a\x15.wormfs.v1.LossCounts\x12M\n\rListLostFiles\x12\x1f.wormfs.v1.ListLostFilesRequest\x1a\x19.wormfs.v1.LostFilesReply0\x01\x12;\n\nAcceptLoss\x12\x16.wormfs.v1.LossRequest\x1a\x15.wormfs.v1.LossCountsb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14wormfs/v1/loss.proto\x12\twormfs.v1\"\x1c\n\x0bLossRequest\x12\r\n\x05\x64isks\x18\x01 \x03(\r\"v\n\nLossCounts\x12\"\n\x05\x64isks\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.LostDisk\x12\x14\n\x0clost_stripes\x18\x02 \x01(\x04\x12\x18\n\x10\x61\x63\x63\x65pted_stripes\x18\x03 \x01(\x04\x12\x14\n\x0c\x63luster_name\x18\x04 \x01(\t\"6\n\x08LostDisk\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\t\"\x16\n\x14ListLostFilesRequest\"A\n\x0eLostFilesReply\x12\"\n\x05\x66iles\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.LostFile\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x08\"\xdb\x01\n\x08LostFile\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\r\n\x05inode\x18\x02 \x01(\x04\x12\x12\n\nis_current\x18\x03 \x01(\x08\x12\x11\n\tsnapshots\x18\x04 \x03(\t\x12\x12\n\nsize_bytes\x18\x05 \x01(\x04\x12\x12\n\nlost_bytes\x18\x06 \x01(\x04\x12$\n\x06ranges\x18\x07 \x03(\x0b\x32\x14.wormfs.v1.LostRange\x12\x13\n\x0bis_accepted\x18\x08 \x01(\x08\x12\x13\n\x0bis_retained\x18\t \x01(\x08\x12\x13\n\x0bis_in_trash\x18\n \x01(\x08\"7\n\tLostRange\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x02 \x01(\x04\x32\xce\x01\n\x04Loss\x12:\n\tCountLoss\x12\x16.wormfs.v1.LossRequest\x1a\x15.wormfs.v1.LossCounts\x12M\n\rListLostFiles\x12\x1f.wormfs.v1.ListLostFilesRequest\x1a\x19.wormfs.v1.LostFilesReply0\x01\x12;\n\nAcceptLoss\x12\x16.wormfs.v1.LossRequest\x1a\x15.wormfs.v1.LossCountsb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,9 +42,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LOSTFILESREPLY']._serialized_start=265
   _globals['_LOSTFILESREPLY']._serialized_end=330
   _globals['_LOSTFILE']._serialized_start=333
-  _globals['_LOSTFILE']._serialized_end=531
-  _globals['_LOSTRANGE']._serialized_start=533
-  _globals['_LOSTRANGE']._serialized_end=588
-  _globals['_LOSS']._serialized_start=591
-  _globals['_LOSS']._serialized_end=797
+  _globals['_LOSTFILE']._serialized_end=552
+  _globals['_LOSTRANGE']._serialized_start=554
+  _globals['_LOSTRANGE']._serialized_end=609
+  _globals['_LOSS']._serialized_start=612
+  _globals['_LOSS']._serialized_end=818
 # @@protoc_insertion_point(module_scope)

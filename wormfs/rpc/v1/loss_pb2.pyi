@@ -47,7 +47,7 @@ class LostFilesReply(_message.Message):
     def __init__(self, files: _Optional[_Iterable[_Union[LostFile, _Mapping]]] = ..., end: _Optional[bool] = ...) -> None: ...
 
 class LostFile(_message.Message):
-    __slots__ = ("path", "inode", "is_current", "snapshots", "size_bytes", "lost_bytes", "ranges", "is_accepted", "is_retained")
+    __slots__ = ("path", "inode", "is_current", "snapshots", "size_bytes", "lost_bytes", "ranges", "is_accepted", "is_retained", "is_in_trash")
     PATH_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     IS_CURRENT_FIELD_NUMBER: _ClassVar[int]
@@ -57,6 +57,7 @@ class LostFile(_message.Message):
     RANGES_FIELD_NUMBER: _ClassVar[int]
     IS_ACCEPTED_FIELD_NUMBER: _ClassVar[int]
     IS_RETAINED_FIELD_NUMBER: _ClassVar[int]
+    IS_IN_TRASH_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     inode: int
     is_current: bool
@@ -66,7 +67,8 @@ class LostFile(_message.Message):
     ranges: _containers.RepeatedCompositeFieldContainer[LostRange]
     is_accepted: bool
     is_retained: bool
-    def __init__(self, path: _Optional[bytes] = ..., inode: _Optional[int] = ..., is_current: _Optional[bool] = ..., snapshots: _Optional[_Iterable[str]] = ..., size_bytes: _Optional[int] = ..., lost_bytes: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., is_accepted: _Optional[bool] = ..., is_retained: _Optional[bool] = ...) -> None: ...
+    is_in_trash: bool
+    def __init__(self, path: _Optional[bytes] = ..., inode: _Optional[int] = ..., is_current: _Optional[bool] = ..., snapshots: _Optional[_Iterable[str]] = ..., size_bytes: _Optional[int] = ..., lost_bytes: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., is_accepted: _Optional[bool] = ..., is_retained: _Optional[bool] = ..., is_in_trash: _Optional[bool] = ...) -> None: ...
 
 class LostRange(_message.Message):
     __slots__ = ("offset_bytes", "length_bytes")

@@ -6,12 +6,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class AddDiskRequest(_message.Message):
-    __slots__ = ("path", "device")
+    __slots__ = ("path", "device", "only_asks")
     PATH_FIELD_NUMBER: _ClassVar[int]
     DEVICE_FIELD_NUMBER: _ClassVar[int]
+    ONLY_ASKS_FIELD_NUMBER: _ClassVar[int]
     path: str
     device: int
-    def __init__(self, path: _Optional[str] = ..., device: _Optional[int] = ...) -> None: ...
+    only_asks: bool
+    def __init__(self, path: _Optional[str] = ..., device: _Optional[int] = ..., only_asks: _Optional[bool] = ...) -> None: ...
 
 class AddDiskReply(_message.Message):
     __slots__ = ("number", "waiting")
