@@ -1,8 +1,10 @@
 """`wormfs init`, `join` and `node remove` with real nodes and etcd. `make test-life` does it with systemd."""
 
+import json
 import re
 import shutil
 import socket
+import subprocess
 from contextlib import ExitStack
 from random import Random
 
@@ -10,7 +12,7 @@ import pytest
 
 from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.joined_servers import LIMIT_S, Server
-from tests.harness import WORMFS, run, run_command, wait_until
+from tests.harness import WORMFS, run, run_command, spawn, wait_until
 from tests.live_files import contents_under
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
@@ -141,7 +143,7 @@ def test_a_server_with_a_new_system_disk_keeps_its_chunks_and_gets_a_new_member(
     one.kill()
     shutil.rmtree(one.folder)
     one.folder.mkdir()
-    assert "run `wormfs join TOKEN`" in one.set_up("init", "--existing").stderr  # it would be a second master
+    assert "`wormfs join TOKEN`" in one.set_up("init", "--existing").stderr  # it would be a second master
     one.begin("join", two.run("token create", "--role", "node").strip())
     status = _wait_healthy(two)
     assert [(disk["number"], disk["uuid"]) for disk in status["disks"]] == disks
@@ -240,9 +242,87 @@ def test_a_restored_cluster_moves_to_etcd_again(servers, mounted, tmp_path):
         lost = [*server.folder.glob("home/etcd"), *server.folder.glob("home/metadata-*")]
         for folder in [*lost, *(disk / "metadata" for disk in server.disks)]:
             shutil.rmtree(folder, ignore_errors=True)
-    assert run_command(restore).returncode == 0
+    assert "would be a second master" in run_command(restore).stderr
+    assert run_command([*restore, "--yes"]).returncode == 0
     for server in made:
         server.start(wait=False)
     wait_until(lambda: len(made[0].status().get("replicas", ())) == 3, "three replicas", LIMIT_S)
     _wait_healthy(made[0])
     assert (mounted(made[2]) / "file").read_bytes() == data
+
+
+@pytest.mark.unsampled
+def test_the_first_server_with_an_old_system_disk_is_no_second_master(servers, tmp_path):
+    one, two, three = servers(1), servers(2), servers(3)
+    token = one.begin("init")["token"]
+    shutil.copytree(one.folder / "home", tmp_path / "image")
+    two.begin("join", token)
+    three.begin("join", token)
+    one.kill()
+    shutil.rmtree(one.folder / "home")
+    shutil.copytree(tmp_path / "image", one.folder / "home")
+    one.start(wait=False)
+    assert one.process.wait(60) == 2
+    assert "run `wormfs join TOKEN` here" in one.text().splitlines()[-1]
+    assert one.begin("join", token, "--cluster", two.host)["metadata_servers"] == ["s1", "s2", "s3"]
+    _wait_healthy(one)
+    assert "s2 is online, so nothing replaces it" in one.set_up("join", token, "--replace", "s2").stderr
+    assert "there is no node s9" in one.set_up("join", token, "--replace", "s9").stderr
+
+
+@pytest.mark.unsampled
+def test_an_interrupted_recovery_must_be_finished(servers):
+    _, one, two, three = _three(servers)
+    for server in (two, three, one):
+        server.kill()
+    recover = [WORMFS, "members", "recover", "--yes", "--node-config", str(one.config)]
+    process = spawn(recover, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    wait_until((one.folder / "home/etcd/data-before-recovery").exists, "the recovery has begun", LIMIT_S)
+    process.kill()
+    process.wait(60)
+    one.start(wait=False)
+    assert one.process.wait(60) == 2
+    assert "run `wormfs members recover` again" in one.text().splitlines()[-1]
+    assert run_command(recover).returncode == 0
+    one.start()
+    assert list(one.members()) == [one.host]
+
+
+def _by_hand(server, hosts):
+    metadata = {"engine": "etcd", "endpoints": [f"{host}:2379" for host in hosts], "managed": True}
+    metadata |= {"member": f"{server.host}:2379", "folder": str(server.folder / "home/etcd")}
+    settings = {"name": server.name, "listen": f"{server.host}:7400", "disks": list(map(str, server.disks))}
+    settings |= {"mounted_disks": False, "home": str(server.folder / "home"), "metadata": metadata}
+    server.config.write_text(json.dumps(settings), encoding="utf-8")
+    client = {"cluster": [settings["listen"]], "identity": str(server.folder / "home/security")}
+    server.client.write_text(json.dumps(client), encoding="utf-8")
+
+
+@pytest.mark.unsampled
+def test_a_cluster_that_was_set_up_by_hand_replaces_its_first_server_with_its_disks(servers, mounted):
+    one, two, three, four = (servers(number) for number in (1, 2, 3, 4))
+    for server in (one, two, three):
+        _by_hand(server, [one.host, two.host, three.host])
+        server.start(wait=False)
+    wait_until(lambda: len(two.online()) == 3, "the cluster has formed", LIMIT_S)
+    known = _files(point := mounted(two), 1)
+    one.kill()
+    # An empty server with its configuration forms no second cluster.
+    shutil.rmtree(one.folder / "home")
+    one.disks, four.disks = four.disks, one.disks
+    _by_hand(one, [one.host, two.host, three.host])
+    one.start(wait=False)
+    assert one.process.wait(60) == 2
+    assert "the cluster exists already" in one.text().splitlines()[-1]
+    assert not (one.folder / "home/security/identity.pem").exists()
+
+    assert "does not keep the metadata alone" in four.set_up("init", "--existing").stderr
+    token = two.run("token create", "--role", "node").strip()
+    assert four.begin("join", token, "--replace", "s1")["metadata_servers"] == ["s2", "s3", "s4"]
+    assert _wait_healthy(two)["repair"]["rebuilt_stripes"] == 0
+    # The nodes have learned of the member that their files do not name.
+    three.kill()
+    two.stop()
+    two.start()
+    _files(point, 2)
+    known.check()

@@ -1,5 +1,6 @@
 """A machine that was off for a year is let in for a new certificate, and for nothing else."""
 
+import argparse
 import datetime
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,11 +12,12 @@ import yaml
 from tests.harness import run, run_well, wait_until
 from tests.security.closed_node import DAY, ClosedNode, closed_node
 from tests.waiting import until
+from wormfs.cli.connection import target_of
 from wormfs.client import renewal
 from wormfs.client.joining import Joiner, join
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import JoinToken, parse_token
-from wormfs.core.errors import NotPermittedError
+from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.security.ca import CertificateAuthority, is_issued_by
 from wormfs.security.credentials import Credentials, use
 
@@ -115,3 +117,23 @@ def test_the_authority_is_replaced_without_a_pause(node: ClosedNode) -> None:
     wait_until(lambda: is_over(1), "the node trusts only the new CA")
     run_well("status", "--config", config_of(node, awake))
     assert run("status", "--config", config_of(node, asleep)).returncode not in (0, 4)
+
+
+def test_a_wait_for_the_servers_covers_the_renewal(node: ClosedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    laptop = node.machine(Kind.CLIENT, "laptop", made=YEAR)
+    arguments = argparse.Namespace(cluster=None, config=config_of(node, laptop))
+    before, renew, attempts = laptop.certificate, renewal.renew, []
+
+    async def off_twice(credentials: Credentials, addresses: list[str]) -> None:
+        attempts.append(addresses)
+        await renew(credentials, addresses if len(attempts) > 2 else [])
+
+    monkeypatch.setattr(renewal, "renew", off_twice)
+    try:
+        with pytest.raises(UnavailableError):
+            target_of(arguments)
+        target_of(arguments, wait_s=60)
+    finally:
+        use(None)
+    laptop.reload()
+    assert laptop.certificate.not_valid_after_utc - before.not_valid_after_utc > YEAR

@@ -25,7 +25,7 @@ from wormfs.etcd.member.changes import (
 )
 from wormfs.node.offline.recovery import find_loss, recover
 from wormfs.node.setup.files import NodeService
-from wormfs.settings.membership import effective_config, etcd_settings, load_membership
+from wormfs.settings.membership import effective_config, etcd_settings, is_recovering, load_membership
 from wormfs.settings.node import MetadataConfig, load_node_config
 
 
@@ -121,7 +121,7 @@ def _recover_stopped(arguments: argparse.Namespace, service: NodeService) -> int
     """Stop the node, recover, and start it. The recovery gives up root, so it gets a process of its own."""
     config = effective_config(load_node_config(arguments.node_config))
     use_own_identity(config)
-    if config.metadata.engine == "etcd":
+    if config.metadata.engine == "etcd" and not is_recovering(config):
         with suppress(UnavailableError):
             healthy, voters = healthy_voters(trio.run(member_states, config.metadata))
             if healthy >= quorum(voters):

@@ -5,6 +5,7 @@ import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -84,6 +85,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
         ],
     )
     restore.add_argument("file", type=Path, metavar="FILE", help="as `wormfs metadata backup` made it")
+    add_yes(restore, "on a server of `wormfs init` or `join`: no other server has the metadata any more")
     add_node_config(restore, "its disks and etcd")
 
     start = command(
@@ -102,7 +104,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
 
 def _restore(arguments: argparse.Namespace) -> int:
     config = load_own_config(arguments)
-    backup = trio.run(restore_metadata, config, arguments.file)
+    backup = trio.run(partial(restore_metadata, config, arguments.file, is_confirmed=arguments.yes))
     report(
         arguments,
         _plain(backup),

@@ -4,7 +4,6 @@ import argparse
 import os
 import sys
 import time
-from contextlib import suppress
 from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options, target_of
@@ -12,7 +11,7 @@ from wormfs.cli.habits import add_json, add_yes, report, report_each
 from wormfs.cli.jobs import LOOK_S, MASTER_S
 from wormfs.cli.parsing import Subparsers, argument, command
 from wormfs.client.calls import Target, call_master
-from wormfs.core.errors import InvalidError, NotFoundError, WormError
+from wormfs.core.errors import InvalidError, WormError
 from wormfs.core.escaping import escaped
 from wormfs.node.setup.files import SYSTEM_FILE, NodeService
 from wormfs.node.setup.readdress import readdress_client, readdress_server
@@ -100,15 +99,7 @@ def _wait(target: Target, job: job_pb2.Job) -> None:
 
 
 def _cancel(target: Target, name: str) -> str:
-    call_master(
-        target, m.CLUSTER_CANCEL_JOBS, cluster_pb2.CancelJobsRequest(kind=job_pb2.JOB_KIND_REMOVE, node=name)
-    )
-    with suppress(NotFoundError):  # it was offline
-        call_master(
-            target,
-            m.CLUSTER_CANCEL_JOBS,
-            cluster_pb2.CancelJobsRequest(kind=job_pb2.JOB_KIND_DRAIN, node=name),
-        )
+    call_master(target, m.SERVERS_REMOVE_NODE, servers_pb2.RemoveNodeRequest(name=name, cancel=True))
     return f"{name} stays in the cluster"
 
 
@@ -125,8 +116,8 @@ def _readdress(arguments: argparse.Namespace) -> int:
         raise InvalidError(f"{file} does not exist")
     config, service = readdress_server(file, servers, arguments.address or ""), NodeService(file)
     if service.is_managed:
-        service.start(again=True)
-    then = "its node restarts" if service.is_managed else f"restart `{service.start_command}`"
+        service.start()
+    then = "its node restarts" if service.is_managed else f"start `{service.start_command}`"
     return report(
         arguments,
         {"name": config.name, "address": config.address, "servers": servers},

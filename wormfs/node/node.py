@@ -13,9 +13,9 @@ import trio
 from wormfs.audit.sending import Sender
 from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.auth.identities import Kind
-from wormfs.core.errors import DataLossError, WrongClusterError
+from wormfs.core.errors import ConfigError, DataLossError, WrongClusterError
 from wormfs.discovery.search import note_found
-from wormfs.metadata.log.pointers import refuse_outdated
+from wormfs.metadata.log.pointers import is_replica, refuse_outdated
 from wormfs.metadata.log.salvage import RepairNeedsSpaceError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.warming import choose_cache_bytes
@@ -25,7 +25,7 @@ from wormfs.node.chunks.disks import FORGET, DiskList, NodeDisks
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
 from wormfs.node.membership.parity import fitting_policy
-from wormfs.node.membership.service import MembershipService, refuse_removed
+from wormfs.node.membership.service import MembershipService, refuse_start
 from wormfs.node.membership.state import MembershipState
 from wormfs.node.own_files import restore_small_files
 from wormfs.node.parts import NodeParts
@@ -82,7 +82,7 @@ async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList |
     choose_cache_bytes(config.metadata_cache_bytes)
     restore_small_files(config)
     membership = MembershipService(MembershipState(config))
-    await refuse_removed(membership.state)
+    await refuse_start(membership.state)
     config = membership.state.config
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config, listed)
@@ -297,6 +297,11 @@ class _Node:
         policy = self.config.policy.policy()
         owner = next((disk for disk in self.disks if disk.cluster_id), None)
         paths, places = [disk.path for disk in self.disks], places_of(self.config, self.watched.fast)
+        if self.config.metadata.automatic and is_replica(paths):
+            raise ConfigError(
+                "the cluster's metadata has moved to etcd, but this server's record of that is lost or "
+                "old: run `wormfs join TOKEN` here"
+            )
         try:
             refuse_outdated(places.fast, paths, FORGET)
             machine = Machine.open(paths, copies=policy.m + 1, create=owner is None, places=places)

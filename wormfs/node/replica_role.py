@@ -34,6 +34,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.metadata.etcd_quota import QuotaGuard
 from wormfs.metadata.etcd_seed import refuse_other_history, seed
 from wormfs.metadata.etcd_trim import LogTrimmer
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.election import Mastership, campaign, current_leader
 from wormfs.metadata.log.etcd import EtcdLog
@@ -68,12 +69,14 @@ from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.security.credentials import own
 from wormfs.settings.node import NodeConfig
 from wormfs.system import descriptors
+from wormfs.system.worker import NodeWorker
 
 PAUSE_S = 0.3
 _NEW_WAIT_S = 1.0
 _HEAD_START_S = 2.0
 """Nodes that would be worse masters than others run for master so much later."""
 _PEERS_S = 2.0
+_MARK_S = 3600.0
 LEADER_CHECK_S = 2.0
 """The leader's key is read this often, even if the watch reports no change."""
 NOBODY = "none is known here now: one is elected within seconds when most of etcd's members are up"
@@ -143,6 +146,8 @@ class ReplicaRole:
                 self._alarm = AlarmClearer(parts.config.name, self._replica, self._client, self._keys)
                 self._alarm.register(parts.registry)
                 self._watch_etcd(member)
+                if parts.credentials is not None:
+                    self._nursery.start_soon(self._keep_disks_marked)
                 self._nursery.start_soon(self._follow_members, state)
                 serve_as_not_master(self._parts, NOBODY, seen=self._seen)
                 await parts.serve(self._nursery)
@@ -177,10 +182,29 @@ class ReplicaRole:
                     self._parts.log_members.metadata = wanted
             await changed.wait()
 
+    def _mark_disks(self) -> None:
+        """The data disks outlive the system disk, and with it the record that the log is in etcd. Blocks."""
+        for disk in list(self._parts.disks):
+            with suppress(OSError):  # full and failed disks are reported elsewhere
+                if disk.online:
+                    pointers.mark_replica(disk.path)
+
+    async def _keep_disks_marked(self) -> None:
+        is_marked = False
+
+        async def mark() -> None:
+            nonlocal is_marked
+            if is_marked := bool(self._replica.sequence):
+                await trio.to_thread.run_sync(self._mark_disks, abandon_on_cancel=True)
+
+        worker = NodeWorker("replica-mark", "marks the data disks of a replica", log)
+        await worker.run(mark, lambda: _MARK_S if is_marked else _PEERS_S, at_once=True)
+
     async def _seed(self) -> None:
         """After the move to etcd: start its log behind the metadata that this server had alone."""
         state = self._parts.membership.state
         if state.now.is_seeding:
+            await trio.to_thread.run_sync(self._mark_disks)
             await seed(self._client, self._keys, self._replica)
             await state.change(lambda now: replace(now, is_seeding=False))
             log.info("the metadata is in etcd, from entry %d on", self._replica.sequence)

@@ -9,7 +9,8 @@ import os
 import pwd
 import stat
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
@@ -46,6 +47,27 @@ def write_as_node_user(config: NodeConfig) -> None:
     if user := _node_user(config):
         _give_folders(config, user)
         _change_user(user, _CAP_DAC_OVERRIDE)
+
+
+@contextmanager
+def as_node_user(config: NodeConfig) -> Iterator[None]:
+    """Within the block a command of root has only the rights of the node's user, in all its threads.
+
+    So what it makes belongs to this user, and links that the user has planted lead nowhere.
+    """
+    if (user := _node_user(config)) is None:
+        yield
+        return
+    groups, gid = os.getgroups(), os.getegid()
+    os.initgroups(user.pw_name, user.pw_gid)
+    os.setegid(user.pw_gid)
+    os.seteuid(user.pw_uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(gid)
+        os.setgroups(groups)
 
 
 def give_disk(config: NodeConfig, folder: Path) -> None:

@@ -1,6 +1,6 @@
 """Changes settings in the text of a YAML file, and leaves all other lines and comments as they are. Pure."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 import yaml
 
@@ -22,10 +22,12 @@ def with_settings(text: str, settings: Mapping[str, object]) -> str:
     return text
 
 
-def with_values(text: str, changed: Callable[[str], str]) -> str:
-    """The text with each scalar value as `changed` returns it. Raises ConfigError."""
+def with_values(text: str, keys: Collection[str], changed: Callable[[str], str]) -> str:
+    """The text with the values of these keys, at any depth, as `changed` returns them. Raises ConfigError."""
     root = _root(text)
-    scalars = {each.start_mark.index: each for each in (_scalars(root) if root else ())}
+    scalars = {
+        each.start_mark.index: each for key, each in (_scalars(root, "") if root else ()) if key in keys
+    }
     for start, scalar in sorted(scalars.items(), reverse=True):
         if (value := changed(scalar.value)) != scalar.value:
             text = text[:start] + _flow(value) + text[scalar.end_mark.index :]
@@ -54,9 +56,12 @@ def _end(node: yaml.Node) -> int:
     return int(node.end_mark.index)
 
 
-def _scalars(node: yaml.Node) -> Iterator[yaml.ScalarNode]:
+def _scalars(node: yaml.Node, key: str) -> Iterator[tuple[str, yaml.ScalarNode]]:
     if isinstance(node, yaml.ScalarNode):
-        yield node
+        yield key, node
+    elif isinstance(node, yaml.MappingNode):
+        for name, value in node.value:
+            yield from _scalars(value, str(name.value))
     else:
         for each in node.value:
-            yield from _scalars(each[1] if isinstance(node, yaml.MappingNode) else each)
+            yield from _scalars(each, key)

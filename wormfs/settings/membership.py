@@ -5,6 +5,7 @@ over the years without an admin. So a node records that in `membership.json`, be
 """
 
 import json
+import os
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
@@ -19,6 +20,8 @@ from wormfs.system.durable import write_file
 
 FILE_NAME = "membership.json"
 _VERSION = 1
+BEFORE_RECOVERY = "data-before-recovery"
+"""This copy is in the member's folder while `wormfs members recover` has not finished."""
 
 
 class MetadataAt(StrEnum):
@@ -53,8 +56,8 @@ class Membership:
     """This server has the metadata, and must still start etcd's log behind it."""
     configured: tuple[str, ...] = ()
     """`metadata.endpoints` when `members` were learned. After an edit of that setting it counts again."""
-    former_endpoint: str = ""
-    """Of this server's member, before its address changed."""
+    former_endpoints: tuple[str, ...] = ()
+    """Of this server's member, before its address changed. A member that was off may still dial them."""
     is_moving: bool = False
     """The member may know the others only by their former addresses."""
     has_left: bool = False
@@ -72,7 +75,7 @@ def load_membership(config: NodeConfig) -> Membership:
         if found.pop("version") != _VERSION:
             raise ConfigError(f"{file} is of a newer program: upgrade WormFS")
         found["members"] = tuple(Member(**each) for each in found["members"])
-        found["configured"] = tuple(found["configured"])
+        found |= {name: tuple(found[name]) for name in ("configured", "former_endpoints")}
         return Membership(**found | {"metadata_at": MetadataAt(found["metadata_at"])})
     except FileNotFoundError:
         return Membership()
@@ -109,6 +112,12 @@ def has_member_data(config: NodeConfig) -> bool:
     """Whether this server has the data of a member, or is replacing damaged data."""
     folder = member_folder(config)
     return folder is not None and (any(folder.glob("data/member/wal/*.wal")) or any(folder.glob("replacing")))
+
+
+def is_recovering(config: NodeConfig) -> bool:
+    """Whether a recovery has begun on this server, and has not finished."""
+    folder = member_folder(config)
+    return folder is not None and os.path.exists(folder / BEFORE_RECOVERY)
 
 
 def etcd_settings(config: NodeConfig, membership: Membership) -> MetadataConfig | None:

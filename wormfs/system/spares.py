@@ -85,7 +85,7 @@ def _sound_version(path: Path) -> _Version:
             generation = fcntl.ioctl(file, _FS_IOC_GETVERSION, generation)
         found = _Version(status.st_ino, int.from_bytes(generation, "little"), status.st_mtime_ns, content)
         spare = _spare_of(path)
-        if spare is None or not _is_damaged(found, spare):
+        if spare is None or not _is_damaged(found, spare) or not _is_of_owner(path, status.st_uid):
             return found
         damage.note(path, "it differs from its spare copy")
         # In place and through the descriptor: a newer file that has replaced this one meanwhile must stay.
@@ -94,6 +94,13 @@ def _sound_version(path: Path) -> _Version:
             same.truncate(len(spare.content))
             os.fsync(same.fileno())
         return spare
+
+
+def _is_of_owner(path: Path, uid: int) -> bool:
+    """Root also reads these files. A link and a spare of the node's user must not make it write elsewhere."""
+    with suppress(OSError):
+        return os.geteuid() != 0 or path.with_name(spare_name(path.name)).stat().st_uid in (0, uid)
+    return False
 
 
 def _spare_of(path: Path) -> _Version | None:

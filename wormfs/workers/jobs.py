@@ -116,7 +116,7 @@ class Jobs:
             if same and job.holds and kind is not JobKind.REMOVE:
                 return job
         if kind is JobKind.DRAIN:
-            self._check_drain(disks, target)
+            self.check_drain(disks, target)
         number = max((job.number for job in jobs), default=0) + 1
         now_ns = self._machine.now_ns()
         new = Job(
@@ -136,7 +136,8 @@ class Jobs:
         self._log(*first, JobSet(new), *[JobRemoved(old) for old in outdated(jobs, new)])
         return new
 
-    def _check_drain(self, disks: Sequence[int], target: int) -> None:
+    def check_drain(self, disks: Sequence[int], target: int = 0) -> None:
+        """Raise as `start` would for a drain."""
         if target and (target in disks or not self._nodes.is_online(target)):
             raise InvalidError(
                 f"disk {target} cannot take the chunks: it must be another disk that is online"

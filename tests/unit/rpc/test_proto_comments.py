@@ -2,88 +2,16 @@
 
 import re
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FileDescriptor
 
-from wormfs.rpc.v1 import (
-    access_pb2,
-    accounts_pb2,
-    audit_pb2,
-    buckets_pb2,
-    chunk_pb2,
-    cluster_pb2,
-    csi_pb2,
-    disk_care_pb2,
-    enrollment_pb2,
-    etcd_pb2,
-    event_pb2,
-    filesystem_pb2,
-    hosts_pb2,
-    job_pb2,
-    metadata_pb2,
-    monitoring_pb2,
-    objects_pb2,
-    oidc_pb2,
-    people_pb2,
-    quotas_pb2,
-    rebuild_pb2,
-    relay_pb2,
-    replication_pb2,
-    retention_pb2,
-    s3_gateways_pb2,
-    s3_keys_pb2,
-    shares_pb2,
-    slices_pb2,
-    snapshot_stream_pb2,
-    snapshots_pb2,
-    space_pb2,
-    storage_credits_pb2,
-    trash_pb2,
-    types_pb2,
-)
-
 FOLDER = Path(__file__).parents[3] / "proto"
 FILES: tuple[FileDescriptor, ...] = tuple(
-    module.DESCRIPTOR
-    for module in (
-        audit_pb2,
-        trash_pb2,
-        monitoring_pb2,
-        access_pb2,
-        accounts_pb2,
-        chunk_pb2,
-        buckets_pb2,
-        objects_pb2,
-        s3_gateways_pb2,
-        s3_keys_pb2,
-        slices_pb2,
-        rebuild_pb2,
-        cluster_pb2,
-        csi_pb2,
-        disk_care_pb2,
-        enrollment_pb2,
-        etcd_pb2,
-        event_pb2,
-        filesystem_pb2,
-        hosts_pb2,
-        job_pb2,
-        metadata_pb2,
-        oidc_pb2,
-        people_pb2,
-        quotas_pb2,
-        relay_pb2,
-        replication_pb2,
-        retention_pb2,
-        shares_pb2,
-        snapshot_stream_pb2,
-        snapshots_pb2,
-        space_pb2,
-        storage_credits_pb2,
-        types_pb2,
-    )
+    import_module(f"wormfs.rpc.v1.{path.stem}_pb2").DESCRIPTOR for path in sorted(FOLDER.rglob("*.proto"))
 )
 _TOKEN = re.compile(
     r"\b(?P<scope>message|enum|service|oneof)\s+(?P<opened>\w+)\s*\{"

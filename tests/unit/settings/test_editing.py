@@ -40,7 +40,9 @@ def test_any_value_reads_back(text, value):
 
 def test_values_change_in_blocks_and_in_brackets():
     text = TEXT + "join: [10.0.0.1:7400, x]\n"
-    changed = with_values(text, lambda value: value.replace("10.0.0.1:", "[fd00::1]:"))
+    changed = with_values(
+        text, ("endpoints", "listen", "join"), lambda value: value.replace("10.0.0.1:", "[fd00::1]:")
+    )
     assert yaml.safe_load(changed) == yaml.safe_load(
         text.replace("10.0.0.1:2379", "'[fd00::1]:2379'").replace("10.0.0.1:7400", "'[fd00::1]:7400'")
     )

@@ -73,3 +73,12 @@ def test_a_ca_that_an_admin_has_cut_off_stays_away(tmp_path, more_bytes, is_edit
     spares.keep(file)
     os.truncate(file, len(one) + more_bytes)
     assert spares.read(file) == (one[: len(one) + more_bytes] if is_edit else one * 2)
+
+
+def test_root_does_not_repair_its_own_file_from_the_spare_of_another_user(path, tmp_path):
+    (theirs := tmp_path / "theirs").mkdir()
+    (theirs / path.name).symlink_to(path)
+    os.chown(path.with_name(f"{path.name}.spare").rename(theirs / f"{path.name}.spare"), 1000, 1000)
+    path.write_bytes(FLIPPED)
+    spares.restore(theirs / path.name)
+    assert path.read_bytes() == FLIPPED

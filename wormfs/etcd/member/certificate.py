@@ -7,6 +7,7 @@ It reads the certificate anew for each connection, but the CAs that it trusts on
 import datetime
 import socket
 import ssl
+from collections.abc import Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
@@ -72,18 +73,18 @@ def trusts_as_node(folder: Path) -> bool:
 
 
 def certify(
-    metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, first: bool, former: str = ""
+    metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, first: bool, former: Sequence[str] = ()
 ) -> bool:
     """Issue the member's certificate, unless it has one for long enough. Returns True for a new one.
 
     `first`: also when it had none; a member that began without TLS needs more than a certificate. A node
     without the CA's key gives the member its own certificate. Raises ConfigError when that does not
-    name the member's addresses. `former`: an endpoint at which others may still dial it.
+    name the member's addresses. `former`: endpoints at which others may still dial it.
     """
     credentials, file = own(), folder / _CERTIFICATE
     if metadata.ca_file is not None or credentials is None or not (first or file.exists()):
         return False
-    hosts = [host_of(each) for each in (metadata.member, former) if each]
+    hosts = [host_of(each) for each in (metadata.member, *former)]
     names = [each for each in hosts if not _is_address(each)]
     addresses = [*_addresses(metadata), *(ip_address(each) for each in hosts[1:] if each not in names)]
     if file.exists() and _is_good(file, credentials, addresses, now) and not _lacks(file, credentials, names):

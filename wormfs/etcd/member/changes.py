@@ -258,28 +258,29 @@ async def correct_address(metadata: MetadataConfig, tls: TlsFiles | None) -> Non
             await trio.sleep(_LOOK_PAUSE_S)
 
 
-async def take_new_address(metadata: MetadataConfig, former_endpoint: str) -> bool:
+async def take_new_address(metadata: MetadataConfig) -> bool:
     """Have the others dial this node's member at its present address. Raises UnavailableError.
 
     True once all members that answer have theirs: the URL for clients is new at once, and shows the others.
     """
     async with EtcdClient(options_of(metadata, endpoints=[metadata.member])) as client:
-        members = await client.members()
+        members, own = await client.members(), (await client.status_at(metadata.member)).member_id
         for member in members:
             scheme, _, address = member.peer_urls[0].partition("//")
-            if former_endpoint and address == peer_address(former_endpoint) != peer_address(metadata.member):
-                own = (await client.status_at(metadata.member)).member_id
-                if member.id == own:  # else another member has taken the former address
-                    url = f"{scheme}//{peer_address(metadata.member)}"
-                    await client.update_member(member.id, (url,), timeout_s=CHANGE_S)
-                    log.info("the other etcd members reach this one at %s now", url)
-                    return False
+            if member.id == own and address != peer_address(metadata.member):
+                url = f"{scheme}//{peer_address(metadata.member)}"
+                await client.update_member(member.id, (url,), timeout_s=CHANGE_S)
+                log.info("the other etcd members reach this one at %s now", url)
+                return False
     started = [each for each in members if each.client_urls]
     return all(peer_address(_address(each.client_urls[0])) == _address(each.peer_urls[0]) for each in started)
 
 
-async def promote(metadata: MetadataConfig) -> None:
-    """Give this node's member its vote as soon as it has caught up with the others. Returns then."""
+async def promote(metadata: MetadataConfig, *, by_itself: bool = True) -> None:
+    """Give this node's member its vote as soon as it has caught up with the others. Returns then.
+
+    Without `by_itself` only wait for that: the master promotes it, which shows that it can reach the member.
+    """
     async with (
         EtcdClient(options_of(metadata, endpoints=[metadata.member])) as own,
         EtcdClient(options_of(metadata)) as client,
@@ -289,14 +290,20 @@ async def promote(metadata: MetadataConfig) -> None:
             if not status.problem:
                 if not status.is_learner:
                     return
-                try:
-                    await client.promote_member(status.member_id)
-                except WormError as error:  # not caught up yet: etcd says nothing else
-                    log.debug("the etcd member has no vote yet: %s", error.message)
-                else:
+                if by_itself and await try_promoting(client, status.member_id):
                     log.info("the etcd member has caught up, and has a vote now")
                     return
             await trio.sleep(_PROMOTE_PAUSE_S)
+
+
+async def try_promoting(client: EtcdClient, member: int) -> bool:
+    """False if the learner has not caught up yet: etcd does not tell that from other errors."""
+    try:
+        await client.promote_member(member)
+    except WormError as error:
+        log.debug("the etcd member %x has no vote yet: %s", member, error.message)
+        return False
+    return True
 
 
 def replace_endpoints(metadata: MetadataConfig, endpoints: Sequence[str]) -> MetadataConfig:

@@ -16,7 +16,7 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -70,11 +70,11 @@ class ManagedMember:
         has_run: bool = False,
         alone: bool = False,
         start_wait_s: float = START_WAIT_S,
-        former_endpoint: str = "",
+        former_endpoints: Sequence[str] = (),
     ) -> None:
         """`alone`: the member keeps its data, and removes all other members for good.
 
-        `former_endpoint`: where it was before its address changed; its certificate names that host, too.
+        `former_endpoints`: where it was before its address changed; its certificate names these hosts, too.
 
         Raises ConfigError when `metadata` does not configure a managed member.
         """
@@ -84,7 +84,7 @@ class ManagedMember:
         self._cluster_name = cluster_name
         self._has_run = has_run
         self._alone = alone
-        self._former_endpoint = former_endpoint
+        self._former_endpoints = former_endpoints
         self.proxy = ""
         """From its next start on, the member dials the others through this HTTP proxy."""
         self.was_removed = False
@@ -356,7 +356,7 @@ class ManagedMember:
         self._has_run = True
         log.info("the etcd member is well")
         await correct_address(self._metadata, self._tls)
-        await promote(self._metadata)
+        await promote(self._metadata, by_itself=not self._metadata.automatic)
         await self._replacement.clean_up()
 
     async def _compare(self) -> None:
@@ -400,7 +400,7 @@ class ManagedMember:
     def _certify(self, *, first: bool = False) -> None:
         now = datetime.datetime.now(datetime.UTC)
         if etcd_certificate.certify(
-            self._metadata, self._folder, now, first=first, former=self._former_endpoint
+            self._metadata, self._folder, now, first=first, former=self._former_endpoints
         ):
             log.info("the etcd member has a new certificate, in %s", self._folder)
 

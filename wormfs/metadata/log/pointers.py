@@ -10,6 +10,7 @@ and it stays: the dropped copy may come back while all current ones are away.
 
 import json
 import logging
+import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -24,6 +25,8 @@ from wormfs.system.durable import fsync_folder, write_file
 
 NAME = "fast-disks.json"
 GENERATION_NAME = "generation.json"
+REPLICA_NAME = "replica-of-etcd"
+"""This empty file says that the node's metadata is a replica: no master without etcd may lead it."""
 logger = logging.getLogger(__name__)
 
 
@@ -39,7 +42,24 @@ class Pointer:
 
 def is_own(name: str) -> bool:
     """Whether this module writes a file of this name, be it a temporary one."""
-    return NAME in name or GENERATION_NAME in name
+    return NAME in name or GENERATION_NAME in name or REPLICA_NAME in name
+
+
+def mark_replica(disk: Path) -> None:
+    """Write REPLICA_NAME, if the disk has metadata or a pointer. Raises OSError."""
+    if (disk / "metadata").is_dir() and not is_replica([disk]):
+        write_file(disk / "metadata" / REPLICA_NAME, b"")
+
+
+def unmark_replica(disks: Iterable[Path]) -> None:
+    """After a restore. Raises OSError."""
+    for disk in disks:
+        (disk / "metadata" / REPLICA_NAME).unlink(missing_ok=True)
+
+
+def is_replica(disks: Iterable[Path]) -> bool:
+    """Whether one of these data disks has REPLICA_NAME."""
+    return any(os.path.exists(disk / "metadata" / REPLICA_NAME) for disk in disks)
 
 
 def _load(path: Path) -> dict[str, Any]:

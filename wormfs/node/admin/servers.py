@@ -5,11 +5,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from wormfs.core.auth.access import EVERYTHING, Permission, Principal
-from wormfs.core.auth.identities import Kind, proper_name
 from wormfs.core.errors import InvalidError, NotFoundError
 from wormfs.core.events import JobSet
 from wormfs.core.features import Feature
-from wormfs.core.model.jobs import Job, JobKind, JobState
+from wormfs.core.model.jobs import Job, JobKind, JobState, leaving_nodes
 from wormfs.core.state import Decision
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import job_message
@@ -17,6 +16,7 @@ from wormfs.node.admin.access import revoke
 from wormfs.node.admin.disks import forget_disk
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
+from wormfs.node.membership.keeper import identity_of, is_revoked
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import access_pb2, cluster_pb2, job_pb2
 from wormfs.rpc.v1 import servers_pb2 as pb
@@ -58,21 +58,25 @@ async def remove_node(
     """
     await cluster.master.admit()
     cluster.master.formats.require(Feature.MEMBERSHIP)
+    name = request.name
+    if request.cancel:
+        return await _cancel(cluster, name)
     lost_count = (await cluster.health.counted(_COUNT_PATIENCE_S)).lost
-    name, known = request.name, cluster.nodes.map()
-    for job in cluster.machine.jobs():
-        if job.kind == JobKind.REMOVE and job.runs and job.found == (name,):
-            return job_pb2.JobReport(job=job_message(job))
+    known = cluster.nodes.map()
+    if (job := _removal_of(cluster, name)) is not None:
+        return job_pb2.JobReport(job=job_message(job))
     done = job_pb2.JobReport(job=job_message(Job(0, JobKind.REMOVE, JobState.DONE, found=(name,))))
     node = next((each for each in known.nodes if each.name == name), None)
     if node is None:
-        rights = cluster.machine.cluster.access.rights.get(_identity_of(name))
-        if not request.successor and (rights is None or not rights.revoked_s):
+        was_known = cluster.machine.read(lambda state: state.enrollment.certificate(identity_of(name)))
+        if not (is_revoked(cluster.machine.cluster.access, name) or (request.successor and was_known)):
             raise NotFoundError(
                 f"there is no node {name}; there are {', '.join(n.name for n in known.nodes)}"
             )
         await _shut_out(cluster, principal, name)  # its successor has taken all its disks
         return done
+    if node.online and request.successor not in ("", name):
+        raise InvalidError(f"{name} is online, so nothing replaces it: see `wormfs node remove`")
     stays = request.successor == name
     disks = [each.number for each in known.disks if each.node == node.number]
     disks = [each for each in disks if not (stays and cluster.nodes.is_online(each))]
@@ -89,25 +93,50 @@ async def remove_node(
 def _check_leaving(cluster: Cluster, node: cluster_pb2.NodeInfo, disks: list[int], lost_count: int) -> None:
     if node.master and cluster.resign is None:
         raise InvalidError(f"{node.name} alone has the metadata: join servers until there are three others")
-    if node.master and len(cluster.nodes.trusted()) == 1:
-        raise InvalidError(f"{node.name} is the only server: nothing would be left")
+    if cluster.replication is not None and not _other_replicas(cluster, node.name):
+        raise InvalidError(f"{node.name} has the last replica of the metadata: no other node could be master")
     if lost_count and not node.online:
         raise InvalidError(
             f"{counted(lost_count, 'stripe')} cannot be read now, and may need {node.name}: bring servers "
             "back, or see `wormfs status`"
         )
     if node.online and disks:
-        cluster.jobs.start(JobKind.DRAIN, disks=disks)  # refused if the others cannot take the chunks
+        cluster.jobs.check_drain(disks)
 
 
-def _identity_of(name: str) -> str:
-    return name if name.startswith(f"{Kind.HOST}/") else f"{Kind.NODE}/{proper_name(name)}"
+def _other_replicas(cluster: Cluster, name: str, *, only_current: bool = False) -> set[str]:
+    """The nodes with a replica, without this one and those that are being removed."""
+    assert cluster.replication is not None
+    leaving = leaving_nodes(cluster.machine.jobs())
+    staying = {each.name for each in cluster.nodes.trusted() if each.number not in leaving} - {name}
+    return staying.intersection(cluster.replication.current if only_current else cluster.replication.names)
+
+
+def _removal_of(cluster: Cluster, name: str) -> Job | None:
+    running = (job for job in cluster.machine.jobs() if job.kind == JobKind.REMOVE and job.runs)
+    return next((job for job in running if job.found == (name,)), None)
+
+
+async def _cancel(cluster: Cluster, name: str) -> job_pb2.JobReport:
+    """End a removal, and the drain that it has begun."""
+    if (job := _removal_of(cluster, name)) is None:
+        raise NotFoundError(f"{name} is not being removed")
+    for each in cluster.machine.jobs():
+        is_its = each.began_ns >= job.began_ns and set(each.disks) <= set(job.disks)
+        if each.kind == JobKind.DRAIN and each.holds and is_its:
+            cluster.jobs.cancel(each.number)
+    job = cluster.jobs.cancel(job.number)
+    await cluster.machine.log.wait_durable(cluster.machine.sequence)
+    return job_pb2.JobReport(job=job_message(job))
 
 
 async def _shut_out(cluster: Cluster, principal: Principal, name: str) -> None:
     """Revoke a node's identity, unless another node has it, too: the nodes of one machine may share one."""
-    identity, nodes = _identity_of(name), cluster.nodes
-    if not any(identity == each and nodes.is_up(node) for node, each in nodes.identities.items()):
+    identity, nodes = identity_of(name), cluster.nodes
+    sharing = [
+        node for node in nodes.trusted() if node.online and nodes.identities.get(node.number) == identity
+    ]
+    if not sharing:
         with suppress(NotFoundError):  # an open cluster
             await revoke(cluster, principal, access_pb2.RevokeRequest(identity=identity))
 
@@ -159,14 +188,10 @@ class Removals:
         if needed := [each for each in disks if counts[each]]:
             cluster.repair.start_now(needed)
             return "its chunks are being moved" if online else "its chunks are being rebuilt"
-        if node is not None and cluster.members is not None:
-            if cluster.members.has_member(node.name):
-                return "its etcd member is being removed"
-            if job not in self._running():
-                return "it was cancelled"
-            if node.online:
-                await cluster.members.dismiss(node)
-                return "its node is stopping"
+        if job not in self._running():
+            return "it was cancelled"
+        if node is not None and not node.owner and (waiting := await self._dismiss(node)):
+            return waiting
         if job.cursor_index:
             await _shut_out(cluster, _OURSELVES, job.found[0])
         for disk in disks:
@@ -176,3 +201,17 @@ class Removals:
             cluster.nodes.touch()
         log.warning("%s is removed", job.found[0] if job.cursor_index else f"what {job.found[0]} has lost")
         return ""
+
+    async def _dismiss(self, node: cluster_pb2.NodeInfo) -> str:
+        """Stop a trusted node that has no chunks any more; as `_step`. A hosted node is only shut out."""
+        cluster = self._cluster
+        if cluster.members is not None and cluster.members.has_member(node.name):
+            return "its etcd member is being removed"
+        if not node.online:
+            return ""
+        if cluster.replication is not None and not _other_replicas(cluster, node.name, only_current=True):
+            return "no other server has the newest metadata yet"
+        if cluster.members is None or not cluster.nodes.identities.get(node.number):
+            return "stop its wormfs-node now"
+        await cluster.members.dismiss(node)
+        return "its node is stopping"

@@ -14,6 +14,8 @@ from typing import NamedTuple
 
 import trio
 
+from wormfs.core.auth.identities import Kind, owner_of, proper_name
+from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.maintenance import in_maintenance
@@ -44,6 +46,17 @@ AGAIN_S = 600.0
 """Its server is not tried again for this long, unless it is restarted."""
 _RESTART_S = 60.0
 log = logging.getLogger(__name__)
+
+
+def identity_of(node_name: str) -> str:
+    """The identity that a node got when it joined."""
+    return node_name if owner_of(node_name) else f"{Kind.NODE}/{proper_name(node_name)}"
+
+
+def is_revoked(table: AccessTable, node_name: str) -> bool:
+    """Whether an admin or a removal has ever revoked a node's identity."""
+    rights = table.rights.get(identity_of(node_name))
+    return rights is not None and bool(rights.revoked_s)
 
 
 class _Failure(NamedTuple):
@@ -122,7 +135,8 @@ class MemberKeeper:
 
     def _stamp(self) -> int:
         nodes = self._nodes.trusted()
-        return hash((*((node.name, node.online) for node in nodes), *leaving_nodes(self._machine.jobs())))
+        leaving, access = leaving_nodes(self._machine.jobs()), self._machine.cluster.access
+        return hash((*((node.name, node.online) for node in nodes), leaving, access.version))
 
     def _layout(self) -> pb.Layout:
         members = [pb.LayoutMember(**asdict(each)) for each in self._members]
@@ -188,7 +202,9 @@ class MemberKeeper:
         """Its node is the one that claims it, else the one that did, else the one at its address."""
         endpoint, has_started = state.endpoint, bool(state.member.name)
         claims = [each for each in self._reports.values() if each.endpoint == endpoint]
-        moved = [each for each in self._reports.values() if each.former_endpoint == endpoint]
+        moved = [
+            each for each in self._reports.values() if each.is_moving and endpoint in each.former_endpoints
+        ]
         for claim in sorted([*claims, *moved], key=lambda each: not each.has_member_data):
             if claim in claims or claim.has_member_data:
                 return Member(claim.name, claim.endpoint, has_started, state.votes, claim.is_automatic)
@@ -246,8 +262,9 @@ class MemberKeeper:
             if isinstance(step, Candidate):
                 return await self._add(topology.node(step.node).name)
             return await self._remove(states[seats.index(step)], self._members[seats.index(step)], step)
-        if learners := [each.server for each in self._members if each.is_automatic and not each.votes]:
-            return f"the etcd member of {learners[0]} catches up"
+        for state, member in zip(states, self._members, strict=True):
+            if member.is_automatic and not member.votes:
+                return await self._promote(state, member.server)
         if self._in_etcd and (name := self._turn[0] or next(iter(self._without_replica(states)), "")):
             return f"{name} begins its replica of the metadata"
         return "" if step is None and self._in_etcd else "etcd's members are being prepared"
@@ -269,6 +286,10 @@ class MemberKeeper:
     def _in_maintenance(self) -> Collection[int]:
         return in_maintenance(self._machine.cluster.maintenance, self._machine.now_ns())
 
+    def _is_shut_out(self, name: str) -> bool:
+        """As a server is whose successor has taken all its disks: it leaves the map without a job."""
+        return bool(name) and is_revoked(self._machine.cluster.access, name)
+
     def _seat(self, state: MemberState, member: Member, leaving: Collection[int]) -> Seat:
         node = next((each for each in self._nodes.trusted() if each.name == member.server), None)
         report, is_online = self._reports.get(member.server), node is not None and node.online
@@ -285,7 +306,7 @@ class MemberKeeper:
             is_fixed=not member.is_automatic,
             is_void=member.is_automatic and (is_empty or is_stalled or (node is None and is_away)),
             is_lost=away_s > self._lost_after_s() and not (node and node.number in self._in_maintenance()),
-            is_leaving=node is not None and node.number in leaving,
+            is_leaving=node.number in leaving if node else is_away and self._is_shut_out(member.server),
         )
 
     async def _is_replacing(self) -> bool:
@@ -300,6 +321,14 @@ class MemberKeeper:
         self._members.append(Member(name, endpoint, votes=False))
         log.info("%s gets an etcd member, at %s", name, endpoint)
         return self.activity
+
+    async def _promote(self, state: MemberState, name: str) -> str:
+        assert self._state.etcd is not None
+        if not state.problem:
+            async with EtcdClient(changes.options_of(self._state.etcd)) as client:
+                if await changes.try_promoting(client, state.member.id):
+                    log.info("the etcd member of %s has a vote now", name)
+        return f"the etcd member of {name} catches up"
 
     async def _remove(self, state: MemberState, member: Member, seat: Seat) -> str:
         assert self._state.etcd is not None

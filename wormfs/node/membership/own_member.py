@@ -37,7 +37,7 @@ class OwnMember:
             cluster_name=name,
             has_run=has_run,
             start_wait_s=_SHORT_WAIT_S if now.is_moving else start_wait_s,  # the node must find the others
-            former_endpoint=now.former_endpoint,
+            former_endpoints=now.former_endpoints,
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -100,7 +100,7 @@ class OwnMember:
             await trio.sleep(_SHORT_WAIT_S)
             assert state.etcd is not None
             try:
-                if not await take_new_address(state.etcd, state.now.former_endpoint):
+                if not await take_new_address(state.etcd):
                     continue
                 proxy, self.member.proxy = self.member.proxy, ""
                 try:

@@ -19,6 +19,7 @@ from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import servers_pb2 as pb
 from wormfs.security.credentials import own
+from wormfs.settings.membership import is_recovering
 from wormfs.system.worker import NodeWorker
 
 CALL_S = 2.0
@@ -28,8 +29,10 @@ _SEARCH_S = 2.0
 log = logging.getLogger(__name__)
 
 
-async def refuse_removed(state: MembershipState) -> None:
-    """Raise ConfigError if this server was removed from its cluster, and has no new token."""
+async def refuse_start(state: MembershipState) -> None:
+    """Raise ConfigError in the middle of a recovery, and on a removed server that has no new token."""
+    if state.given.metadata.automatic and is_recovering(state.given):
+        raise ConfigError("a recovery was interrupted on this server: run `wormfs members recover` again")
     if not state.now.has_left:
         return
     if not state.given.join_token or has_used_token(state.given):

@@ -101,7 +101,8 @@ class MembershipState:
             ),
             is_master=self.is_master,
             endpoint=own_endpoint(given),
-            former_endpoint=now.former_endpoint,
+            former_endpoints=now.former_endpoints,
+            is_moving=now.is_moving,
             is_automatic=given.metadata.automatic,
             has_member_data=has_member_data(given),
             has_replica=uses_etcd and not self.is_replica_empty(),
@@ -114,7 +115,7 @@ class MembershipState:
         """Where the member is now that was at this address for peers; empty if none was."""
         moved = {peer_address(former): peer_address(now) for former, now in self._moved.items()}
         present = {peer_address(each.endpoint) for each in self.now.members}
-        return moved.get(peer) or (peer if peer in present else "")
+        return peer if peer in present else moved.get(peer, "")  # another server may have a former address
 
     def is_of_other_attempt(self, layout: pb.Layout) -> bool:
         """Whether this server's member was prepared for a move to etcd that the master has given up."""
@@ -153,12 +154,12 @@ class MembershipState:
 
     async def note_move(self, report: pb.ServerReport) -> None:
         """Learn from a node itself that its member has another address. Raises DiskError."""
-        if not report.former_endpoint or not report.endpoint:
+        if not report.former_endpoints or not report.endpoint:
             return
-        self._moved[report.former_endpoint] = report.endpoint
+        self._moved |= dict.fromkeys(report.former_endpoints, report.endpoint)
 
         def moved(member: Member) -> Member:
-            is_meant = member.endpoint == report.former_endpoint and member.server in ("", report.name)
+            is_meant = member.endpoint in report.former_endpoints and member.server in ("", report.name)
             return replace(member, endpoint=report.endpoint) if is_meant else member
 
         await self.change(lambda now: replace(now, members=tuple(map(moved, now.members))))

@@ -30,10 +30,16 @@ from wormfs.node.offline.data_loss import NO_LOSS, DataLoss, find_data_loss
 from wormfs.node.offline.migration import disks_of, open_stopped
 from wormfs.node.replica.checkpoint_fetch import fetch_checkpoint, peers_of
 from wormfs.rpc.v1.replication_pb2 import LogHead
-from wormfs.settings.membership import Member, load_membership, save_membership
+from wormfs.settings.membership import (
+    BEFORE_RECOVERY,
+    Member,
+    is_recovering,
+    load_membership,
+    save_membership,
+)
 from wormfs.settings.node import MetadataConfig, NodeConfig, peer_address
 
-KEPT_NAME = "data-before-recovery"
+KEPT_NAME = BEFORE_RECOVERY
 LAST_NAME = "data-before-last-recovery"
 
 
@@ -70,7 +76,7 @@ async def find_loss(config: NodeConfig) -> Loss:
         others = [each for each in metadata.endpoints if each != metadata.member]
         lost = [each for each in others if found.get(each, "no answer")]
         there, needed = len(metadata.endpoints) - len(lost), quorum(len(metadata.endpoints))
-        if there >= needed:
+        if there >= needed and not (metadata.automatic and is_recovering(config)):
             raise InvalidError(
                 f"nothing is lost: with this server's {there} of {len(metadata.endpoints)} etcd members are "
                 f"there, and {needed} must be: start wormfs-node here, then see `wormfs members list`"

@@ -11,6 +11,7 @@ from wormfs.discovery.search import FOUND_FILE
 from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.etcd_seed import refuse_log
 from wormfs.metadata.log.etcd_keys import EtcdKeys
+from wormfs.metadata.log.pointers import unmark_replica
 from wormfs.metadata.replica import REPLICA_COPIES
 from wormfs.metadata.state.restored import Backup, check_backup, install, refuse_metadata
 from wormfs.node.chunks.disks import NodeDisks
@@ -21,16 +22,17 @@ from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import Disk
 
 
-async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
+async def restore_metadata(config: NodeConfig, file: Path, *, is_confirmed: bool = False) -> Backup:
     """Restore the backup `file` to this node's disks; with the engine etcd, also start etcd's log behind it.
 
     Changes nothing if data would be lost. Raises DataLossError (the file is damaged, cut short, or a newer
     program's), ExistsError (the disks or etcd hold metadata already), WrongClusterError (disks of another
     cluster, or added after the backup), DiskError (the node runs, a disk fails), ConfigError (a node that
-    keeps no metadata), UnavailableError (etcd does not answer).
+    keeps no metadata), UnavailableError (etcd does not answer). `is_confirmed`: the admin says that no other
+    server has metadata left; an automatic server cannot see that.
     """
     if config.metadata.automatic:
-        config = await _alone(config)
+        config = await _alone(config, is_confirmed=is_confirmed)
     if config.metadata.engine == "embedded" and not config.is_master:
         raise ConfigError(
             "this node has `join` addresses or a token: another one keeps the metadata; restore there, or "
@@ -54,6 +56,7 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
         if config.metadata.automatic:
             assert config.security_folder is not None
             config.security_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            unmark_replica(config.disks)
             save_membership(config, Membership(MetadataAt.HERE))
         if config.metadata.engine == "etcd":
             await with_etcd(config, lambda client: _restore_with_etcd(config, file, disks, client))
@@ -65,7 +68,7 @@ async def restore_metadata(config: NodeConfig, file: Path) -> Backup:
     return backup
 
 
-async def _alone(config: NodeConfig) -> NodeConfig:
+async def _alone(config: NodeConfig, *, is_confirmed: bool) -> NodeConfig:
     """An automatic server keeps restored metadata alone. It moves to etcd again when the others are back."""
     if has_member_data(config):
         raise ExistsError(
@@ -74,6 +77,11 @@ async def _alone(config: NodeConfig) -> NodeConfig:
     others = [each for each in config.join if await has_ca(each)]
     if others:
         raise ExistsError(f"the node at {others[0]} runs: stop all nodes before a restore")
+    if config.join and not is_confirmed:
+        raise ExistsError(
+            "another server may still have the metadata, and would be a second master: if all copies are "
+            "lost or moved away, add --yes"
+        )
     metadata = replace(config.metadata, engine="embedded", endpoints=(), managed=False)
     return replace(config, metadata=metadata, join=(), join_token="")
 

@@ -55,6 +55,12 @@ class ReplicationStatus:
         return [view.name for view in self._table.views()]
 
     @property
+    def current(self) -> list[str]:
+        """Those of them that report, and have the newest metadata."""
+        views = () if self.settling else self._table.views()
+        return [view.name for view in views if view.online and view.applied and not view.lags]
+
+    @property
     def settling(self) -> bool:
         """Whether the master started too recently to know how far the replicas are."""
         return self._table.settling

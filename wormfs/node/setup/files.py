@@ -5,7 +5,6 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError, WormError
@@ -81,24 +80,6 @@ def own_paths(node_file: Path) -> Mapping[str, object]:
     if node_file == SYSTEM_FILE:
         return {"unix_socket": "/run/wormfs/node.sock"}
     return {"unix_socket": str(node_file.with_name("node.sock")), "home": str(node_file.with_name("home"))}
-
-
-def give_to_owner(config: NodeConfig) -> None:
-    """Give what root has written beside the node's identity to the owner of `home`. Raises OSError."""
-    if os.geteuid() != 0 or config.home is None or config.security_folder is None:
-        return
-    owner = config.home.stat()
-    if owner.st_uid and config.security_folder.exists():
-        # The node's user could have planted links there.
-        folder = os.open(config.security_folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        try:
-            os.fchown(folder, owner.st_uid, owner.st_gid)
-            for name in os.listdir(folder):
-                with suppress(FileNotFoundError):
-                    if os.stat(name, dir_fd=folder, follow_symlinks=False).st_nlink == 1:
-                        os.chown(name, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False)
-        finally:
-            os.close(folder)
 
 
 class NodeService:

@@ -2,11 +2,15 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from wormfs.core.errors import ConfigError
 from wormfs.core.values.addresses import split_address
 from wormfs.node.setup import addresses, files
+from wormfs.node.setup.files import NodeService
+from wormfs.node.setup.server import is_served
+from wormfs.node.user import as_node_user
 from wormfs.security.credentials import find_identity
 from wormfs.settings.client import identity_folders, load_client_config
 from wormfs.settings.editing import with_settings, with_values
@@ -14,9 +18,12 @@ from wormfs.settings.known_servers import known_servers, note_servers
 from wormfs.settings.membership import Member, has_member_data, load_membership, own_endpoint, save_membership
 from wormfs.settings.node import NodeConfig, host_of
 
+_ADDRESS_KEYS = ("listen", "advertise", "grpc_listen", "grpc_advertise", "member", "endpoints", "names")
+_FORMER_MAX = 4
+
 
 def readdress_server(file: Path, servers: Sequence[str], address: str = "") -> NodeConfig:
-    """Rewrite a server's files; its node must be restarted then. Raises ConfigError, OSError.
+    """Stop a server's node, and rewrite its files. Raises ConfigError, OSError.
 
     `servers`: new addresses of any servers. `address`: this server's, if it is not found among them.
     """
@@ -33,13 +40,16 @@ def readdress_server(file: Path, servers: Sequence[str], address: str = "") -> N
     if before.join and others:
         text = with_settings(text, {"join": others})
     after = files.config_in(text)
+    NodeService(file).stop()
+    if is_served(before):  # it would write over the record of the move
+        raise ConfigError("stop this server's wormfs-node first")
     # In this order a second run finds the former address wherever the first one was killed.
-    note_servers(before.security_folder, [own, *others, *known_servers(before.security_folder)])
-    _note_move(before, after)
-    files.give_to_owner(after)
+    with as_node_user(before):
+        note_servers(before.security_folder, [own, *others, *known_servers(before.security_folder)])
+        _note_move(before, after)
     if (client := file.with_name("client.yaml")).exists():
-        moved = lambda value: own if value in (before.address, host_of(before.address)) else value  # noqa: E731
-        files.write_text(client, with_values(files.read_text(client), moved))
+        moved = partial(_with_host, host_of(before.address), host)
+        files.write_text(client, with_values(files.read_text(client), ["cluster"], moved))
     files.write_text(file, text)
     return after
 
@@ -60,32 +70,33 @@ def _own_host(config: NodeConfig, servers: Sequence[str], address: str) -> str:
     raise ConfigError(f"this machine has none of {', '.join(servers)}, and no route there: see `ip address`")
 
 
+def _with_host(old: str, new: str, value: str) -> str:
+    """A host or an address, with the new host in the place of the old one."""
+    front, _, port = value.rpartition(":")
+    if value.strip("[]") == old:
+        return new
+    return addresses.joined(new, int(port)) if port.isdecimal() and front.strip("[]") == old else value
+
+
 def _moved(text: str, before: NodeConfig, host: str) -> str:
-    """The text with the new host wherever it names this server's old one."""
+    """The text with the new host wherever an address names this server's old one."""
     old, bound = host_of(before.address), addresses.bound_host(host)
     if old == host:
         return text
-
-    def changed(value: str) -> str:
-        front, _, port = value.rpartition(":")
-        if port.isdecimal() and front.strip("[]") == old:
-            return addresses.joined(host, int(port))
-        return value
-
-    names: dict[str, object] = {"name": before.name}  # it may be the old host's name, and stays
-    config = files.config_in(
-        text := with_values(text, lambda v: host if v.strip("[]") == old else changed(v))
-    )
-    settings: dict[str, object] = names if config.name != before.name else {}
-    if bound != host or host_of(config.listen) in ("0.0.0.0", "::"):
-        for listen, advertise in (("listen", "advertise"), ("grpc_listen", "grpc_advertise")):
-            if given := getattr(config, listen):
-                port = split_address(given)[1]
-                settings[listen] = addresses.joined(
-                    addresses.bound_host(host) if bound != host else "::" if ":" in host else "0.0.0.0", port
-                )
-                settings[advertise] = getattr(config, advertise) or addresses.joined(host, port)
-    return with_settings(text, settings)
+    text = with_values(text, _ADDRESS_KEYS, partial(_with_host, old, host))
+    config = files.config_in(text)
+    if bound == host:
+        if host_of(config.listen) not in ("0.0.0.0", "::"):
+            return text
+        bound = "::" if ":" in host else "0.0.0.0"
+    settings: dict[str, object] = {}
+    for listen, advertise in (("listen", "advertise"), ("grpc_listen", "grpc_advertise")):
+        if given := getattr(config, listen):
+            port = split_address(given)[1]
+            settings[listen] = addresses.joined(bound, port)
+            settings[advertise] = getattr(config, advertise) or addresses.joined(host, port)
+    # On its own machine a name often stands for loopback, where no browser reaches the page.
+    return with_values(with_settings(text, settings), ["listen"], partial(_with_host, host, bound))
 
 
 def _note_move(before: NodeConfig, after: NodeConfig) -> None:
@@ -103,7 +114,9 @@ def _note_move(before: NodeConfig, after: NodeConfig) -> None:
         now,
         members=tuple(replace(each, endpoint=new) if each.endpoint == old else each for each in members),
         configured=after.metadata.endpoints,
-        former_endpoint=now.former_endpoint if now.is_moving or old == new else old,
+        former_endpoints=tuple(each for each in dict.fromkeys((old, *now.former_endpoints)) if each != new)[
+            :_FORMER_MAX
+        ],
         is_moving=True,
     )
     save_membership(before, moved)

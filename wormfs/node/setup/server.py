@@ -9,8 +9,9 @@ import stat
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from pathlib import Path
 
 import trio
@@ -31,12 +32,13 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.values.addresses import ETCD_PORT, NODE_PORT, split_address
 from wormfs.etcd.member.command import find_binary
 from wormfs.etcd.member.discard import discard_member
 from wormfs.master.joining_rules import check_new_server
 from wormfs.metadata.log.disks import read_copy_list
-from wormfs.metadata.state.restored import EPOCH_STEP
+from wormfs.metadata.log.pointers import is_replica
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.fast_disks import folders
 from wormfs.node.membership.state import member_of
@@ -45,6 +47,7 @@ from wormfs.node.setup import addresses, files
 from wormfs.node.setup.files import NodeService
 from wormfs.node.trust.first_start import was_formed
 from wormfs.node.trust.lost_ca import replace_lost_ca
+from wormfs.node.user import as_node_user, give_disk
 from wormfs.rpc.methods import SERVERS_GET_LAYOUT
 from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2
 from wormfs.rpc.v1.servers_pb2 import GetLayoutRequest, Layout
@@ -99,7 +102,6 @@ class Draft:
 
     def write(self) -> None:
         """Write node.yaml and client.yaml. Raises OSError."""
-        files.give_to_owner(self.config)
         files.write_client_file(self.file, self.config)
         files.write_text(self.file, self.text)
 
@@ -234,8 +236,9 @@ def init_server(wishes: Wishes, *, cluster_name: str = "", policy: str = "") -> 
     if policy and config.policy.m >= len(config.disks):
         draft.notes.append(f"policy {policy} writes files over 64 KiB only with {config.policy.m + 1} disks")
     assert config.security_folder is not None
-    config.security_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    save_membership(config, Membership(raises_parity=not policy and len(config.disks) <= config.policy.m))
+    with as_node_user(config):
+        config.security_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        save_membership(config, Membership(raises_parity=not policy and len(config.disks) <= config.policy.m))
     draft.write()
     return draft
 
@@ -245,7 +248,8 @@ def init_existing(wishes: Wishes) -> Draft:
     draft = draft_of(wishes)
     if not _cluster_of(draft.config):
         raise ConfigError("the disks belong to no cluster: leave out --existing")
-    if not draft.config.is_master or load_membership(draft.config).metadata_at is MetadataAt.ETCD:
+    is_elsewhere = load_membership(draft.config).metadata_at in (MetadataAt.ETCD, MetadataAt.ELSEWHERE)
+    if not draft.config.is_master or is_elsewhere or is_replica(draft.config.disks):
         raise ConfigError(
             "this server does not keep the metadata alone: `wormfs join TOKEN` sets it up again"
         )
@@ -255,9 +259,13 @@ def init_existing(wishes: Wishes) -> Draft:
     if _identity_of(draft.config) is None and not draft.is_new:
         raise ConfigError("this cluster is open, or has lost its CA: run `wormfs security enforce` first")
     if draft.is_new:
-        trio.run(_take_settings, draft)
+        _give_disks(draft.config)
+        with as_node_user(draft.config):
+            name, policy = trio.run(_settings_of, draft.config)
+        draft.set(cluster={"name": name}, policy=policy)
     if _identity_of(draft.config) is None:
-        replace_lost_ca(draft.config, datetime.datetime.now(datetime.UTC))
+        with as_node_user(draft.config):
+            replace_lost_ca(draft.config, datetime.datetime.now(datetime.UTC))
         draft.notes.append(
             "the cluster has a new CA: let its machines join again, and run `wormfs keys import`"
         )
@@ -265,21 +273,26 @@ def init_existing(wishes: Wishes) -> Draft:
     return draft
 
 
-async def _take_settings(draft: Draft) -> None:
-    """A replica must not become a second master. Its epoch shows that the log was moved to etcd."""
-    replica = await open_stopped(draft.config, draft.config.disks)
+async def _settings_of(config: NodeConfig) -> tuple[str, str]:
+    """The cluster's name and policy. Raises ConfigError for what may be a replica of an older release."""
+    replica = await open_stopped(config, config.disks)
     try:
-        cluster = replica.keeper.state.cluster
-        servers = [each for each in cluster.nodes() if not owner_of(each.name)]
-        if not cluster.id or (cluster.epoch >= EPOCH_STEP and len(servers) > 1):
+        state = replica.keeper.state
+        servers = [each for each in state.cluster.nodes() if not owner_of(each.name)]
+        if not state.cluster.id or (len(servers) > 1 and not state.features.has(Feature.MEMBERSHIP)):
             raise ConfigError(
                 "these disks do not have the metadata of a single server: run `wormfs join TOKEN`; if no "
                 "server of the cluster is left, see `wormfs rescue`"
             )
         policy = replica.keeper.identity.policies.root
-        draft.set(cluster={"name": cluster.name}, policy=f"{policy.k}+{max(policy.m, 2)}")
+        return state.cluster.name, f"{policy.k}+{max(policy.m, 2)}"
     finally:
         replica.close()
+
+
+def _give_disks(config: NodeConfig) -> None:
+    for disk in config.disks:
+        give_disk(config, disk)
 
 
 # --- one more server --------------------------------------------------------------------------
@@ -305,7 +318,8 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
     )
     before = _identity_of(config)
     before_id = before.identity.cluster_id if before else ""
-    known = _map_with_identity(config, token, servers)
+    with as_node_user(config):
+        known = _map_with_identity(config, token, servers, disks_cluster)
     own = next((each for each in known.nodes if each.name == config.name), None) if known else None
     is_online = own is not None and own.online and config.address in own.addresses
     if known is not None and (is_online or (not draft.is_new and is_served(config))):
@@ -313,7 +327,8 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
             raise ConfigError(f"{config.name} has joined already: see `wormfs disk add` and `node readdress`")
         return draft
     if known is None:
-        known = _enroll(config, Joiner(token, Kind.NODE, config.name, disks_cluster, server), servers)
+        with as_node_user(config):
+            known = _enroll(config, Joiner(token, Kind.NODE, config.name, disks_cluster, server), servers)
     else:
         server.has_identity = not draft.is_new
         if replaces not in {each.name for each in known.nodes}:  # it may be gone since the first try
@@ -326,21 +341,23 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
     NodeService(wishes.file).stop()
     if is_served(config):
         raise ConfigError("a node serves these disks: stop it, and run this command again")
-    if before_id not in ("", known.cluster_id):
-        trio.run(discard_member, config)
-    _begin_afresh(draft, known, layout)
+    _give_disks(config)
+    with as_node_user(config):
+        if before_id not in ("", known.cluster_id):
+            trio.run(discard_member, config)
+        _begin_afresh(draft, known, layout)
     draft.write()
     return draft
 
 
 def _map_with_identity(
-    config: NodeConfig, token: JoinToken, servers: Sequence[str]
+    config: NodeConfig, token: JoinToken, servers: Sequence[str], disks_cluster: str
 ) -> cluster_pb2.ClusterMap | None:
     """The master's map, if this server's identity is still good."""
     if (credentials := _identity_of(config)) is None:
         return None
     if pinned(credentials.trusted(), token.authority) is None:
-        if was_formed(credentials.folder) and not _cluster_of(config):
+        if was_formed(credentials.folder) and not disks_cluster:
             raise WrongClusterError(
                 f"this server belongs to another cluster than the token: to give that one up, stop the "
                 f"node, and move {config.home} and its node.yaml away"
@@ -371,9 +388,6 @@ def _enroll(config: NodeConfig, joiner: Joiner, servers: Sequence[str]) -> clust
                 f"{error.message}; make a new token, or name a server with --cluster HOST"
             )
         raise error from None
-    finally:
-        with suppress(OSError):
-            files.give_to_owner(config)
     return master_map(Target(tuple(servers), _ANSWER_S))
 
 
@@ -431,21 +445,23 @@ def _begin_afresh(draft: Draft, known: cluster_pb2.ClusterMap, layout: Layout) -
         at = MetadataAt.ETCD if layout.in_etcd else MetadataAt.ELSEWHERE
         save_membership(config, Membership(at, tuple(map(member_of, layout.members)), layout.generation))
         for folder in (*folders.with_copies(config), *config.disks):
-            if _set_replica_aside(folder):
-                draft.notes.append(f"{folder / BEFORE_JOIN} is old metadata: delete it if all is well")
+            if kept := _set_replica_aside(folder):
+                draft.notes.append(f"{kept} is old metadata: delete it if all is well")
     else:
-        save_membership(config, replace(load_membership(config), has_left=False))
+        save_membership(config, Membership())
     NodeDisks(config).forget_missing()
 
 
-def _set_replica_aside(folder: Path) -> bool:
-    """True if there was one."""
+def _set_replica_aside(folder: Path) -> Path | None:
+    """Where it is now; None if there was none. An earlier one stays: it may have entries that are lost."""
     if not (folder / "metadata").exists():
-        return False
-    if has_copy := read_copy_list(folder) is not None:
-        shutil.rmtree(folder / BEFORE_JOIN, ignore_errors=True)
-        (folder / "metadata").rename(folder / BEFORE_JOIN)
+        return None
+    kept = None
+    if read_copy_list(folder) is not None:
+        names = (f"{BEFORE_JOIN}-{number}".removesuffix("-1") for number in count(1))
+        kept = next(folder / name for name in names if not (folder / name).exists())
+        (folder / "metadata").rename(kept)
     else:  # pointers to a fast disk
         shutil.rmtree(folder / "metadata")
     fsync_folder(folder)
-    return has_copy
+    return kept

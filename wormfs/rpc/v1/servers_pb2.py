@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import job_pb2 as wormfs_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17wormfs/v1/servers.proto\x12\twormfs.v1\x1a\x13wormfs/v1/job.proto\"j\n\x0cLayoutMember\x12\x0e\n\x06server\x18\x01 \x01(\t\x12\x10\n\x08\x65ndpoint\x18\x02 \x01(\t\x12\x13\n\x0bhas_started\x18\x03 \x01(\x08\x12\r\n\x05votes\x18\x04 \x01(\x08\x12\x14\n\x0cis_automatic\x18\x05 \x01(\x08\"W\n\x06Layout\x12\x0f\n\x07in_etcd\x18\x01 \x01(\x08\x12(\n\x07members\x18\x02 \x03(\x0b\x32\x17.wormfs.v1.LayoutMember\x12\x12\n\ngeneration\x18\x03 \x01(\t\"\xaf\x02\n\x0cServerReport\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12!\n\x06layout\x18\x03 \x01(\x0b\x32\x11.wormfs.v1.Layout\x12\x11\n\tis_master\x18\x04 \x01(\x08\x12\x10\n\x08\x65ndpoint\x18\x05 \x01(\t\x12\x17\n\x0f\x66ormer_endpoint\x18\x06 \x01(\t\x12\x14\n\x0cis_automatic\x18\x07 \x01(\x08\x12\x17\n\x0fhas_member_data\x18\x08 \x01(\x08\x12\x13\n\x0bhas_replica\x18\t \x01(\x08\x12\x13\n\x0buses_own_ca\x18\n \x01(\x08\x12\x0f\n\x07problem\x18\x0b \x01(\t\x12\x15\n\rbegin_replica\x18\x0c \x01(\x08\x12\r\n\x05leave\x18\r \x01(\x08\x12\r\n\x05start\x18\x0e \x01(\x04\"\x12\n\x10GetLayoutRequest\"S\n\x0bLayoutReply\x12!\n\x06layout\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Layout\x12\x10\n\x08\x61\x63tivity\x18\x02 \x01(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\"4\n\x11RemoveNodeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tsuccessor\x18\x02 \x01(\t2\xcb\x01\n\x07Servers\x12<\n\x08\x45xchange\x12\x17.wormfs.v1.ServerReport\x1a\x17.wormfs.v1.ServerReport\x12@\n\tGetLayout\x12\x1b.wormfs.v1.GetLayoutRequest\x1a\x16.wormfs.v1.LayoutReply\x12@\n\nRemoveNode\x12\x1c.wormfs.v1.RemoveNodeRequest\x1a\x14.wormfs.v1.JobReportb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17wormfs/v1/servers.proto\x12\twormfs.v1\x1a\x13wormfs/v1/job.proto\"j\n\x0cLayoutMember\x12\x0e\n\x06server\x18\x01 \x01(\t\x12\x10\n\x08\x65ndpoint\x18\x02 \x01(\t\x12\x13\n\x0bhas_started\x18\x03 \x01(\x08\x12\r\n\x05votes\x18\x04 \x01(\x08\x12\x14\n\x0cis_automatic\x18\x05 \x01(\x08\"W\n\x06Layout\x12\x0f\n\x07in_etcd\x18\x01 \x01(\x08\x12(\n\x07members\x18\x02 \x03(\x0b\x32\x17.wormfs.v1.LayoutMember\x12\x12\n\ngeneration\x18\x03 \x01(\t\"\xc3\x02\n\x0cServerReport\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12!\n\x06layout\x18\x03 \x01(\x0b\x32\x11.wormfs.v1.Layout\x12\x11\n\tis_master\x18\x04 \x01(\x08\x12\x10\n\x08\x65ndpoint\x18\x05 \x01(\t\x12\x18\n\x10\x66ormer_endpoints\x18\x06 \x03(\t\x12\x11\n\tis_moving\x18\x0f \x01(\x08\x12\x14\n\x0cis_automatic\x18\x07 \x01(\x08\x12\x17\n\x0fhas_member_data\x18\x08 \x01(\x08\x12\x13\n\x0bhas_replica\x18\t \x01(\x08\x12\x13\n\x0buses_own_ca\x18\n \x01(\x08\x12\x0f\n\x07problem\x18\x0b \x01(\t\x12\x15\n\rbegin_replica\x18\x0c \x01(\x08\x12\r\n\x05leave\x18\r \x01(\x08\x12\r\n\x05start\x18\x0e \x01(\x04\"\x12\n\x10GetLayoutRequest\"S\n\x0bLayoutReply\x12!\n\x06layout\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Layout\x12\x10\n\x08\x61\x63tivity\x18\x02 \x01(\t\x12\x0f\n\x07problem\x18\x03 \x01(\t\"D\n\x11RemoveNodeRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tsuccessor\x18\x02 \x01(\t\x12\x0e\n\x06\x63\x61ncel\x18\x03 \x01(\x08\x32\xcb\x01\n\x07Servers\x12<\n\x08\x45xchange\x12\x17.wormfs.v1.ServerReport\x1a\x17.wormfs.v1.ServerReport\x12@\n\tGetLayout\x12\x1b.wormfs.v1.GetLayoutRequest\x1a\x16.wormfs.v1.LayoutReply\x12@\n\nRemoveNode\x12\x1c.wormfs.v1.RemoveNodeRequest\x1a\x14.wormfs.v1.JobReportb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,13 +37,13 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LAYOUT']._serialized_start=167
   _globals['_LAYOUT']._serialized_end=254
   _globals['_SERVERREPORT']._serialized_start=257
-  _globals['_SERVERREPORT']._serialized_end=560
-  _globals['_GETLAYOUTREQUEST']._serialized_start=562
-  _globals['_GETLAYOUTREQUEST']._serialized_end=580
-  _globals['_LAYOUTREPLY']._serialized_start=582
-  _globals['_LAYOUTREPLY']._serialized_end=665
-  _globals['_REMOVENODEREQUEST']._serialized_start=667
-  _globals['_REMOVENODEREQUEST']._serialized_end=719
-  _globals['_SERVERS']._serialized_start=722
-  _globals['_SERVERS']._serialized_end=925
+  _globals['_SERVERREPORT']._serialized_end=580
+  _globals['_GETLAYOUTREQUEST']._serialized_start=582
+  _globals['_GETLAYOUTREQUEST']._serialized_end=600
+  _globals['_LAYOUTREPLY']._serialized_start=602
+  _globals['_LAYOUTREPLY']._serialized_end=685
+  _globals['_REMOVENODEREQUEST']._serialized_start=687
+  _globals['_REMOVENODEREQUEST']._serialized_end=755
+  _globals['_SERVERS']._serialized_start=758
+  _globals['_SERVERS']._serialized_end=961
 # @@protoc_insertion_point(module_scope)

@@ -32,13 +32,14 @@ class Layout(_message.Message):
     def __init__(self, in_etcd: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[LayoutMember, _Mapping]]] = ..., generation: _Optional[str] = ...) -> None: ...
 
 class ServerReport(_message.Message):
-    __slots__ = ("name", "addresses", "layout", "is_master", "endpoint", "former_endpoint", "is_automatic", "has_member_data", "has_replica", "uses_own_ca", "problem", "begin_replica", "leave", "start")
+    __slots__ = ("name", "addresses", "layout", "is_master", "endpoint", "former_endpoints", "is_moving", "is_automatic", "has_member_data", "has_replica", "uses_own_ca", "problem", "begin_replica", "leave", "start")
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     LAYOUT_FIELD_NUMBER: _ClassVar[int]
     IS_MASTER_FIELD_NUMBER: _ClassVar[int]
     ENDPOINT_FIELD_NUMBER: _ClassVar[int]
-    FORMER_ENDPOINT_FIELD_NUMBER: _ClassVar[int]
+    FORMER_ENDPOINTS_FIELD_NUMBER: _ClassVar[int]
+    IS_MOVING_FIELD_NUMBER: _ClassVar[int]
     IS_AUTOMATIC_FIELD_NUMBER: _ClassVar[int]
     HAS_MEMBER_DATA_FIELD_NUMBER: _ClassVar[int]
     HAS_REPLICA_FIELD_NUMBER: _ClassVar[int]
@@ -52,7 +53,8 @@ class ServerReport(_message.Message):
     layout: Layout
     is_master: bool
     endpoint: str
-    former_endpoint: str
+    former_endpoints: _containers.RepeatedScalarFieldContainer[str]
+    is_moving: bool
     is_automatic: bool
     has_member_data: bool
     has_replica: bool
@@ -61,7 +63,7 @@ class ServerReport(_message.Message):
     begin_replica: bool
     leave: bool
     start: int
-    def __init__(self, name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., layout: _Optional[_Union[Layout, _Mapping]] = ..., is_master: _Optional[bool] = ..., endpoint: _Optional[str] = ..., former_endpoint: _Optional[str] = ..., is_automatic: _Optional[bool] = ..., has_member_data: _Optional[bool] = ..., has_replica: _Optional[bool] = ..., uses_own_ca: _Optional[bool] = ..., problem: _Optional[str] = ..., begin_replica: _Optional[bool] = ..., leave: _Optional[bool] = ..., start: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., layout: _Optional[_Union[Layout, _Mapping]] = ..., is_master: _Optional[bool] = ..., endpoint: _Optional[str] = ..., former_endpoints: _Optional[_Iterable[str]] = ..., is_moving: _Optional[bool] = ..., is_automatic: _Optional[bool] = ..., has_member_data: _Optional[bool] = ..., has_replica: _Optional[bool] = ..., uses_own_ca: _Optional[bool] = ..., problem: _Optional[str] = ..., begin_replica: _Optional[bool] = ..., leave: _Optional[bool] = ..., start: _Optional[int] = ...) -> None: ...
 
 class GetLayoutRequest(_message.Message):
     __slots__ = ()
@@ -78,9 +80,11 @@ class LayoutReply(_message.Message):
     def __init__(self, layout: _Optional[_Union[Layout, _Mapping]] = ..., activity: _Optional[str] = ..., problem: _Optional[str] = ...) -> None: ...
 
 class RemoveNodeRequest(_message.Message):
-    __slots__ = ("name", "successor")
+    __slots__ = ("name", "successor", "cancel")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_FIELD_NUMBER: _ClassVar[int]
     name: str
     successor: str
-    def __init__(self, name: _Optional[str] = ..., successor: _Optional[str] = ...) -> None: ...
+    cancel: bool
+    def __init__(self, name: _Optional[str] = ..., successor: _Optional[str] = ..., cancel: _Optional[bool] = ...) -> None: ...
