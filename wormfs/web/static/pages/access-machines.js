@@ -13,7 +13,7 @@ const USUAL_RIGHTS = { role: "viewer", all_files: true, shares: [], revoked_s: 0
 function joinCommand(kind, token) {
   const addresses = live.value.nodes.filter((node) => node.online && !node.owner).slice(0, 3).map((node) => node.addresses.at(-1));
   if (kind === "host") return `wormfs-node --disk /srv/wormfs --join ${addresses},${token}`;
-  if (kind === "node") return `wormfs-node --config /etc/wormfs/node.yaml --join ${addresses},${token}`;
+  if (kind === "node") return `wormfs join ${token} --disks /srv/wormfs/disk-*`;
   return `wormfs mount /mnt/wormfs --cluster ${addresses} --join ${token}`;
 }
 

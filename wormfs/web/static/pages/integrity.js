@@ -15,6 +15,7 @@ const NAMES = {
   parity: "Parity scrub",
   pack: "Pack",
   dedup: "Dedup",
+  remove: "Removal of",
   compare: "Comparison with the disks",
 };
 
@@ -39,7 +40,9 @@ function Progress({ label, doneBytes, leftBytes, bytesS }) {
 
 export function Job({ job, bytes_s }) {
   const disks = job.disks.length ? `${job.disks.length > 1 ? "disks" : "disk"} ${job.disks.join(", ")}` : "";
-  const name = `${job.deep ? "Deep scrub" : NAMES[job.kind]} ${disks}${job.path}`.trim();
+  const isRemoval = job.kind === "remove"; // `found` has the name of its node, and it counts no bytes
+  const subject = isRemoval && +job.cursor_index ? job.found[0] : `${disks}${job.path}`;
+  const name = `${job.deep ? "Deep scrub" : NAMES[job.kind]} ${subject}`.trim();
   const runs = job.state === "running";
   const isAutomatic = job.kind === "compare"; // it cannot be cancelled, and counts no bytes
   const cancel = () => act(api.delete(`/jobs/${job.kind}`, { disks: job.disks, path: job.path }), "The job is cancelled.");
@@ -50,11 +53,11 @@ export function Job({ job, bytes_s }) {
         <${Badge} tone=${{ running: "info", done: "good" }[job.state]}>${job.state}<//>
         ${runs
           ? !isAutomatic && html`<${Button} needs="operate" kind="small last" label="Cancel ${name}" onClick=${cancel}>Cancel<//>`
-          : html`<small class="last">${bytes(job.done_bytes)}, ended ${ago(job.ended_ns)}</small>`}
+          : html`<small class="last">${!isRemoval && `${bytes(job.done_bytes)}, `}ended ${ago(job.ended_ns)}</small>`}
       </div>
-      ${runs && !isAutomatic && html`<${Progress} label=${name} doneBytes=${+job.done_bytes} leftBytes=${+job.left_bytes} bytesS=${+bytes_s} />`}
+      ${runs && !isAutomatic && !isRemoval && html`<${Progress} label=${name} doneBytes=${+job.done_bytes} leftBytes=${+job.left_bytes} bytesS=${+bytes_s} />`}
       ${runs && job.problem && html`<${Notice} tone="warn" text="The job waits: ${job.problem}" />`}
-      ${job.found.map((text) => html`<${Notice} tone="warn" text=${text} />`)}
+      ${!isRemoval && job.found.map((text) => html`<${Notice} tone="warn" text=${text} />`)}
     </div>`;
 }
 

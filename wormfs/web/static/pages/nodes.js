@@ -3,20 +3,20 @@ import { api, may, session } from "../core/api.js";
 import { byName, bytes, date, duration } from "../core/format.js";
 import { live } from "../core/live.js";
 import { html } from "../core/view.js";
-import { act, ask, show } from "../ui/dialogs.js";
+import { ask, show } from "../ui/dialogs.js";
 import { Icon } from "../ui/icon.js";
 import { Badge, Button, Card, Facts, Notice, Page, SpaceMeter, Table } from "../ui/parts.js";
 import { createToken } from "./access-machines.js";
 import { showChunks } from "./file-details.js";
 import { RepairNow } from "./integrity.js";
+import { diskActions, serverActions } from "./node-actions.js";
 import { MaintenanceButton } from "./node-maintenance.js";
-
-const DRAINING = "All chunks move to other disks, and new chunks stay away. Files can be used all the time.";
 
 /** The nodes by name, each with its disks. Both get a `tone`, a `word`, and `hurts`: what their loss does. */
 export function serversOf({ status, nodes, disks, jobs, lost, problem }) {
   const known = status.master && !lost && !problem;
   const drains = jobs.map(({ job }) => job).filter((job) => job.kind === "drain" && job.state !== "cancelled");
+  const removals = jobs.map(({ job }) => job).filter((job) => job.kind === "remove" && job.state === "running");
   const judged = (online, node, disk) => {
     const hurts = status.weak_points.find((point) => point.node === node && point.disk === disk)?.text;
     if (!known) return { tone: "info", word: online ? "was online" : "was offline" };
@@ -33,40 +33,12 @@ export function serversOf({ status, nodes, disks, jobs, lost, problem }) {
     ...node,
     ...judged(node.online, node.number, 0),
     ...(node.suspected && known ? { tone: "warn", word: "silent" } : {}),
+    known,
+    removal: removals.find((job) => +job.cursor_index === node.number),
     maintenance: status.maintenance.find((each) => each.node === node.name),
     address: node.addresses.find((address) => !address.startsWith("unix:"))?.split("@").at(-1),
     disks: disks.filter((disk) => disk.node === node.number).map(diskOf),
   }));
-}
-
-function drain(name, what) {
-  const run = () => api.post("/jobs/drain", what).then(() => `Draining of ${name} has begun.`);
-  ask(`Drain ${name}`, { text: DRAINING, verb: "Drain", run });
-}
-
-const useAgain = (name, what) => act(api.delete("/jobs/drain", what), `New chunks go to ${name} again.`);
-
-function replace(old) {
-  const choices = serversOf(live.value).flatMap((server) =>
-    server.disks
-      .filter((disk) => disk.number !== old.number && disk.state === "online" && !disk.drain)
-      .map((disk) => [disk.number, `Disk ${disk.number} of ${server.name}, ${bytes(disk.free_bytes)} free`]));
-  const newest = Math.max(...choices.map(([number]) => number));
-  ask(`Replace disk ${old.number}`, {
-    text: "First add the new disk to `disks` in node.yaml, and restart its node. The new disk takes the chunks.",
-    fields: { target: { label: "New disk", options: Object.fromEntries(choices), value: newest } },
-    verb: "Replace",
-    run: ({ target }) => api.post("/jobs/drain", { disks: [old.number], target }).then(() => "Chunks are moving."),
-  });
-}
-
-function forget({ number }) {
-  ask(`Forget disk ${number}`, {
-    text: "The disk leaves the cluster for good. The cluster refuses this while a file needs the disk.",
-    verb: "Forget",
-    danger: true,
-    run: () => api.delete(`/disks/${number}`).then(() => `Disk ${number} is forgotten.`),
-  });
 }
 
 function driveFacts(disk, health) {
@@ -82,10 +54,10 @@ function driveFacts(disk, health) {
 }
 
 function DiskDetails({ server, disk, close }) {
-  const [name, what] = [`disk ${disk.number}`, { disks: [disk.number] }];
   const pending = live.value.repair?.pending.find((each) => each.disk === disk.number);
   const health = live.value.status.disk_health.find((each) => each.history.disk === disk.number);
-  const action = (label, run) => html`<${Button} needs="operate" onClick=${() => (close(), run())}>${label}<//>`;
+  const actions = diskActions(disk, server, serversOf(live.value));
+  const isEmpty = disk.state === "online" && disk.drain?.state === "done" && !server.removal;
   const facts = {
     State: html`<${Badge} tone=${disk.tone}>${disk.word}<//>`,
     Server: `${server.name} (${server.address})`,
@@ -97,11 +69,11 @@ function DiskDetails({ server, disk, close }) {
   };
   return html`
     ${disk.problem && html`<${Notice} tone="bad" text=${disk.problem} remedy="Bring the disk back, or replace it." />`}
+    ${isEmpty && html`<${Notice} tone="info" text="No file needs this disk."
+      remedy="To take it out, run \`wormfs disk detach ${disk.path}\` on ${server.name}, then remove it here." />`}
     <${Facts} of=${facts} />
     <footer>
-      ${disk.state !== "online" && action("Forget", () => forget(disk))}
-      ${action("Replace", () => replace(disk))}
-      ${disk.drain ? action("Use again", () => useAgain(name, what)) : action("Drain", () => drain(name, what))}
+      ${actions.map(({ verb, needs, run }) => html`<${Button} needs=${needs} onClick=${() => (close(), run())}>${verb}<//>`)}
     </footer>`;
 }
 
@@ -116,16 +88,21 @@ function Disk({ server, disk }) {
     </button>`;
 }
 
-function Server({ server, hasMetadata }) {
-  const { name, disks, tone } = server;
-  const drained = disks.length > 0 && disks.every((disk) => disk.drain);
-  const [verb, run] = drained ? ["Use again", useAgain] : ["Drain", drain];
-  const outlook = {
+function outlookOf(server) {
+  if (server.removal) return `It is being removed${server.removal.problem ? `: ${server.removal.problem}` : ""}.`;
+  if (server.maintenance) return `In maintenance until ${date(server.maintenance.until_ns)}.`;
+  return {
     good: "May fail without harm.",
     warn: server.hurts ? `If it failed, ${server.hurts}.` : "It has missed heartbeats.",
-    bad: "Start wormfs-node on this server.",
+    bad: "Start wormfs-node on this server. If it is lost for good, replace or remove it.",
     info: "Its state now is not known.",
-  };
+  }[server.tone];
+}
+
+function Server({ server, servers, hasMetadata, isAwaited }) {
+  const { name, disks, tone } = server;
+  // The maintenance of an offline server holds back its repair, so it fits only until that has begun.
+  const mayPause = server.known && !server.removal && (server.online || server.maintenance || isAwaited);
   return html`
     <section class="card server ${tone}" aria-label=${name}>
       <header>
@@ -138,12 +115,10 @@ function Server({ server, hasMetadata }) {
       </header>
       <div class="disks">${disks.map((disk) => html`<${Disk} key=${disk.number} server=${server} disk=${disk} />`)}</div>
       <footer>
-        <${Icon} name=${tone} /><small>${server.maintenance ? `In maintenance until ${date(server.maintenance.until_ns)}.` : outlook[tone]}</small>
-        <${MaintenanceButton} server=${server} />
-        <${Button} needs="operate" kind="small" id="action-of-${name}" label="${verb} ${name}"
-          onClick=${() => run(name, { node: name })}>
-          ${verb}
-        <//>
+        <${Icon} name=${tone} /><small>${outlookOf(server)}</small>
+        ${mayPause && html`<${MaintenanceButton} server=${server} />`}
+        ${serverActions(server, servers).map(({ verb, needs, run }, index) => html`
+          <${Button} needs=${needs} kind="small" id="action-${index}-of-${name}" label="${verb} ${name}" onClick=${run}>${verb}<//>`)}
       </footer>
     </section>`;
 }
@@ -181,6 +156,8 @@ function locate() {
 
 export function Nodes({ state }) {
   const { replicas, log_members } = state.status;
+  const servers = serversOf(state);
+  const isAwaited = ({ disks }) => disks.some(({ number }) => state.repair?.pending.some(({ disk }) => disk === number));
   const actions = html`
     <${RepairNow} repair=${state.repair} />
     ${may("operate") && session.value.all_files && html`<${Button} onClick=${locate}>Locate a file<//>`}
@@ -188,8 +165,9 @@ export function Nodes({ state }) {
   return html`
     <${Page} title="Nodes and disks" actions=${actions}>
       <div class="servers">
-        ${serversOf(state).map((server) => html`
-          <${Server} key=${server.number} server=${server} hasMetadata=${replicas.some(({ name }) => name === server.name)} />`)}
+        ${servers.map((server) => html`
+          <${Server} key=${server.number} server=${server} servers=${servers} isAwaited=${isAwaited(server)}
+            hasMetadata=${replicas.some(({ name }) => name === server.name)} />`)}
       </div>
       ${log_members?.members.length > 0 && html`<${Members} ...${log_members} />`}
     <//>`;
