@@ -26,7 +26,7 @@ ROUTES = {
         Route("POST /maintenance", m.MAINTENANCE_BEGIN_MAINTENANCE, "Begin a maintenance", _HOUR, slow=True),
         Route("DELETE /maintenance", m.MAINTENANCE_END_MAINTENANCE, "End a maintenance"),
         Route("DELETE /nodes/{name}", m.SERVERS_REMOVE_NODE, "Remove a node for good", slow=True),
-        Route("GET /members", m.SERVERS_GET_LAYOUT, "Show which servers keep the metadata"),
+        Route("GET /members/layout", m.SERVERS_GET_LAYOUT, "Show which servers keep the metadata"),
         Route("POST /members", m.CLUSTER_ADD_LOG_MEMBER, "Add an etcd member", _MEMBER, slow=True),
         Route("DELETE /members/{address}", m.CLUSTER_REMOVE_LOG_MEMBER, "Remove an etcd member", slow=True),
     ),
