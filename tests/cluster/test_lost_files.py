@@ -28,6 +28,11 @@ def status(made: Cluster) -> Any:
     return json.loads(made.wormfs("status", "--json"))
 
 
+def is_repaired(made: Cluster) -> bool:
+    found = status(made)
+    return (found["health"], found["missing_chunk_count"]) == ("healthy", 0)
+
+
 def lost(made: Cluster) -> dict[tuple[str, bool, str], list[tuple[int, int]]]:
     """The lost ranges by path, whether the file is like that now, and its snapshots."""
     done = run("loss", "list", "--json", "--cluster", made.addresses)
@@ -83,7 +88,21 @@ def fill(one: Cluster, top: Path, data: bytes) -> None:
     one.wormfs("retention hold", "/wide/copy")
 
 
-def test_a_loss_is_reported_accepted_and_undone(cluster: ClusterFactory) -> None:
+def drain_a_disk(one: Cluster) -> None:
+    """What is left of the lost stripes must move, too."""
+    for number in (6, 7, 8):
+        one.disk(1, number).mkdir()
+    disk(one, 1, "add", one.disk(1, 6), one.disk(1, 7), one.disk(1, 8))
+    one.wormfs("policy set", "/wide", "1+2", "--convert", "--watch")
+    one.wormfs("disk drain", "3", "--watch")
+    disk(one, 1, "detach", one.disk(1, 3))
+    wait_until(lambda: len(online(one)) == 5, "the master misses the drained disk")
+    one.wormfs("disk remove", "3")
+
+
+def test_a_loss_is_reported_accepted_and_undone(
+    cluster: ClusterFactory, rounds: Callable[[int, int], int]
+) -> None:
     one, data = cluster(nodes=1, disks=5, policy="1+2"), Random(1).randbytes(2 * STRIPE)
     top = one.mount()
     fill(one, top, data)
@@ -109,7 +128,7 @@ def test_a_loss_is_reported_accepted_and_undone(cluster: ClusterFactory) -> None
 
     assert "these disks are removed: 4, 5" in one.wormfs("loss accept", "--yes")
     assert "nothing was changed" in one.wormfs("loss accept", "4", "5", "--yes")
-    wait_until(lambda: status(one)["health"] == "healthy", "the other files are repaired", 60)
+    wait_until(lambda: is_repaired(one), "the other files are repaired", 60)
     count = status(one)["stripes_accepted_lost"]
     assert f"accepted the loss of {count} stripes on disks of node-1" in one.wormfs("audit")
     assert "/wide/copy: all 8.0 MiB; retained; also in snapshot two; accepted\n" in one.wormfs("loss list")
@@ -118,21 +137,14 @@ def test_a_loss_is_reported_accepted_and_undone(cluster: ClusterFactory) -> None
 
     write(top / "wide/kept", data[::-1][:STRIPE], STRIPE)
     one.unmount(top)
-    top = one.mount("mnt", "--hard")
+    top = one.mount("mnt", *["--hard"] * rounds(0, 1))  # it gives EIO only after a wait
     assert read(top / "wide/kept", 0, STRIPE) is read(top / ".snapshots/one/wide/removed", 0, STRIPE) is None
     assert read(top / "wide/kept", STRIPE, STRIPE) == data[::-1][:STRIPE]
     assert (top / "safe").read_bytes() == data
     assert lost(one)["/wide/kept", True, ""] == [(0, STRIPE)]
 
-    # What is left of the lost stripes moves with a drain; then one disk turns up, which is enough.
-    for number in (6, 7, 8):
-        one.disk(1, number).mkdir()
-    disk(one, 1, "add", one.disk(1, 6), one.disk(1, 7), one.disk(1, 8))
-    one.wormfs("policy set", "/wide", "1+2", "--convert", "--watch")
-    one.wormfs("disk drain", "3", "--watch")
-    disk(one, 1, "detach", one.disk(1, 3))
-    wait_until(lambda: len(online(one)) == 5, "the master misses the drained disk")
-    one.wormfs("disk remove", "3")
+    if rounds(0, 1):
+        drain_a_disk(one)
     assert "is disk 4, with its chunks" in disk(one, 1, "add", one.disk(1, 4))
     assert lost(one) == {}
     top = one.remount(top)
@@ -174,7 +186,7 @@ def test_two_of_three_servers_are_lost_for_good(cluster: ClusterFactory, tmp_pat
     three.wormfs("loss accept", "--yes")
     three.disk(1, 3).mkdir()
     disk(three, 1, "add", three.disk(1, 3))  # writing needs three
-    wait_until(lambda: status(three)["health"] == "healthy", "nothing is left to do", 60)
+    wait_until(lambda: is_repaired(three), "nothing is left to do", 60)
     assert [node["name"] for node in status(three)["nodes"]] == ["node-1"]
     assert run("get", "/large", tmp_path / "again", "--cluster", three.addresses).returncode == 1
     three.wormfs("put", tmp_path / "large", "/new")
@@ -186,5 +198,5 @@ def test_two_of_three_servers_are_lost_for_good(cluster: ClusterFactory, tmp_pat
     for name in ("/.snapshots/monday/large", "/new"):
         three.wormfs("get", name, tmp_path / "again")
         assert (tmp_path / "again").read_bytes() == data
-    wait_until(lambda: status(three)["health"] == "healthy", "the file is repaired", 60)
+    wait_until(lambda: is_repaired(three), "the file is repaired", 60)
     assert status(three)["stripes_accepted_lost"] == 0
