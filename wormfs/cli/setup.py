@@ -19,8 +19,10 @@ from wormfs.core.escaping import escaped
 from wormfs.core.values.addresses import split_address
 from wormfs.core.wording import counted
 from wormfs.node.setup import addresses
+from wormfs.node.setup.draft import Draft, Wishes, is_served
 from wormfs.node.setup.files import SYSTEM_FILE, NodeService
-from wormfs.node.setup.server import Draft, Wishes, init_existing, init_server, is_served, join_server
+from wormfs.node.setup.first_server import init_existing, init_server
+from wormfs.node.setup.joining import join_server
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2, servers_pb2
 from wormfs.settings.kinds import ADDRESS, FOLDERS, LABEL, POLICY, list_of

@@ -8,8 +8,8 @@ from pathlib import Path
 from wormfs.core.errors import ConfigError
 from wormfs.core.values.addresses import split_address
 from wormfs.node.setup import addresses, files
+from wormfs.node.setup.draft import is_served
 from wormfs.node.setup.files import NodeService
-from wormfs.node.setup.server import is_served
 from wormfs.node.user import as_node_user
 from wormfs.security.credentials import find_identity
 from wormfs.settings.client import identity_folders, load_client_config
