@@ -29,16 +29,17 @@ def policy_due(view: StateView, file: Inode, inherited: int, now_ns: int) -> int
 def decide_cooling(view: StateView, *, directory: int, inodes: Iterable[int], now_ns: int) -> Decision:
     """Give the cold policy to the cold ones among these files of a directory, and take it from the others.
 
-    A file keeps another cold policy, and one with several names stays cold: its directories may disagree.
+    A cold file keeps another cold policy. One with several names stays cold: its directories may disagree.
     """
     holder, policies = view.inodes.get(directory), view.policies.all
     if holder is None or policies[inherited := policy_below(view, holder)].cold is None:
         return Decision(())
     cold, events = cold_number(view, inherited), []
     for row in filter(None, map(view.inodes.get, inodes)):
-        if policies[row.policy].is_cold and (row.policy != cold or row.nlink > 1):
+        is_cold = policies[row.policy].is_cold
+        if is_cold and row.nlink > 1:
             continue
         due = policy_due(view, row, inherited, now_ns)
-        if (due == cold) != (row.policy == cold) and may_convert(view, row, due):
+        if (due == cold) != is_cold and may_convert(view, row, due):
             events.append(PolicyGiven(row.inode, due))
     return Decision(tuple(events))

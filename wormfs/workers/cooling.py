@@ -1,13 +1,15 @@
 """Gives cold files their directory's cold policy, and writes their stripes anew (core/cold_files.py).
 
-Each round looks at all files below the directories that have a cold policy. So a new master needs to know
-nothing of the round before.
+A scan looks at all files below a directory that has a cold policy. So a new master needs to know nothing of
+the scan before. The longer a scan takes, the rarer it is.
 """
 
 import logging
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
+from math import inf
+from typing import NamedTuple
 
 import trio
 
@@ -18,10 +20,12 @@ from wormfs.core.placement.classes import spills
 from wormfs.core.placement.crowding import Crowding
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.policies import must_convert, wanted_policy
+from wormfs.core.placement.survival import NO_TOLERANCE
 from wormfs.core.state import StateView
+from wormfs.core.types import Policy
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state.policy_places import cold_directories
+from wormfs.metadata.state.policy_places import PolicyPlace, cold_directories
 from wormfs.system.worker import Worker
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.repair import Repair
@@ -34,18 +38,29 @@ _ROWS_AT_ONCE = 100
 _REST_FACTOR = 15
 """The scan uses at most 1/16 of the master's time."""
 _ROUNDS_PER_AGE = 4
+_PAUSE_FACTOR = 10
+_PAUSES_MAX = 24
+"""The pause after a scan is ten times as long as the scan, but no longer than so many usual ones."""
+
+
+class _NextScan(NamedTuple):
+    """When a directory is scanned again, unless its cold policies change."""
+
+    at_s: float
+    places: set[PolicyPlace]
 
 
 class Cooling:
     """The worker for it."""
 
     def __init__(self, machine: Machine, nodes: Nodes, repair: Repair, every_s: float) -> None:
-        """`every_s`: the longest pause between two rounds."""
+        """`every_s`: the usual pause between two scans."""
         self._machine = machine
         self._nodes = nodes
         self._repair = repair
         self._every_s = every_s
         self._moved = 0
+        self._next: dict[int, _NextScan] = {}  # by directory
         self._policy_count = len(machine.cluster.policies)
         self._worker = Worker(
             "cooling",
@@ -67,21 +82,33 @@ class Cooling:
         await self._worker.run(self._round, self._pause_s, at_once=True)
 
     def _pause_s(self) -> float:
-        ages_s = [each.cold.after_s for each in self._machine.cluster.policies.values() if each.cold]
-        return min([self._every_s, *(max(1.0, each / _ROUNDS_PER_AGE) for each in ages_s if each)])
+        return min(self._every_s, _longest_pause_s(self._machine.cluster.policies.values()))
 
     async def _round(self) -> None:
         if not any(each.cold for each in self._machine.cluster.policies.values()):
             return
-        moved = self._moved
-        for top in self._machine.read(cold_directories):
+        tops = self._machine.read(cold_directories)
+        self._next = {top: each for top, each in self._next.items() if each.places == tops.get(top)}
+        for top, places in tops.items():
             began_s = trio.current_time()
-            async for page in NameWalk(self._machine, top):
-                await trio.sleep(_REST_FACTOR * (trio.current_time() - began_s))
-                files = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
-                for start in range(0, len(files), _ROWS_AT_ONCE):
-                    await self._cool(page.directory, files[start : start + _ROWS_AT_ONCE])
-                began_s = trio.current_time()
+            if top not in self._next or self._next[top].at_s <= began_s:
+                await self._scan(top)
+                now_s = trio.current_time()
+                pause_s = min(
+                    max(self._every_s, _PAUSE_FACTOR * (now_s - began_s)),
+                    _PAUSES_MAX * self._every_s,
+                    _longest_pause_s(each.policy for each in places),
+                )
+                self._next[top] = _NextScan(now_s + pause_s, places)
+
+    async def _scan(self, top: int) -> None:
+        moved, began_s = self._moved, trio.current_time()
+        async for page in NameWalk(self._machine, top):
+            await trio.sleep(_REST_FACTOR * (trio.current_time() - began_s))
+            files = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
+            for start in range(0, len(files), _ROWS_AT_ONCE):
+                await self._cool(page.directory, files[start : start + _ROWS_AT_ONCE])
+            began_s = trio.current_time()
         if self._moved != moved:
             self._repair.round_ended()
 
@@ -102,16 +129,22 @@ class Cooling:
             began_s, busy_s = trio.current_time(), 0.0
 
     async def _convert(self, each: FileStripe, number: int) -> None:
-        """A stripe waits while the cold class is full, and never survives less than its first loss."""
-        views = self._nodes.views()
+        """A stripe waits while the cold class is full, or while it would no longer survive its first loss."""
+        views, policy = self._nodes.views(), self._machine.cluster.policies[number]
         if is_lost(each.stripe, self._machine.cluster.topology().places):
             return
-        if not spills(views, self._machine.cluster.policies[number]):
-            least = Crowding(views, {}).survived(each.stripe).first()
+        if not spills(views, policy):
+            least = Crowding(views, {}).survived(each.stripe).first() if policy.m else NO_TOLERANCE
             if await self._repair.in_turn(
                 each, partial(self._repair.mover.rewrite, each, number, least=least)
             ):
                 self._moved += 1
+
+
+def _longest_pause_s(policies: Iterable[Policy]) -> float:
+    """With a longer pause between scans, files would become cold much later than these policies say."""
+    ages_s = [each.cold.after_s for each in policies if each.cold and each.cold.after_s]
+    return max(1.0, min(ages_s, default=inf) / _ROUNDS_PER_AGE)
 
 
 def _next_due(view: StateView, left: list[tuple[int, int]], seen: set[int]) -> list[tuple[FileStripe, int]]:

@@ -5,8 +5,10 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
+import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY
 from tests.unit.workers.test_spreader import Servers, servers_of
@@ -20,6 +22,7 @@ from wormfs.core.retention.rules import decide_set_hold
 from wormfs.core.state import Decision
 from wormfs.core.types import Cold, Policy
 from wormfs.metadata.state.convert import policy_message, policy_record
+from wormfs.workers import cooling as cooling_module
 from wormfs.workers import spills
 from wormfs.workers.cooling import Cooling
 
@@ -76,7 +79,7 @@ async def test_a_file_moves_when_it_is_old_and_the_cold_class_has_space(
         machine.cluster.set_policy(HOT)
         await servers.write(sorted(SSDS), CONTENT, policy=1)
         await servers.start()
-        cooling, now_ns = Cooling(machine, world.nodes, servers.repair, 3600), machine.now_ns()
+        cooling, now_ns = Cooling(machine, world.nodes, servers.repair, 0), machine.now_ns()
         await cooling._round()
         assert disks_of(servers) == SSDS
         monkeypatch.setattr(machine, "now_ns", lambda: now_ns + (DAY_S + 1) * 10**9)
@@ -95,6 +98,63 @@ async def test_a_file_moves_when_it_is_old_and_the_cold_class_has_space(
         monkeypatch.undo()  # as if it had been changed just now
         await cooling._round()
         assert machine.cluster.file_policy(servers.inode)[0] == 1
+
+
+async def test_a_cold_policy_without_parity_is_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with mixed(tmp_path) as servers:
+        world, machine = servers.world, servers.world.machine
+        machine.cluster.set_policy(replace(HOT, cold=Cold(2, 0, "hdd", DAY_S)))
+        await servers.write(sorted(SSDS), CONTENT, policy=1)
+        await servers.start()
+        later_ns = machine.now_ns() + (DAY_S + 1) * 10**9
+        monkeypatch.setattr(machine, "now_ns", lambda: later_ns)
+        await Cooling(machine, world.nodes, servers.repair, 0)._round()
+        assert {(each.k, each.m) for each in world.stripes(servers.inode)} == {(2, 0)}
+        assert await world.read(servers.inode) == CONTENT
+
+
+async def test_a_changed_file_gets_hot_also_after_the_cold_policy_was_replaced(tmp_path: Path) -> None:
+    async with mixed(tmp_path) as servers:
+        machine = servers.world.machine
+        machine.cluster.set_policy(HOT)
+        inode, other = servers.world.make_file()[0], replace(HOT, cold=Cold(2, 2, "hdd", DAY_S))
+
+        def policy_at(now_ns: int) -> Policy:
+            machine.change(lambda view: decide_cooling(view, directory=1, inodes=[inode], now_ns=now_ns))
+            return machine.cluster.policies[machine.cluster.file_policy(inode)[0]]
+
+        assert policy_at(1 << 62) == HOT.cooled()
+        machine.cluster.set_policy(other)
+        assert [policy_at(1 << 62), policy_at(machine.now_ns())] == [HOT.cooled(), other]
+
+
+@pytest.mark.parametrize(
+    ("after_s", "scan_s", "pause_s"),
+    [(30 * DAY_S, 1, 3600), (30 * DAY_S, 1000, 10_000), (30 * DAY_S, 50_000, DAY_S), (3600, 1000, 900)],
+)
+async def test_long_scans_are_rare_and_a_replaced_policy_hurries_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, after_s: int, scan_s: int, pause_s: int
+) -> None:
+    async with mixed(tmp_path) as servers:
+        machine, clock, scans = servers.world.machine, SimpleNamespace(now_s=0), []
+
+        async def walk(*_: object) -> AsyncIterator[None]:
+            scans.append(clock.now_s)
+            clock.now_s += scan_s
+            for page in ():
+                yield page
+
+        monkeypatch.setattr(cooling_module, "NameWalk", walk)
+        monkeypatch.setattr(cooling_module, "trio", SimpleNamespace(current_time=lambda: clock.now_s))
+        for each_s in (4, after_s):
+            machine.cluster.set_policy(replace(HOT, cold=Cold(4, 2, "hdd", each_s)))
+        cooling = Cooling(machine, servers.world.nodes, servers.repair, 3600)
+        for clock.now_s in (0, scan_s + pause_s - 1, scan_s + pause_s):
+            await cooling._round()
+        assert scans == [0, scan_s + pause_s]
+        machine.cluster.set_policy(HOT)
+        await cooling._round()
+        assert len(scans) == 3
 
 
 async def test_a_held_file_gets_no_weaker_cold_policy(tmp_path: Path) -> None:

@@ -35,14 +35,16 @@ def policy_places(state: SqliteState) -> list[PolicyPlace]:
     return [policy_at(state, ROOT_INODE), *sorted(places, key=lambda place: place.path)]
 
 
-def cold_directories(state: SqliteState) -> list[int]:
-    """The directories whose own policy names one for cold files, without those below such a directory."""
+def cold_directories(state: SqliteState) -> dict[int, set[PolicyPlace]]:
+    """The topmost directories whose own policy names one for cold files, each with all such places in it."""
     own = {inode: policy_at(state, inode) for inode in (ROOT_INODE, *state.inodes.directories_with_policy())}
     paths = {inode: place.path.rstrip(b"/") + b"/" for inode, place in own.items() if place.policy.cold}
-    tops: list[int] = []
+    tops: dict[int, set[PolicyPlace]] = {}
+    top = 0
     for inode in sorted(paths, key=paths.__getitem__):
-        if not tops or not paths[inode].startswith(paths[tops[-1]]):
-            tops.append(inode)
+        if not top or not paths[inode].startswith(paths[top]):
+            top = inode
+        tops.setdefault(top, set()).add(own[inode])
     return tops
 
 
