@@ -25,6 +25,12 @@ def test_the_loss_of_the_masters_zone_costs_only_a_failover(cluster) -> None:
         (point / name).write_bytes(content)
     wait_until(lambda: survived_zones(six) == 1, "status says that a zone may fail")
     assert "the loss of any 1 zone, of any 1 server, or of any 2 disks" in six.wormfs("status")
+
+    def members() -> set[str]:
+        found = json.loads(six.wormfs("status", "--json"))["log_members"]["members"]
+        return {each["node"] for each in found}
+
+    wait_until(lambda: members() == {"node-1", "node-2", "node-3"}, "status knows the members' nodes")
     point, master = six.remount(point), six.master()
     for node in (master, master + 3):
         six.stop(node, kill=True)

@@ -64,15 +64,23 @@ def successors(status: pb.StatusReply, leaving: Collection[str]) -> list[str]:
     ]
 
 
+def member_nodes(status: pb.StatusReply) -> dict[str, set[int]]:
+    """By an etcd member's address, its node. If the master does not know that, the nodes on its host."""
+    named = {node.name: {node.number} for node in status.map.nodes}
+    on_host: dict[str, set[int]] = {}
+    for node in status.map.nodes:
+        for address in node.addresses:
+            on_host.setdefault(host_of(address), set()).add(node.number)
+    return {
+        each.address: named.get(each.node) or on_host.get(host_of(each.address), set())
+        for each in status.log_members.members
+    }
+
+
 def members_of(status: pb.StatusReply, nodes: Sequence[pb.NodeInfo]) -> set[str]:
-    """The addresses of the etcd members on hosts that have only these nodes."""
-    names = {node.name for node in nodes}
-    hosts = _hosts(nodes) - _hosts([node for node in status.map.nodes if node.name not in names])
-    return {each.address for each in status.log_members.members if host_of(each.address) in hosts}
-
-
-def _hosts(nodes: Sequence[pb.NodeInfo]) -> set[str]:
-    return {host_of(address) for node in nodes for address in node.addresses}
+    """The addresses of the etcd members that surely belong to these nodes."""
+    numbers = {node.number for node in nodes}
+    return {address for address, own in member_nodes(status).items() if own and own <= numbers}
 
 
 def _of_metadata(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Iterator[str]:
@@ -83,7 +91,7 @@ def _of_metadata(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Ite
 
 
 def _of_quorum(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Iterator[str]:
-    """A member belongs to the node on its host. Where hosts do not tell, each replica may run one."""
+    """Where the nodes of members are not known, each replica may run one."""
     members, needed = status.log_members.members, status.log_members.needed
     replicas = {each.name for each in status.replicas}
     if not members:
@@ -95,7 +103,7 @@ def _of_quorum(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Itera
         each.address for each in members if each.answers and each.problem[: len(IS_SLOW)] in ("", IS_SLOW)
     }
     left = voting - members_of(status, stopping)
-    elsewhere = {each for node in status.map.nodes for each in members_of(status, [node])}
+    elsewhere = {address for address, own in member_nodes(status).items() if len(own) == 1}
     unclear = sum(node.name in replicas and not members_of(status, [node]) for node in stopping)
     unclear -= min(unclear, len(voting - left - elsewhere))
     count = len(left) - min(unclear, len(left - elsewhere))

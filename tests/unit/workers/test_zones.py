@@ -11,7 +11,7 @@ from tests.waiting import until
 from wormfs.core.events import NodeLabelled
 from wormfs.core.placement.topology import Topology
 from wormfs.core.state import Decision
-from wormfs.node.admin.topology import members_part, replicas_part, topology_notes
+from wormfs.node.admin.topology import member_notes, members_part, replicas_part, topology_notes
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.workers.health import count_danger
 
@@ -88,3 +88,15 @@ def test_etcd_survives_a_zone_only_if_a_majority_is_outside_of_each(zones: str, 
         reply.replicas.add(name=f"n{number}", online=True)
     assert (members_part(reply).zones, members_part(reply).servers) == (survived, len(zones) // 2)
     assert replicas_part(reply, 2, len(zones), "").zones == len(set(zones)) - 1
+
+
+def test_a_member_on_another_network_is_in_the_zone_of_its_node() -> None:
+    reply = pb.StatusReply(log_members=pb.LogMembersReply(needed=2))
+    for number, zone in enumerate("aab", 1):
+        reply.map.nodes.add(number=number, name=f"n{number}", zone=zone, addresses=[f"host-{number}:7400"])
+        reply.log_members.members.add(address=f"10.9.0.{number}:2379", node=f"n{number}")
+    assert (members_part(reply).zones, members_part(reply).servers, list(member_notes(reply))) == (0, 1, [])
+    reply.log_members.members[0].node = ""
+    assert [each.text for each in member_notes(reply)] == [
+        "no node runs etcd at 10.9.0.1:2379: each such member counts as a zone of its own"
+    ]

@@ -34,7 +34,7 @@ from wormfs.node.admin.retention_reports import retention_figures
 from wormfs.node.admin.running_out import running_out
 from wormfs.node.admin.s3_gateways import gateway_problems, online_gateways
 from wormfs.node.admin.servers import layout_problems
-from wormfs.node.admin.topology import members_part, replicas_part, topology_notes
+from wormfs.node.admin.topology import member_notes, members_part, replicas_part, topology_notes
 from wormfs.node.admin.upgrade import waiting_features
 from wormfs.node.admin.weak_points import weak_points
 from wormfs.node.admin.workers import worker_problems
@@ -58,6 +58,8 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
             nursery.start_soon(_add_log_members, cluster.log_members, reply)
         nursery.start_soon(_add_savings, cluster, reply)
         danger = await cluster.health.counted(COUNT_PATIENCE_S)
+    for member in reply.log_members.members:
+        member.node = cluster.members.node_at(member.address) if cluster.members else ""
     machine, nodes, leases = cluster.machine, cluster.nodes, cluster.master.leases
     counts = machine.counts()
     reply.session_count = len(leases.sessions) - len(leases.expired_sessions)
@@ -123,6 +125,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     problems += cluster.hosting.problems()
     problems += _narrowed(cluster)
     problems += topology_notes(reply.map)
+    problems += member_notes(reply)
     problems += add_classes(cluster, reply, used)
     problems += _without_keys(cluster, reply)
     problems += damaged_metadata(cluster.nodes)

@@ -3,9 +3,10 @@
 from collections import Counter
 from collections.abc import Callable, Iterator
 
+from wormfs.client.stopping import member_nodes
 from wormfs.core.placement.survival import ANY, Part, servers_outlived
 from wormfs.core.placement.topology import Topology
-from wormfs.node.admin.problems import Grade, Problem, host_of
+from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 
@@ -21,18 +22,26 @@ def replicas_part(reply: pb.StatusReply, disks: int, holding: int, why: str) -> 
 
 
 def members_part(reply: pb.StatusReply) -> Part:
-    """What etcd's majority survives. A member on no node's host counts as a server and zone of its own."""
+    """What etcd's majority survives. A member of no known node counts as a server and zone of its own."""
     topology, voters, needed = Topology.of(reply.map), reply.log_members.members, reply.log_members.needed
-    hosts = [each.address.rpartition(":")[0] for each in voters if not each.problem]
-    nodes = [[node.number for node in reply.map.nodes if host_of(node) == host] for host in hosts]
+    known = member_nodes(reply)
+    nodes = [known[each.address] for each in voters if not each.problem]
 
     def outlived(domain_of: Callable[[int], int]) -> int:
         found = [set(map(domain_of, each)) for each in nodes]
         counts = Counter(each.pop() if len(each) == 1 else -at - 1 for at, each in enumerate(found))
-        return servers_outlived(counts.values(), len(hosts) - needed) if hosts else 0
+        return servers_outlived(counts.values(), len(nodes) - needed) if nodes else 0
 
-    why = f"{len(hosts)} of {len(voters)} members of etcd are up, and {needed} must be"
+    why = f"{len(nodes)} of {len(voters)} members of etcd are up, and {needed} must be"
     return Part(ANY, outlived(topology.server_of), why, zones=outlived(topology.zone_of))
+
+
+def member_notes(reply: pb.StatusReply) -> Iterator[Problem]:
+    """Where `members_part` has guessed, and may promise a zone too many."""
+    unknown = [address for address, nodes in member_nodes(reply).items() if not nodes]
+    if unknown and Topology.of(reply.map).has_zones:
+        text = f"no node runs etcd at {', '.join(unknown)}: each such member counts as a zone of its own"
+        yield Problem(Grade.NOTE, text, "make sure that a majority of the members is outside of each zone")
 
 
 def topology_notes(cluster: pb.ClusterMap) -> Iterator[Problem]:

@@ -1,7 +1,8 @@
 """Which single servers and disks must not fail now, and what their loss would do."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
+from wormfs.client.stopping import members_of
 from wormfs.core.placement.danger import Danger
 from wormfs.core.placement.survival import ANY
 from wormfs.core.placement.topology import Topology
@@ -18,11 +19,12 @@ def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iter
     topology = Topology.of(reply.map)
     for node in reply.map.nodes:
         server = topology.server_of(node.number)
+        together = [each for each in reply.map.nodes if topology.server_of(each.number) == server]
         disk_count = sum(topology.server_of(disk.node) == server for disk in online)
         disks = [disk for disk in online if disk.node == node.number]
         stripe_count = danger.needed_servers[server]
         if node.online and (
-            text := _of_metadata(reply, node) or _of_files(reply, stripe_count, disk_count, spare)
+            text := _of_metadata(reply, together) or _of_files(reply, stripe_count, disk_count, spare)
         ):
             yield pb.WeakPoint(node=node.number, text=text, stripe_count=stripe_count)
         for disk in disks:
@@ -34,11 +36,16 @@ def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iter
                 yield pb.WeakPoint(node=node.number, disk=disk.number, text=text, stripe_count=stripe_count)
 
 
-def _of_metadata(reply: pb.StatusReply, node: pb.NodeInfo) -> str:
-    if node.master and not any(each.online and each.name != node.name for each in reply.replicas):
+def _of_metadata(reply: pb.StatusReply, nodes: Sequence[pb.NodeInfo]) -> str:
+    """`nodes`: those of one server."""
+    names = {node.name for node in nodes}
+    has_successor = any(each.online and each.name not in names for each in reply.replicas)
+    if any(node.master for node in nodes) and not has_successor:
         return "the cluster would stop, because no other server has the metadata"
-    healthy = sum(not member.problem for member in reply.log_members.members)
-    if 0 < healthy <= reply.log_members.needed and any(each.name == node.name for each in reply.replicas):
+    healthy = {member.address for member in reply.log_members.members if not member.problem}
+    own = members_of(reply, nodes)
+    lost = len(own & healthy) if own else sum(each.name in names for each in reply.replicas)
+    if healthy and lost and len(healthy) - lost < reply.log_members.needed:
         return "the cluster could stop, because etcd has no member to spare"
     return ""
 

@@ -116,6 +116,10 @@ class MemberKeeper:
         """Whether a node runs a member, or may: the last round may have been before a change."""
         return self._seen_version != self._stamp() or any(each.server == name for each in self._members)
 
+    def node_at(self, endpoint: str) -> str:
+        """The name of the node that runs the member with this address; empty if it is not known."""
+        return next((each.server for each in self._members if each.endpoint == endpoint), "")
+
     async def dismiss(self, node: cluster_pb2.NodeInfo) -> None:
         """Tell a node that it was removed. Raises WormError."""
         report = self._report()

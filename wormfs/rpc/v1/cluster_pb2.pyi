@@ -518,16 +518,18 @@ class LogMemberRequest(_message.Message):
     def __init__(self, address: _Optional[str] = ...) -> None: ...
 
 class LogMember(_message.Message):
-    __slots__ = ("address", "answers", "problem", "is_diagnosed")
+    __slots__ = ("address", "answers", "problem", "is_diagnosed", "node")
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     IS_DIAGNOSED_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
     address: str
     answers: bool
     problem: str
     is_diagnosed: bool
-    def __init__(self, address: _Optional[str] = ..., answers: _Optional[bool] = ..., problem: _Optional[str] = ..., is_diagnosed: _Optional[bool] = ...) -> None: ...
+    node: str
+    def __init__(self, address: _Optional[str] = ..., answers: _Optional[bool] = ..., problem: _Optional[str] = ..., is_diagnosed: _Optional[bool] = ..., node: _Optional[str] = ...) -> None: ...
 
 class ReplicaStatus(_message.Message):
     __slots__ = ("name", "online", "applied_sequence", "durable_sequence", "lags")

@@ -1210,6 +1210,7 @@ COMMENTS = {
     'LogMember.answers': 'the member runs and can be reached',
     'LogMember.problem': 'why the member is not healthy; empty if it is',
     'LogMember.is_diagnosed': '`problem` is the cause that a node has found, and not only a failed call',
+    'LogMember.node': 'only in a status: the name of the node that runs it; empty if unknown',
     'ReplicaStatus': 'A replica as the master knows it.',
     'ReplicaStatus.name': "the node's",
     'ReplicaStatus.online': 'the master got a report from it lately',
