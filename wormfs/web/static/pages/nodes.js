@@ -62,6 +62,7 @@ function DiskDetails({ server, disk, close }) {
     State: html`<${Badge} tone=${disk.tone}>${disk.word}<//>`,
     Server: `${server.name} (${server.address})`,
     Folder: html`<code>${disk.path}</code>`,
+    Class: disk.disk_class || false,
     ...driveFacts(disk, health),
     Free: `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}`,
     "If it failed now": disk.hurts,
@@ -111,7 +112,7 @@ function Server({ server, servers, hasMetadata, isAwaited }) {
           ${(server.master || hasMetadata) && html`<${Badge}>${server.master ? "master" : "metadata"}<//>`}
           <${Badge} tone="${tone} last">${server.word}<//>
         </div>
-        <small>${server.address} · ${server.version}${server.online && ` · load ${server.load.toFixed(1)}`}</small>
+        <small>${server.zone && `zone ${server.zone} · `}${server.address} · ${server.version}${server.online && ` · load ${server.load.toFixed(1)}`}</small>
       </header>
       <div class="disks">${disks.map((disk) => html`<${Disk} key=${disk.number} server=${server} disk=${disk} />`)}</div>
       <footer>
