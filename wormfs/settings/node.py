@@ -462,6 +462,15 @@ class NodeConfig:
         named = dict(self.disk_classes)
         return next((named[each] for each in (disk, *disk.parents) if each in named), "")
 
+    def class_problems(self) -> list[str]:
+        """About folders in `disk_classes` that give no disk a class. Their disks may be added later."""
+        above = {each for disk in self.disks for each in (disk.absolute(), *disk.absolute().parents)}
+        return [
+            f"{folder} in `disk_classes` is neither in `disks` nor above one, so no disk gets {name} from it"
+            for folder, name in self.disk_classes
+            if folder not in above
+        ]
+
     def stream_addresses(self) -> list[str]:
         """Where the stream server listens."""
         return [*([f"unix:{self.unix_socket}"] if self.unix_socket else []), self.listen]

@@ -50,11 +50,12 @@ class DiskList:
     def __init__(self, config: NodeConfig, reload: Callable[[], NodeConfig] | None = None) -> None:
         """`reload`: reads the configuration again. It blocks, and raises ConfigError."""
         self.paths = config.disks
+        self.classes = config.disk_classes
         self.reload = reload or (lambda: config)
 
     def applied(self, config: NodeConfig) -> NodeConfig:
         """The configuration with the disks as they are now, for a node that starts again in this process."""
-        return replace(config, disks=self.paths)
+        return replace(config, disks=self.paths, disk_classes=self.classes)
 
 
 class NodeDisks:
@@ -80,6 +81,8 @@ class NodeDisks:
         Raises DiskError when too few can be used, WrongClusterError when they belong to several clusters.
         """
         causes = RepeatFilter()
+        for problem in self._config.class_problems():
+            log.warning("%s", problem)
 
         def failed(error: DiskError) -> None:
             if not self._known:
@@ -117,7 +120,7 @@ class NodeDisks:
                 problems[path] = (
                     error.message if isinstance(error, DiskError) else f"{path}: {error.strerror}"
                 )
-        return list(problems.values())
+        return [*problems.values(), *self._config.class_problems()]
 
     def _use(
         self, paths: Iterable[Path], cluster_id: str, problems: dict[Path, str], moved: Collection[Path]
@@ -125,7 +128,7 @@ class NodeDisks:
         for path in paths:
             try:
                 disk = Disk.open(path, cluster_id=cluster_id)
-                disk.named_class = self._config.class_of(path)
+                disk.named_class = replace(self._config, disk_classes=self.listed.classes).class_of(path)
                 self._settle(disk, is_moved=path in moved)
                 self.disks.append(disk)
             except WormError as error:
