@@ -48,5 +48,7 @@ def test_nodes_on_one_server_take_their_replicas_and_members_with_them() -> None
         return {each.node: each.text for each in weak_points(reply, Danger())}
 
     assert texts("abc") == {}
-    assert texts("abb") == dict.fromkeys((2, 3), "the cluster could stop, because etcd has no member to spare")
+    assert texts("abb") == dict.fromkeys(
+        (2, 3), "the cluster could stop, because etcd has no member to spare"
+    )
     assert "no other server has the metadata" in texts("aaa")[2]

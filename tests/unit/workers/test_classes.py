@@ -8,7 +8,6 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-import trio
 
 from tests.unit.node.one_node import CHUNK_BYTES, ROOMY
 from tests.unit.workers.test_spreader import Servers, servers_of
@@ -100,7 +99,9 @@ async def test_a_file_moves_when_it_is_old_and_the_cold_class_has_space(
         assert machine.cluster.file_policy(servers.inode)[0] == 1
 
 
-async def test_a_cold_policy_without_parity_is_followed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_cold_policy_without_parity_is_followed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with mixed(tmp_path) as servers:
         world, machine = servers.world, servers.world.machine
         machine.cluster.set_policy(replace(HOT, cold=Cold(2, 0, "hdd", DAY_S)))

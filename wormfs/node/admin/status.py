@@ -55,11 +55,9 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply = pb.StatusReply(engine=cluster.engine)
     async with trio.open_nursery() as nursery:
         if cluster.log_members is not None:
-            nursery.start_soon(_add_log_members, cluster.log_members, reply)
+            nursery.start_soon(_add_log_members, cluster, cluster.log_members, reply)
         nursery.start_soon(_add_savings, cluster, reply)
         danger = await cluster.health.counted(COUNT_PATIENCE_S)
-    for member in reply.log_members.members:
-        member.node = cluster.members.node_at(member.address) if cluster.members else ""
     machine, nodes, leases = cluster.machine, cluster.nodes, cluster.master.leases
     counts = machine.counts()
     reply.session_count = len(leases.sessions) - len(leases.expired_sessions)
@@ -218,8 +216,10 @@ async def _add_savings(cluster: Cluster, reply: pb.StatusReply) -> None:
         reply.savings.CopyFrom(await cluster.savings.recent())
 
 
-async def _add_log_members(nodes: LogMembers, reply: pb.StatusReply) -> None:
+async def _add_log_members(cluster: Cluster, nodes: LogMembers, reply: pb.StatusReply) -> None:
     reply.log_members.CopyFrom(await nodes.found())
+    for member in reply.log_members.members:
+        member.node = cluster.members.node_at(member.address) if cluster.members else ""
 
 
 def _add_survival(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy]) -> None:
