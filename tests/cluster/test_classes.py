@@ -9,7 +9,8 @@ from random import Random
 import pytest
 import yaml
 
-from tests.harness import Cluster, run, wait_until
+from tests.cluster.test_rescue import wait_for_catalog
+from tests.harness import Cluster, run, run_well, wait_until
 from tests.small_disks import cluster_on_small_disks, take_bytes
 
 pytestmark = [
@@ -91,3 +92,22 @@ def test_cold_files_move_through_a_failover_with_snapshots_and_encryption(mixed:
     mixed.wormfs("policy set", "/work", "1+2@ssd", "--convert", "--watch")
     assert layouts(mixed, "/work/large") == {"1+2 ssd"}
     mixed.fsck(after_kills=True)
+
+
+def test_cold_files_keep_their_quota_and_are_rescued_without_any_ssd(mixed: Cluster, tmp_path: Path) -> None:
+    point, content = mixed.mount(), Random(3).randbytes(8 << 20)
+    (point / "work").mkdir()
+    mixed.wormfs("policy set", "/work", "1+2@ssd")
+    mixed.wormfs("quota set", "/work", "--bytes", "8MiB")
+    (point / "work/file").write_bytes(content)
+    mixed.unmount(point)
+    quotas = mixed.wormfs("quota list", "--json")
+    assert str(len(content)) in quotas
+    mixed.wormfs("policy set", "/work", "1+2@ssd", "--cold", "4+2@hdd", "--after", "1s")
+    wait_until(lambda: layouts(mixed, "/work/file") == {"4+2 hdd"}, "the file is cold", 90)
+    assert mixed.wormfs("quota list", "--json") == quotas
+    wait_for_catalog(mixed)
+    for node in (1, 2, 3):
+        mixed.stop(node, kill=True)
+    run_well("rescue", *(mixed.disk(node, disk) for node in (1, 2, 3) for disk in (1, 2)), "--to", tmp_path)
+    assert (tmp_path / "files/work/file").read_bytes() == content

@@ -16,7 +16,7 @@ from wormfs.core.cold_files import decide_cooling
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import DiskLabelled, PolicySet
 from wormfs.core.placement.classes import check_class, spilled
-from wormfs.core.placement.new_stripes import DiskView
+from wormfs.core.placement.new_stripes import DiskView, place_stripes
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.core.state import Decision
 from wormfs.core.types import Cold, Policy
@@ -183,3 +183,12 @@ def test_a_class_that_could_never_hold_the_stripes_is_refused(policy: Policy, te
     disks = [DiskView(disk, disk // 3, 0, disk_class="ssd" if disk < 3 else "hdd") for disk in range(9)]
     with pytest.raises(InvalidError, match=text):
         check_class(policy, disks)
+
+
+def test_a_class_keeps_stripes_off_hosted_disks_until_it_is_full() -> None:
+    def used(free_bytes: int) -> set[int]:
+        own = [DiskView(disk, disk, free_bytes, disk_class="ssd") for disk in (1, 2, 3)]
+        hosted = [DiskView(disk, disk, ROOMY, owner=f"user/{disk}") for disk in (4, 5, 6)]
+        return {disk for each in place_stripes(own + hosted, HOT, 20, Random(0)) for disk in each.disks}
+
+    assert (used(ROOMY), used(0)) == ({1, 2, 3}, {4, 5, 6})
