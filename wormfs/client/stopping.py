@@ -36,22 +36,28 @@ def stopping_with(status: pb.StatusReply, names: Collection[str]) -> list[pb.Nod
 def judge_stop(status: pb.StatusReply, names: Collection[str], unreadable_stripes: int) -> StopVerdict:
     """`unreadable_stripes`: how many more could not be read without the nodes of `stopping_with`."""
     stopping = stopping_with(status, names)
-    if not any(node.name in names for node in stopping):
-        return StopVerdict(ok=True)  # they are offline already
-    reasons = [*_of_metadata(status, stopping), *_of_quorum(status, stopping), *_of_writes(status, stopping)]
-    if unreadable_stripes:
-        reasons.append(f"{counted(unreadable_stripes, 'stripe')} of files could not be read")
+    others = [each.node for each in status.maintenance if each.node not in names]
+    named = [node for node in status.map.nodes if node.name in names]
+    gone = [*named, *(node for node in status.map.nodes if node.name in others)]
+    reasons = []
+    if any(node.online for node in named):
+        reasons += [*_of_metadata(status, stopping), *_of_quorum(status, gone), *_of_writes(status, stopping)]
+        if unreadable_stripes:
+            reasons.append(f"{counted(unreadable_stripes, 'stripe')} of files could not be read")
+    elif members_of(status, named) & _voting(status):  # a node that crashes leaves its member running
+        reasons += _of_quorum(status, gone)
     if not reasons:
         return StopVerdict(ok=True)
-    others = [each.node for each in status.maintenance if each.node not in names]
-    offline = [node.name for node in status.map.nodes if not node.online and not node.owner]
+    offline = [node.name for node in status.map.nodes if not (node.online or node.owner or node in named)]
     for nodes, state in (
         (others, "in maintenance"),
         ([each for each in offline if each not in others], "offline"),
     ):
         if nodes:
             reasons.append(f"{one_of(nodes, 'and')} {'is' if len(nodes) == 1 else 'are'} {state}")
-    is_only_master = not status.replicas and status.master in names
+    replicas = {each.name for each in status.replicas}
+    more_follow = 0 < len(replicas) < len(status.log_members.members)  # as while the metadata moves to etcd
+    is_only_master = status.master in names and replicas <= set(names) and not more_follow
     is_whole = status.health == "healthy" and len(successors(status, ())) == len(status.replicas)
     is_temporary = not is_only_master and bool(others or not is_whole)
     return StopVerdict(reasons=reasons, is_temporary=is_temporary)
@@ -90,19 +96,25 @@ def _of_metadata(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Ite
         yield f"the cluster would stop, because no other server has {what}"
 
 
-def _of_quorum(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Iterator[str]:
-    """Where the nodes of members are not known, each replica may run one."""
+def _voting(status: pb.StatusReply) -> set[str]:
+    """The addresses of the etcd members that vote now. A slow one does."""
+    members = status.log_members.members
+    return {
+        each.address for each in members if each.answers and each.problem[: len(IS_SLOW)] in ("", IS_SLOW)
+    }
+
+
+def _of_quorum(status: pb.StatusReply, gone: Sequence[pb.NodeInfo]) -> Iterator[str]:
+    """Where the nodes of members are not known, each online replica may run one."""
     members, needed = status.log_members.members, status.log_members.needed
+    stopping = [node for node in gone if node.online]
     replicas = {each.name for each in status.replicas}
     if not members:
         if any(node.name in replicas for node in stopping):
             yield "the state of etcd's members is not known"
         return
-    # A slow member still votes.
-    voting = {
-        each.address for each in members if each.answers and each.problem[: len(IS_SLOW)] in ("", IS_SLOW)
-    }
-    left = voting - members_of(status, stopping)
+    voting = _voting(status)
+    left = voting - members_of(status, gone)
     elsewhere = {address for address, own in member_nodes(status).items() if len(own) == 1}
     unclear = sum(node.name in replicas and not members_of(status, [node]) for node in stopping)
     unclear -= min(unclear, len(voting - left - elsewhere))

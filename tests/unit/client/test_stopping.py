@@ -77,3 +77,23 @@ def test_files_stay_readable_and_writable() -> None:
     assert judge_stop(status, ["s2"], 7).reasons == ["7 stripes of files could not be read"]
     status.map.nodes[1].online = False
     assert judge_stop(status, ["s2"], 0).ok
+
+
+def test_the_member_of_a_crashed_node_counts() -> None:
+    status = cluster()
+    status.map.nodes[1].online = False
+    assert reasons(status, "s2") == ""
+    status.log_members.members[2].answers = False
+    assert reasons(status, "s2") == "etcd would lose its quorum: it needs 2 members, and 1 would be left"
+    status.log_members.members[2].answers = True
+    status.maintenance.add(node="s2")
+    assert reasons(status, "s3").endswith("1 would be left; s2 is in maintenance")
+
+
+def test_waiting_does_not_help_the_only_server_with_replicas() -> None:
+    status = cluster(members=1)
+    status.health = "degraded"
+    verdict = judge_stop(status, ["s1"], 0)
+    assert (verdict.ok, verdict.is_temporary) == (False, False)
+    status.log_members.members.add(address="10.0.0.2:2379", answers=True)  # its replica will follow
+    assert judge_stop(status, ["s1"], 0).is_temporary
