@@ -36,6 +36,8 @@ class Seat(NamedTuple):
     """Its node has been away for long."""
     is_leaving: bool = False
     """Its node is being removed."""
+    may_stop: bool = False
+    """Its node is in maintenance, which has begun because the quorum could spare it."""
 
 
 def next_step(
@@ -55,7 +57,14 @@ def next_step(
     for each in wanted:
         if isinstance(each, Candidate):
             return each
-    return next((seat for seat in seats if seat not in wanted), None) if wanted else None
+    surplus = (seat for seat in seats if seat not in wanted and _keeps_quorum(seats, seat))
+    return next(surplus, None) if wanted else None
+
+
+def _keeps_quorum(seats: Sequence[Seat], removed: Seat) -> bool:
+    """Whether the other members have a quorum when those in maintenance stop."""
+    others = [seat for seat in seats if seat is not removed]
+    return 2 * sum(seat.may_stop for seat in others) < len(others) or not others
 
 
 def choose(seats: Sequence[Seat], spare: Sequence[Candidate], topology: Topology) -> list[Seat | Candidate]:

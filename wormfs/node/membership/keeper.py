@@ -310,6 +310,7 @@ class MemberKeeper:
             is_fixed=not member.is_automatic,
             is_void=member.is_automatic and (is_empty or is_stalled or (node is None and is_away)),
             is_lost=away_s > self._lost_after_s() and not (node and node.number in self._in_maintenance()),
+            may_stop=node is not None and node.number in self._in_maintenance(),
             is_leaving=node.number in leaving if node else is_away and self._is_shut_out(member.server),
         )
 

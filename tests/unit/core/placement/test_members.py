@@ -91,3 +91,10 @@ def test_with_three_zones_the_loss_of_any_one_leaves_a_majority(seed):
     seats = _settle([Seat(node) for node in chosen.sample(nodes, 3)], nodes, _topology("".join(zones)))
     assert len(seats) in (3, 5)
     assert 2 * max(Counter(zones[seat.node - 1] for seat in seats).values()) < len(seats)
+
+
+def test_a_member_stays_while_the_quorum_needs_it_for_a_maintenance():
+    leaving, topology = Seat(3, is_leaving=True), _topology("----")
+    assert next_step([Seat(1), Seat(2), leaving], [], topology) is leaving
+    assert next_step([Seat(1), Seat(2, may_stop=True), leaving], [], topology) is None
+    assert next_step([Seat(1), Seat(2, may_stop=True), leaving, Seat(4)], [], topology) is leaving
