@@ -6,7 +6,11 @@ from tests.unit.node.serving import join, open_machine
 from tests.unit.node.test_members import Clock, beat
 from wormfs.core.events import NodeMaintenanceSet
 from wormfs.core.maintenance import in_maintenance
+from wormfs.core.state import Decision
+from wormfs.master.node_service import STOPPED
 from wormfs.master.nodes import Nodes
+from wormfs.node.admin.maintenance import awaited_disks
+from wormfs.rpc.v1.cluster_pb2 import DiskInfo
 from wormfs.workers.marked_out import MarkedOutDisks, PendingDisk
 
 AFTER_S = 300.0
@@ -66,3 +70,34 @@ def test_a_clock_that_is_set_back_does_not_prolong_a_maintenance() -> None:
     hour_ns = 3600 * 10**9
     window = NodeMaintenanceSet(1, since_ns=10 * hour_ns, until_ns=12 * hour_ns)
     assert [hour for hour in range(20) if in_maintenance([window], hour * hour_ns)] == [9, 10, 11]
+
+
+def test_repair_never_waits_for_a_disk_that_had_failed_before_the_maintenance(tmp_path: Path) -> None:
+    machine, clock = open_machine(tmp_path), Clock()
+    nodes = Nodes(machine, silent_after_s=3, clock_s=clock)
+    join(nodes, "a", ["u1", "u2"])
+    join(nodes, "b", ["u3"])
+    beat(nodes, 1, 1, online=False)
+    beat(nodes, 2, 3, online=False)
+    assert (awaited_disks(nodes, 1, None), awaited_disks(nodes, 2, None)) == ((2,), ())
+    clock.now_s += 60
+    beat(nodes, 1, 1, 2, online=False, problem=STOPPED)
+    assert awaited_disks(nodes, 1, None) == (2,)
+    clock.now_s += 60
+    nodes.sweep()
+    assert awaited_disks(nodes, 1, None) == (2,)
+    successor = Nodes(machine, silent_after_s=3, clock_s=clock)
+    successor.touch()
+    assert awaited_disks(successor, 1, NodeMaintenanceSet(1, disks=(2,))) == (2,)  # it gets a new end
+    machine.close()
+
+
+def test_a_disk_that_moves_to_another_server_leaves_the_maintenance(tmp_path: Path) -> None:
+    machine = open_machine(tmp_path)
+    nodes = Nodes(machine, silent_after_s=3, clock_s=Clock())
+    join(nodes, "a", ["u1", "u2"])
+    other = join(nodes, "b", ["u3"])
+    machine.change(lambda _: Decision((NodeMaintenanceSet(1, 1, 2, disks=(1, 2)),)))
+    machine.cluster.register_disk(DiskInfo(uuid="u1", node=other, path="/moved"))
+    assert [each.disks for each in machine.cluster.maintenance] == [(2,)]
+    machine.close()

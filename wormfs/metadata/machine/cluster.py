@@ -3,6 +3,7 @@
 import math
 from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 from wormfs.core import events as ev
 from wormfs.core.auth.capabilities import needs_key
@@ -67,8 +68,17 @@ class ClusterRegistry:
 
     @property
     def maintenance(self) -> list[ev.NodeMaintenanceSet]:
-        """The last maintenance of each node that nobody has ended. It may have expired."""
-        return self._keeper.identity.config.maintenance()
+        """The last maintenance of each node that nobody has ended, without the disks that have left the node.
+
+        It may have expired.
+        """
+        state = self._keeper.identity
+        windows = state.config.maintenance()
+        node_of = {row.number: row.node for row in state.cluster.disks()} if windows else {}
+        return [
+            replace(each, disks=tuple(disk for disk in each.disks if node_of.get(disk) == each.node))
+            for each in windows
+        ]
 
     def renew_capability_key(self, now_ns: int) -> None:
         """Make the next key of capabilities if it is time (core/auth/capabilities.py)."""

@@ -12,6 +12,8 @@ from wormfs.core.features import Feature, check_enabled
 from wormfs.core.maintenance import MAINTENANCE_MAX_S
 from wormfs.core.placement.danger import total
 from wormfs.core.state import Decision
+from wormfs.master.node_service import STOPPED
+from wormfs.master.nodes import Nodes
 from wormfs.node.admin.maintenance_status import current_windows, maintenance_statuses
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.status import get_status
@@ -71,19 +73,27 @@ async def _log(cluster: Cluster, windows: Sequence[NodeMaintenanceSet]) -> None:
 
 
 def _windows(cluster: Cluster, by: str, request: pb.BeginMaintenanceRequest) -> list[NodeMaintenanceSet]:
-    """Repair does not wait for a disk that has failed while its node was running."""
     nodes, now_ns, before = cluster.nodes, cluster.machine.now_ns(), current_windows(cluster)
     found = []
     for node in named_nodes(nodes.map(), request.nodes):
         old = before.get(node.name)
         if old is not None and request.automatic and not old.automatic:
             continue
-        own = [disk.number for disk in nodes.map().disks if disk.node == node.number]
-        sound = [disk for disk in own if nodes.is_online(disk)] or own
-        disks = tuple(sorted({*sound, *(old.disks if old else ())}))
+        disks = awaited_disks(nodes, node.number, old)
         until_ns = now_ns + request.for_s * 10**9
         found.append(NodeMaintenanceSet(node.number, now_ns, until_ns, by, request.automatic, disks))
     return found
+
+
+def awaited_disks(nodes: Nodes, node: int, old: NodeMaintenanceSet | None) -> tuple[int, ...]:
+    """The disks that repair waits for: none that had failed before the maintenance. `old` gets a new end."""
+    own, offline = [disk for disk in nodes.map().disks if disk.node == node], nodes.offline()
+    sound = {disk.number for disk in own if disk.number not in offline}
+    has_stopped = not nodes.is_up(node) or any(disk.problem == STOPPED for disk in own)
+    if has_stopped and old is None and not sound:  # those that went offline with the node
+        last_s = max((offline[disk.number] for disk in own), default=0.0)
+        sound = {disk.number for disk in own if offline[disk.number] == last_s}
+    return tuple(sorted(sound.union(old.disks if old else ())))
 
 
 async def _judged(
