@@ -29,15 +29,17 @@ async def resign_when(
     resign("it is in maintenance")
 
 
-async def leaves_to_others(keeper: StateKeeper, node: int, client: EtcdClient, keys: EtcdKeys) -> bool:
+async def leaves_to_others(keeper: StateKeeper, name: str, client: EtcdClient, keys: EtcdKeys) -> bool:
     """Before a campaign: True if this node is in maintenance, and another one has become master.
 
+    It goes by name: a node that has just started does not know its number yet.
     Raises UnavailableError when etcd does not answer.
     """
-    windows = []
+    names = []
     with suppress(UnavailableError):
-        windows = keeper.identity.config.maintenance()
-    if node in in_maintenance(windows, wall_time_ns()):
+        numbers = in_maintenance(keeper.identity.config.maintenance(), wall_time_ns())
+        names = [row.name for row in keeper.identity.cluster.nodes() if row.number in numbers]
+    if name in names:
         with trio.move_on_after(HEAD_START_S):
             while (await current_leader(client, keys))[0] is None:  # noqa: ASYNC110 - only for some seconds
                 await trio.sleep(_LOOK_S)

@@ -417,7 +417,7 @@ class ReplicaRole:
             await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
         if self._health.is_cut_off:
             await trio.sleep(_HEAD_START_S)
-        if await leaves_to_others(replica.keeper, parts.info.number, self._client, self._keys):
+        if await leaves_to_others(replica.keeper, parts.config.name, self._client, self._keys):
             return
         await self._name_replica()
         candidate = replication_pb2.LeaderRecord(
