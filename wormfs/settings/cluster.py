@@ -19,6 +19,8 @@ from wormfs.settings.node import NodeConfig
 
 HIDDEN = "(secret)"
 VALUE_MAX_BYTES = 64 << 10
+RECEIVERS_MAX = 30
+"""Of e-mail addresses, and of webhooks. Each node stands still for some milliseconds for each of them."""
 _OF_SERVERS = ("_file", ".command")
 _SINGLE = (
     "backup_keep",
@@ -109,6 +111,11 @@ def check_change(before: Mapping[str, str], changed: Mapping[str, str], removed:
         raise ConfigError(problems[0])
     if "alerts.mute" in changed and (problem := config.alerts.mute_problem()):
         raise ConfigError(problem)
+    for name in ("alerts.email.to", "alerts.webhook"):
+        if len(field_of(config, name)[1]) > RECEIVERS_MAX:
+            raise ConfigError(
+                f"{name} takes {RECEIVERS_MAX} receivers at most: use a mailing list, or a relay"
+            )
     for secret, destination, _ in LOGINS:
         has_moved = before.get(destination, after.get(destination)) != after.get(destination)
         if after.get(secret) and not after.get(destination):

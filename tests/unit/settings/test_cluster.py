@@ -64,6 +64,8 @@ def test_every_default_can_be_set_as_it_is_shown(tmp_path: Path) -> None:
         ({}, {"alerts.mute": "SpaceLoww"}, (), "did you mean SpaceLow"),
         ({}, {"alerts.webhook": "ftp://a/SECRET"}, (), "webhook 1 is no URL"),
         ({}, {"alerts.webhook": "[[SECRET]]"}, (), "expected a list"),
+        ({}, {"alerts.email.to": ",".join(f"{n}@b" for n in range(31))}, (), "30 receivers at most"),
+        ({}, {"alerts.webhook": ", ".join(f"http://a/SECRET{n}" for n in range(31))}, (), "30 receivers"),
         ({}, {"alerts.webhook": "[SECRET"}, (), "expected a list"),
         ({}, {"oidc.issuer": "https://a.example"}, (), "client_id is missing"),
         ({}, {"oidc.client_secret": "SECRET"}, (), "needs oidc.issuer"),
