@@ -15,6 +15,9 @@ from tests.conftest import ClusterFactory
 from tests.harness import WORMFS, Cluster, run, spawn
 from wormfs.cli.main import main
 from wormfs.cli.progress import CopyObserver
+from wormfs.client.calls import Target
+from wormfs.fs.tree import open_tree
+from wormfs.fs.trees.transfers import cluster_source
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 MIB = 1 << 20
@@ -54,6 +57,20 @@ def test_get_goes_on_at_the_same_byte(three: Cluster, tmp_path: Path) -> None:
             rest = get.stdout.read()
         assert (get.wait(), get.stderr.read()) == (0, b"")
     assert first + rest == data
+
+
+@pytest.mark.unsampled
+def test_get_goes_on_if_the_keep_alive_has_found_the_next_master(three: Cluster, tmp_path: Path) -> None:
+    data, master = random.Random(3).randbytes(3 * MIB), three.master()
+    (tmp_path / "file").write_bytes(data)
+    three.wormfs("put", tmp_path / "file", "/paused")
+    with open_tree(Target(tuple(three.addresses.split(",")), 30), fails_over=True) as tree:
+        holder, entry = cluster_source(tree, "/paused")
+        pieces = holder.pieces(entry, holes=False)
+        first = next(pieces)
+        with lost(three, master, "killed"):
+            tree.locate("/")
+            assert b"".join([first, *pieces]) == data
 
 
 @pytest.mark.parametrize(

@@ -33,8 +33,11 @@ class FailoverBackend(RemoteBackend):
         super().__init__(peers, deadline_s)
         self.failover_count = 0
         self._node = 0
+        self._given_up = ""  # why; from then on all fails at once, or each thread and step would wait again
 
     async def _reach(self) -> StreamConnection:
+        if self._given_up:
+            raise UnavailableError(self._given_up)
         connection = await super()._reach()
         node = master_of(self._peers.map).number
         self.failover_count += self._node not in (0, node)
@@ -49,12 +52,14 @@ class FailoverBackend(RemoteBackend):
         if self.failover_count == count_before and isinstance(error, UnavailableError):
             with trio.move_on_after(STOPPING_S):
                 await connection.closed.wait()
-        with trio.move_on_after(FAILOVER_S):
-            while self.failover_count == count_before:
+        with trio.move_on_after(FAILOVER_S) as waiting:
+            while self.failover_count == count_before and not self._given_up:
                 with suppress(UnavailableError):
                     await self.connect()
                     break
                 await trio.sleep(_PAUSE_S)
+        if waiting.cancelled_caught and self.failover_count == count_before:
+            self._given_up = error.message
         return self.failover_count != count_before
 
     async def keep_alive(self) -> NoReturn:

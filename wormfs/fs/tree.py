@@ -88,6 +88,11 @@ class Tree:
         self.backend = namespace.backend
         self.run = run
 
+    @property
+    def failover_count(self) -> int:
+        """When it changes, all open files are gone."""
+        return self.backend.failover_count if isinstance(self.backend, FailoverBackend) else 0
+
     def persist(self, step: Callable[[], T]) -> T:
         """Do a step. If the tree fails over meanwhile and the step fails, do it again."""
         backend = self.backend

@@ -112,12 +112,16 @@ class ClusterDirectory(Directory):
     def pieces(self, entry: TreeEntry, *, holes: bool) -> Generator[Piece, None, None]:
         """All of a file, or an error if it was cut meanwhile. The caller closes the generator."""
         holes = holes and entry.allocated_bytes < entry.size_bytes
-        copied = 0
+        copied, failover_count = 0, self._tree.failover_count
         rest: Generator[Piece, None, None] | None = None
 
         def take() -> Piece | None:
-            """After an error, the next call opens the file again where it has stopped."""
-            nonlocal rest
+            """After an error or a failover, the next call opens the file again where it has stopped."""
+            nonlocal rest, failover_count
+            before, failover_count = failover_count, self._tree.failover_count
+            if rest is not None and before != failover_count:  # while the caller had the last piece
+                rest.close()
+                rest = None
             pieces = rest or self._tree.read_file(entry.inode, entry.size_bytes, holes=holes, offset=copied)
             rest = None
             piece, rest = next(pieces, None), pieces
