@@ -1,18 +1,24 @@
 """Planned stops of real nodes, under a mount."""
 
 import json
+import os
+import re
+import subprocess
 from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
 from random import Random
 
 import pytest
+import yaml
 
 from tests.cluster.files import KnownFiles
-from tests.harness import Cluster, run, wait_until
+from tests.harness import WORMFS, Cluster, run, wait_until
 from tests.monitoring.watched import ask, prepared, settings_of
 from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
 
 pytestmark = pytest.mark.cluster
+PACKAGING = Path(__file__).parents[2] / "packaging"
 
 
 def node(cluster: Cluster, *words: str) -> tuple[int, str]:
@@ -127,3 +133,45 @@ def test_two_nodes_of_one_server_are_judged_by_their_own_disks(short_folder) -> 
             assert f"  {count} stripes of files" in node(servers, "ok-to-stop", *names)[1]
         own = run("node", "ok-to-stop", f"--node-config={servers.folder}/node-4/node.yaml")
         assert own.stdout.startswith("not ok to stop node-3 and node-4\n")
+
+
+def as_server(servers: Cluster, number: int, folder: Path, script: str) -> subprocess.CompletedProcess[str]:
+    """Run a script with the real `wormfs`, which finds this node's files. Only systemctl is a stand-in."""
+    name = f"node-{number}"
+    own = (
+        f'[ "$2" = ready ] || set -- "$@" --node-config={servers.folder}/{name}/node.yaml; exec {WORMFS} "$@"'
+    )
+    for program, text in (("wormfs", own), ("systemctl", "exit 0")):
+        (folder / program).write_text(f"#!/bin/sh\n{text}\n")
+        (folder / program).chmod(0o755)
+    variables = {"PATH": f"{folder}:/usr/bin:/bin", "WORMFS_CLUSTER": servers.addresses}
+    environment = os.environ | variables | {"POD": name, "HOSTNAME": name}
+    return subprocess.run(
+        ["bash", "-c", script], env=environment, capture_output=True, text=True, check=False
+    )
+
+
+@pytest.mark.unsampled
+@pytest.mark.timeout(600)
+def test_the_package_and_the_pod_restart_a_master_in_a_maintenance(cluster, tmp_path: Path) -> None:
+    servers = cluster(nodes=3, policy="2+1", engine="etcd")
+    pod = next(yaml.safe_load_all((PACKAGING / "kubernetes/nodes.yaml").read_text()))["spec"]["template"]
+    pre_stop = pod["spec"]["containers"][0]["lifecycle"]["preStop"]["exec"]["command"][-1]
+    (successor,) = re.findall(
+        r"end_maintenance\(\) \{\n(.*)", (PACKAGING / "container/wormfs-container").read_text()
+    )
+    (postinst,) = re.findall(r"wormfs node maintenance off.*", (PACKAGING / "deb/postinst").read_text())
+    preinst = f"sh {PACKAGING}/deb/preinst upgrade"
+    for before, after in ((preinst, postinst), (pre_stop, successor)):
+        old = servers.master()
+        assert node(servers, "ok-to-stop", f"node-{old}", "--wait", "60")[0] == 0
+        done = as_server(servers, old, tmp_path, before)
+        assert (done.returncode, servers.master() != old) == (0, True), done
+        assert [each["node"] for each in status(servers)["maintenance"]] == [f"node-{old}"]
+        refused = as_server(servers, old % 3 + 1, tmp_path, preinst)
+        assert (refused.returncode, f"node-{old} is in maintenance" in refused.stderr) == (1, True), refused
+        servers.stop(old)
+        with ThreadPoolExecutor(1) as pool:
+            ending = pool.submit(as_server, servers, old, tmp_path, after)
+            servers.start(old)
+        assert (ending.result().returncode, status(servers)["maintenance"]) == (0, []), ending.result()
