@@ -11,10 +11,14 @@ from tests.unit.master.trash_world import DAY_S, ROOT, account, user, with_trash
 from wormfs.core import errors
 from wormfs.core.auth import acls
 from wormfs.core.auth.rights import ShareGrant
-from wormfs.core.events import SettingsGiven
+from wormfs.core.events import RetentionClockSet, SettingsGiven
 from wormfs.core.model.inode_flags import NO_DUMP
 from wormfs.core.model.records import Amount
+from wormfs.core.model.retention import Mode, Rule
 from wormfs.core.namespace.own_names import PUT_PREFIX, S3_NAME, UPLOAD_PREFIX
+from wormfs.core.namespace.snapshots import decide_purge
+from wormfs.core.retention.rules import decide_set_rule
+from wormfs.core.retention.triggers import decide_due
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.master.trash import search
@@ -276,8 +280,81 @@ async def test_a_listing_reads_only_the_newest_entries_of_a_large_directory(worl
         statements = []
         t.machine.keeper.state.connection.set_trace_callback(statements.append)
         assert await t.listed(limit=3) == paths[:-4:-1]
-        assert sum("ORDER BY number DESC" in each for each in statements) == 3
+        assert sum("number < " in each for each in statements) == 4  # one for the root
         assert await t.listed() == paths[::-1]
+
+
+async def test_a_listing_that_runs_out_of_time_has_the_last_deleted_tree(world, monkeypatch):
+    async with world() as t:
+        t.make("/photos/a/", *[f"/photos/a/{number}/{name}" for number in range(5) for name in ("", "f")])
+        t.remove("/photos/a")
+
+        monkeypatch.setattr(search, "_parent_before", lambda *_, **__: None)  # the walk finds nothing in time
+        assert await t.listed() == ["/photos/a"]
+
+
+async def test_the_size_of_the_trash_is_what_emptying_it_would_free(world):
+    async with world() as t:
+        inode = t.make("/a", size=100)
+        for name in ("b", "c", f"{PUT_PREFIX.decode()}1"):
+            t.link("/a", f"/{name}")
+        t.remove("/a", "/b", "/c")
+        sizes = [t.size_bytes]
+        t.remove(f"/{PUT_PREFIX.decode()}1")  # the trash does not take this name
+        sizes.append(t.size_bytes)
+        t.write(inode, bytes(300))
+        sizes.append(t.size_bytes)
+        await t.empty("/c")
+        sizes.append(t.size_bytes)
+        await t.undelete("/a")
+        sizes.append(t.size_bytes)
+        t.remove("/a")
+        assert [*sizes, t.size_bytes] == [0, 100, 300, 300, 0, 300]
+
+
+async def test_retention_holds_for_what_comes_back(world):
+    async with world() as t:
+        t.make("/records/")
+        quiet, _ = t.make("/records/quiet"), t.make("/records/linked")
+        t.link("/records/linked", "/other")
+        records, rule = t.row("/records").inode, Rule(Mode.COMPLIANCE, DAY_S, 60)
+        t.machine.change(lambda view: decide_set_rule(view, t.machine.next_place(), inode=records, rule=rule))
+        t.remove("/records/quiet", "/other")
+        t.set("/records/linked", mode=0o444)
+        with pytest.raises(errors.RetainedError):
+            await t.undelete("/other")
+        await t.undelete("/records/quiet")
+        t.wait(120)
+        t.machine.change(lambda _: Decision((RetentionClockSet(120 * 10**9),)))
+        t.machine.change(lambda view: decide_due(view, t.machine.next_place(), quiet))
+        with pytest.raises(errors.RetainedError):
+            t.remove("/records/quiet")
+
+
+@pytest.mark.parametrize("deleted", ["012", "021", "102", "120", "201", "210"])
+async def test_snapshots_around_a_time_in_the_trash_can_go_in_any_order(world, deleted):
+    async with world() as t:
+        inode, left = t.make("/f"), {"0": b"first", "1": None, "2": b"first"}
+        t.write(inode, b"first")
+        await t.cluster.snapshots.take("0")
+        t.remove("/f")
+        await t.cluster.snapshots.take("1")
+        await t.undelete("/f")
+        await t.cluster.snapshots.take("2")
+        t.write(inode, b"later")
+
+        def content(state, row):
+            return b"".join(each.data for each in state.content.extents(row.inode, 0, 5))
+
+        for name in deleted:
+            rows = {each: t.row(f"/.snapshots/{each}/f") for each in left}
+            assert {
+                key: row and t.machine.read(partial(content, row=row)) for key, row in rows.items()
+            } == left
+            await t.cluster.snapshots.delete(name)
+            del left[name]
+            while t.machine.change(lambda state: decide_purge(state, 100)).events:
+                pass
 
 
 # --- rights ---------------------------------------------------------------------------------------

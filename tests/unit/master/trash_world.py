@@ -12,6 +12,7 @@ from wormfs.core.auth.rights import AccessTable, Rights, Role
 from wormfs.core.events import FileWritten
 from wormfs.core.model.records import Extent
 from wormfs.core.state import Decision
+from wormfs.core.trash.keeping import totals
 from wormfs.node.admin import trash as admin
 from wormfs.node.admin.paths import row_at
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -57,9 +58,16 @@ class TrashWorld:
             request = fs.MakeNodeRequest(**self.entry(path.rstrip("/")), mode=whole, uid=uid, gid=gid, rdev=5)
             inode = self.machine.execute(request).reply.attributes.inode
             if size:
-                written = FileWritten(inode, (), (Extent(0, bytes(size)),), size, self.machine.now_ns())
-                self.machine.change(lambda _, written=written: Decision((written,)))
+                self.write(inode, bytes(size))
         return inode
+
+    def write(self, inode, data):
+        written = FileWritten(inode, (), (Extent(0, data),), len(data), self.machine.now_ns())
+        self.machine.change(lambda _: Decision((written,)))
+
+    @property
+    def size_bytes(self):
+        return totals(self.machine.keeper.identity).size_bytes
 
     def set(self, path, **attributes):
         self.machine.execute(fs.SetAttrRequest(inode=self.row(path).inode, **attributes))

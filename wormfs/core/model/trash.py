@@ -16,7 +16,7 @@ class TrashEntry(NamedTuple):
     inode: int
     deleted_ns: int
     share: int  # that the name was in; it may be removed by now
-    size_bytes: int  # what the file held, if this was its last name; else 0
+    size_bytes: int  # what the file holds, if it has no name and this is its newest entry; else 0
     is_replaced: bool  # by a rename
     is_passed_over: bool  # an undelete of a directory above it has left it, because it was older
     # The directory just before the deletion:
@@ -55,7 +55,7 @@ class TrashView(Protocol):
         """An entry."""
 
     def of_inode(self, inode: int) -> TrashEntry | None:
-        """One of an inode's entries. A directory has one at most."""
+        """The newest entry of an inode. A directory has one at most."""
 
     def oldest(self, share: int, limit: int) -> list[TrashEntry]:
         """The entries of a share that were deleted first."""
@@ -79,6 +79,9 @@ class TrashTable(TrashView, Protocol):
 
     def move(self, number: int, parent: int, *, is_passed_over: bool) -> None:
         """Change these two fields of an entry."""
+
+    def resize(self, entry: TrashEntry, size_bytes: int) -> None:
+        """Change an entry's size, and its share's sum."""
 
     def delete(self, entry: TrashEntry) -> None:
         """Remove an entry with its restore, and take it off its share's sums."""

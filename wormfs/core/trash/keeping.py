@@ -19,6 +19,7 @@ from wormfs.core.state import At, Decision, State, StateView
 PAGE = 256
 """One log entry drops or moves so many entries at most. All requests wait for that."""
 _UNUSED = ShareTrash()
+_RESIZING = (ev.FileWritten, ev.FileTruncated, ev.HolePunched, ev.RangeCopied, ev.SlicesAppended)
 
 
 def keep_s(view: StateView, share: int) -> int:
@@ -38,14 +39,27 @@ def keep_removed(state: State, event: ev.Event, at: At) -> None:
         _keep(state, at, event.new_parent, event.new_name, event.replaced_inode, is_replaced=True)
 
 
+def follow_size(state: State, event: ev.Event) -> None:
+    """A program may write a file that is in the trash. Call this after the event is applied."""
+    if isinstance(event, _RESIZING) and (row := state.inodes.get(event.inode)) is not None and not row.nlink:
+        _weigh(state, row.inode, row.allocated_bytes)
+
+
+def _weigh(state: State, inode: int, size_bytes: int) -> None:
+    if (entry := state.trash.of_inode(inode)) is not None and entry.size_bytes != size_bytes:
+        state.trash.resize(entry, size_bytes)
+
+
 def _keep(state: State, at: At, parent: int, name: bytes, inode: int, *, is_replaced: bool) -> None:
     holder, row = state.inodes.get(parent), state.inodes.get(inode)
     if holder is None or row is None:  # applying the event reports that
         return
     share = share_below(state, holder) or (NO_SHARE if row.share in state.shares.all else row.share)
-    if not keep_s(state, share) or is_own_name(name) or _is_own_directory(state, holder):
-        return
     size_bytes = row.allocated_bytes if row.nlink == 1 else 0
+    if not keep_s(state, share) or is_own_name(name) or _is_own_directory(state, holder):
+        if size_bytes:
+            _weigh(state, inode, size_bytes)  # the trash may have one of its other names
+        return
     own = state.trash.next_number, parent, name, inode, at.time_ns, share, size_bytes, is_replaced, False
     before = holder.mtime_ns, holder.mode, holder.uid, holder.gid, holder.inline_xattrs
     state.trash.add(TrashEntry._make(own + before))
@@ -99,9 +113,10 @@ def _release(state: State, entry: TrashEntry, *, is_noted: bool) -> None:
         state.trash.put_share(entry.share, None)
     elif is_noted and entry.deleted_ns > left.dropped_ns:
         state.trash.put_share(entry.share, left._replace(dropped_ns=entry.deleted_ns))
-    row = state.inodes.get(entry.inode)
-    if row is not None and not row.nlink:
-        state.inodes.add_orphan(entry.inode)
+    if (row := state.inodes.get(entry.inode)) is not None:
+        _weigh(state, row.inode, 0 if row.nlink else row.allocated_bytes)
+        if not row.nlink:
+            state.inodes.add_orphan(entry.inode)
 
 
 def decide_set(view: StateView, share: int, new_s: int | None, now_ns: int, *, confirmed: bool) -> Decision:

@@ -23,6 +23,8 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 PATH_MAX_BYTES = 4096
 VERSIONS_MAX = 1000
 """Of the entries at one path, only so many of the newest are found by that path."""
+LIKELY_ENTRIES = 10_000
+"""A search begins with the directories of so many of the newest entries."""
 
 
 class Found(NamedTuple):
@@ -142,10 +144,18 @@ class TrashSearch:
         return self._names[row.inode]
 
     async def holders_below(self, top: int) -> AsyncIterator[int]:
-        """The live directories that have entries, and that the asker can list its way to from `top`."""
+        """The live directories that have entries, and that the asker can list its way to from `top`.
+
+        The likely ones come first: a listing may run out of time among the directories of a deleted tree.
+        """
+        likely = dict.fromkeys([top, *self._read(lambda state: state.trash.newest_parents(LIKELY_ENTRIES))])
+        for each in likely:
+            if self._read(partial(self._is_below, directory=each, top=top)):
+                yield each
+            await self.pacer.rest_if_due()
         parent: int | None = NUMBER_MAX
         while parent := self._read(partial(_parent_before, before=parent or 0)):
-            if self._read(partial(self._is_below, directory=parent, top=top)):
+            if parent not in likely and self._read(partial(self._is_below, directory=parent, top=top)):
                 yield parent
             await self.pacer.rest_if_due()
 

@@ -12,7 +12,7 @@ from wormfs.core.errors import DataLossError
 from wormfs.core.leases.ordering import EntryOrigin, next_tail
 from wormfs.core.retention.effects import follow
 from wormfs.core.state import At, ContentChange
-from wormfs.core.trash.keeping import keep_removed
+from wormfs.core.trash.keeping import follow_size, keep_removed
 from wormfs.metadata.state.convert import event_record, fill_event
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import event_pb2
@@ -105,6 +105,8 @@ def apply_entry(state: SqliteState, entry: LogEntry, change: ContentChange | Non
         if state.trash.shares:
             keep_removed(state, event, at)
         apply(state, event, at, change if change and isinstance(event, ev.ContentEvent) else None)
+        if state.trash.shares:
+            follow_size(state, event)
         if state.retention.is_used:
             follow(state, event, at)
     if done is not None:

@@ -43,8 +43,9 @@ class TrashRows:
         return next(iter(self._select("number = ?", number)), None)
 
     def of_inode(self, inode: int) -> TrashEntry | None:
-        """One of an inode's entries."""
-        return next(iter(self._select("inode = ? LIMIT 1", inode)), None) if self._shares else None
+        """The newest entry of an inode."""
+        found = self._select("inode = ? ORDER BY number DESC LIMIT 1", inode) if self._shares else ()
+        return next(iter(found), None)
 
     def oldest(self, share: int, limit: int) -> list[TrashEntry]:
         """The entries of a share that were deleted first."""
@@ -62,6 +63,11 @@ class TrashRows:
     def page(self, parent: int, before: int, limit: int) -> list[TrashEntry]:
         """A directory's entries with numbers below `before`, the newest first."""
         return self._select("parent = ? AND number < ? ORDER BY number DESC LIMIT ?", parent, before, limit)
+
+    def newest_parents(self, limit: int) -> list[int]:
+        """The directories of so many of the newest entries, each once, the newest first."""
+        rows = self._execute("SELECT parent FROM trash ORDER BY number DESC LIMIT ?", (limit,))
+        return list(dict.fromkeys([parent for (parent,) in rows]))
 
     def parent_before(self, before: int) -> int | None:
         """The directory with the next lower inode number that has entries."""
@@ -102,6 +108,12 @@ class TrashRows:
         """Change these two fields of an entry."""
         query = "UPDATE trash SET parent = ?, is_passed_over = ? WHERE number = ?"
         self._execute(query, (parent, is_passed_over, number))
+
+    def resize(self, entry: TrashEntry, size_bytes: int) -> None:
+        """Change an entry's size, and its share's sum."""
+        self._execute("UPDATE trash SET size_bytes = ? WHERE number = ?", (size_bytes, entry.number))
+        self._count(entry, -1)
+        self._count(entry._replace(size_bytes=size_bytes), 1)
 
     def delete(self, entry: TrashEntry) -> None:
         """Remove an entry with its restore, and take it off its share's sums."""
