@@ -21,6 +21,7 @@ from wormfs.sim.runs import (
     SAVING_FROM,
     SHARE_SEEDS,
     SNAPSHOT_SEEDS,
+    TRASH_SEEDS,
 )
 
 ROOT = Path(__file__).parents[2]
@@ -78,6 +79,7 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
             COMPRESSED_FROM, rounds(1, 2), r"; [1-9]\d* compressed stripes", id="compression", marks=LONG
         ),
         pytest.param(SHARE_SEEDS[1], rounds(1, 4), r"; \d{2,} delegated operations", id="share", marks=LONG),
+        pytest.param(TRASH_SEEDS[0], 5, r"; [1-9]\d* drops from the trash", id="trash", marks=LONG),
         pytest.param(
             SAVING_FROM, rounds(1, 2), r"; [1-9]\d* packs, [1-9]\d* stripes merged", id="packs-and-dedup"
         ),

@@ -31,7 +31,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     """Run seeds up to the first that fails; answers the exit code."""
     begun_s = time.monotonic()
     ran = commands = faults = undecided = adopted = losses = cached = locks = own = overlays = compactions = 0
-    own_commits = own_long = compressed = packs = merges = snapshots = 0
+    own_commits = own_long = compressed = packs = merges = snapshots = drops = 0
     simulated_s = 0.0
     failed: RunReport | None = None
     for seed in seeds:
@@ -52,6 +52,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         packs += report.packs
         merges += report.merges
         snapshots += report.snapshots
+        drops += report.drops
         locks += report.locks
         own += report.own
         own_commits += report.own_commits
@@ -67,7 +68,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{cached} answers from caches; {overlays} overlays, {compactions} compacted when cold; "
         f"{compressed} compressed stripes; "
         f"{packs} packs, {merges} stripes merged; "
-        f"{snapshots} snapshots read again; "
+        f"{snapshots} snapshots read again; {drops} drops from the trash; "
         f"{own} delegated operations, {own_commits} with bytes; "
         f"{own_long} long files closed before their flush; {locks} locks taken"
     )

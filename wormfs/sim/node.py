@@ -74,6 +74,7 @@ class SimNode:
         self.address = f"{self.name}:{PORT}"
         self.disk = disk
         self.fold_after_s = 600.0
+        self.trash_s = 0.0
         self.inline_buffer_bytes = INLINE_BUFFER_DEFAULT_BYTES
         self.pack_after_s = self.dedup_after_s = 86400.0
         self.process = NodeProcess(self.name, clock)
@@ -169,7 +170,7 @@ class SimNode:
             name=self.name,
             listen=self.address,
             link_threads=0,  # a seed runs alike on every machine
-            cluster=ClusterConfig(name=KEYS.cluster_name),
+            cluster=ClusterConfig(name=KEYS.cluster_name, trash_s=self.trash_s),
             policy=PolicyConfig(k=2, m=1, chunk_size_bytes=CHUNK_BYTES),
             metadata=MetadataConfig(engine="etcd", endpoints=(f"{ETCD}:2379",)),
             security=SecurityConfig(enforce=False),

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS, Fault
 
+TRASH_SEEDS = range(1 << 21, 1 << 22)
 LONG_FILE_SEEDS = range(1 << 22, 1 << 23)
 SHARE_SEEDS = range(1 << 23, 1 << 24)
 OWNING_SNAPSHOT_SEEDS = range(1 << 24, 1 << 25)
@@ -41,12 +42,16 @@ class Size:
     pages: bool = False  # the owners get two names of a directory at a time
     long_files: bool = False  # the owners' files have up to three stripes, and come in bursts
     saving: bool = False  # small files are packed and equal stripes merged within seconds
+    trash: bool = False  # removed names stay in the trash for some seconds
 
     @classmethod
     def of(cls, seed: int) -> "Size":
         """High seeds have one subject each: see the constants above."""
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(owners=2, names=0, operations=12, own_operations=150, reads=1, changes=40, saving=True)
+        if seed in TRASH_SEEDS:
+            others = 0, OWNING_FROM, SAVING_FROM, OWNING_SNAPSHOT_SEEDS[0], SHARE_SEEDS[1]
+            return replace(cls.of(others[seed % len(others)]), trash=True)
         if seed in LONG_FILE_SEEDS:
             return replace(cls.of(OWNING_FROM), long_files=True, in_share=seed % 4 == 3)
         if seed in SHARE_SEEDS:
@@ -91,6 +96,7 @@ class RunReport:
     packs: int = 0  # that were written
     merges: int = 0  # of equal stripes
     snapshots: int = 0  # that were read again
+    drops: int = 0  # log entries that dropped entries of the trash
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

@@ -167,6 +167,8 @@ class World:
             disk = SimDisk(HERE / f"node-{number}", self._random(f"node {number}"))
             self._disks.append(disk)
             nodes.append(SimNode(number, etcd, sockets, disk, self._clock(), nursery=nursery, failed=failed))
+            if self.size.trash:
+                nodes[-1].trash_s = 5.0
             if self.size.overlays:
                 nodes[-1].fold_after_s = 0.3
             if self.size.saving:
@@ -373,6 +375,7 @@ class World:
         self.report.compressed = self._watcher.compressed_count
         self.report.packs = sum([self._watcher.kinds[kind] for kind in _PACKING_EVENTS])
         self.report.merges = self._watcher.kinds["stripes_merged"]
+        self.report.drops = self._watcher.kinds["trash_dropped"]
         report.losses = names.losses + contents.losses
         report.problems.extend(broken_promises(names.calls, self._watcher.done))
         of_names = [call for call in names.calls if call.operation.kind not in small_files.KINDS]
