@@ -1,6 +1,7 @@
 """Small real file systems on loop devices, ways to fill them, and a cluster that lives on them."""
 
 import errno
+import json
 import os
 import resource
 import subprocess
@@ -9,7 +10,7 @@ from itertools import count
 
 import yaml
 
-from tests.harness import Cluster
+from tests.harness import Cluster, wait_until
 from wormfs.dev.layout import DevFolder, DevSize
 
 EXT4 = ("mkfs.ext4", "-qF", "-Elazy_journal_init,nodiscard")
@@ -104,3 +105,11 @@ def cluster_on_small_disks(folder, *, nodes, sizes_mib, mkfs=EXT4, engine="embed
         except BaseException:
             print("\n".join(cluster.log_tails(40)))
             raise
+
+
+def keep_trash_on_full_disks(cluster):
+    """Let a trash that is on keep its entries, however full this machine's disk is."""
+    cluster.wormfs("config set", "trash_free_percent=0")
+    wait_until(
+        lambda: not json.loads(cluster.wormfs("trash status", "--json"))["shortage"], "the trash has space"
+    )

@@ -9,10 +9,11 @@ from contextlib import contextmanager
 import pytest
 import yaml
 
+from tests.cluster.test_metadata_backup import lose, restore
 from tests.cluster.trees import describe, make_tree
 from tests.harness import WORMFS, run, run_well, spawn, wait_until
 from tests.live_files import chunks_under, sizes_of
-from tests.small_disks import cluster_on_small_disks
+from tests.small_disks import cluster_on_small_disks, keep_trash_on_full_disks, take_bytes
 from wormfs.dev.layout import DevFolder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(900)]
@@ -121,6 +122,14 @@ def test_a_user_undeletes_in_a_mount_of_a_share(one, mount):
     assert (status["keep_s"], status["shares"][1]["keep_s"]) == (86400, 0)
 
 
+def test_a_setting_says_how_full_the_disks_may_be(one):
+    ballast = [take_bytes(one.disk(1, number), leave_bytes=230 << 20) for number in (1, 2, 3)]
+    wait_until(lambda: "is low on space" in asked(one, "trash status")["shortage"], "the trash gives way")
+    keep_trash_on_full_disks(one)
+    for each in ballast:
+        each.unlink()
+
+
 @pytest.mark.unsampled
 def test_a_removal_and_an_undelete_survive_the_loss_of_their_master(short_folder):
     with with_trash(short_folder(), nodes=3, engine="etcd") as cluster:
@@ -171,11 +180,25 @@ def test_no_writer_lacks_space_because_of_the_trash(short_folder, request, size_
 
 
 @pytest.mark.unsampled
+def test_no_writer_lacks_space_because_its_packs_also_hold_files_of_the_trash(short_folder):
+    with with_trash(short_folder(), 300) as cluster:
+        top, content = cluster.mount(), os.urandom(100_000)
+        for first in range(0, 8000, 400):
+            for number in range(first, first + 400):
+                (top / str(number)).write_bytes(content)
+            for number in range(first, first + 400):
+                if number % 10:
+                    (top / str(number)).unlink()
+        assert all((top / str(number)).read_bytes() == content for number in range(0, 8000, 10))
+        cluster.fsck()
+
+
+@pytest.mark.unsampled
 def test_a_removed_encrypted_share_comes_back_after_a_drain_and_the_loss_of_a_disk(cluster, monkeypatch):
     monkeypatch.setenv("WORMFS_NODE_PACK_INLINE_AFTER", "1s")
     one = cluster(nodes=1, disks=5, policy="2+1")
-    if shortage := asked(one, "trash set", "1h")["shortage"]:
-        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    one.wormfs("trash set", "1h")
+    keep_trash_on_full_disks(one)
     mount = one.mount()
     (mount / "volume").mkdir()
     one.wormfs("share create", "/volume", "--encrypted")
@@ -204,3 +227,23 @@ def test_a_removed_encrypted_share_comes_back_after_a_drain_and_the_loss_of_a_di
     assert describe(one.mount() / "volume") == before
     one.wormfs("share create", "/volume")
     assert asked(one, "share list")[0]["encrypted"]
+
+
+@pytest.mark.unsampled
+def test_a_restored_backup_has_the_trash(cluster):
+    one = cluster(nodes=1, disks=3, policy="2+1")
+    one.wormfs("trash set", "1h")
+    keep_trash_on_full_disks(one)
+    mount = one.mount()
+    make_tree(mount / "tree")
+    before = describe(mount / "tree")
+    shutil.rmtree(mount / "tree")
+    one.unmount(mount)
+    one.wormfs("metadata backup", one.folder / "backup")
+    one.stop(1)
+    lose(one, "disk-*/metadata")
+    assert restore(one, one.folder / "backup").returncode == 0
+    one.up()
+    one.wormfs("undelete", "/tree")
+    assert describe(one.mount() / "tree") == before
+    one.fsck()

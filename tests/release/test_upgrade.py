@@ -18,6 +18,7 @@ from tests.cluster.trees import describe
 from tests.harness import Cluster, wait_until
 from tests.release.installed import NEW, OLD, Release, cluster_in, logged_in
 from tests.release.load import Load
+from tests.small_disks import keep_trash_on_full_disks
 
 pytestmark = [
     pytest.mark.timeout(800),  # six restarts or more, on two shared cores; each step has its own limit
@@ -257,8 +258,8 @@ def test_a_mount_of_the_last_release_fills_the_trash(short_folder: Callable[[], 
     with cluster_in(short_folder()) as cluster:
         size = ("--nodes", "1", "--disks", "3", "--policy", "2+1", "--no-admin", "--no-s3")
         NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
-        if shortage := json.loads(NEW.ask(cluster, "trash", "set", "1h", "--json"))["shortage"]:
-            pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+        NEW.ask(cluster, "trash", "set", "1h")
+        keep_trash_on_full_disks(cluster)
         top = OLD.mount(cluster, "old") / "tree"
         for number in range(50):
             (top / str(number % 5)).mkdir(parents=True, exist_ok=True)

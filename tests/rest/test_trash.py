@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.admin_site import get, mkdir, ok, put, refused
+from tests.small_disks import keep_trash_on_full_disks
 
 pytestmark = pytest.mark.cluster
 
@@ -14,8 +15,8 @@ def listed(client, path):
 
 
 def test_a_user_gets_back_a_folder_of_her_share_and_nothing_else(site):
-    if shortage := ok(site.admin.put("/trash", json={"keep_s": "24h"}))["shortage"]:
-        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    ok(site.admin.put("/trash", json={"keep_s": "24h"}))
+    keep_trash_on_full_disks(site.cluster)
     anna = site.new_user("anna")
     mkdir(site.admin, "/team")
     ok(site.admin.post("/shares", json={"name": "work", "path": "/team"}))

@@ -14,6 +14,7 @@ from botocore.exceptions import ClientError
 from tests.acls import ACCESS, ANNA, BERT, access_of, acl, acting_as, may_read
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import Upload, connect, get, refused
+from tests.small_disks import keep_trash_on_full_disks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse]
 LOCK = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": "2100-01-01T00:00:00Z"}
@@ -498,8 +499,8 @@ def test_deleted_objects_come_back_from_the_trash_but_no_part_and_no_older_versi
     def asked(command, *arguments):
         return json.loads(s3.cluster.wormfs(command, *arguments, "--share", bucket, "--json"))
 
-    if shortage := asked("trash set", "1h")["shortage"]:
-        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    asked("trash set", "1h")
+    keep_trash_on_full_disks(s3.cluster)
     put(boto, bucket, "a/k", b"first")
     put(boto, bucket, "a/k", b"second", Metadata={"colour": "red"})
     boto.delete_object(Bucket=bucket, Key="a/k")

@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 
 from tests.admin_site import PASSWORD, Site, get, mkdir, names, ok, put, reconfigure
 from tests.harness import wait_until
+from tests.small_disks import keep_trash_on_full_disks
 from tests.web.tab import open_tab
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
@@ -164,8 +165,7 @@ def test_a_user_without_a_role_makes_a_key_and_changes_the_password(tab, site):
 def test_a_folder_comes_back_from_the_trash(tab, site):
     tab.go("snapshots")
     tab.do("Change the time", {"Time": "24h"})
-    if shortage := ok(site.admin.get("/trash"))["shortage"]:
-        pytest.skip(f"this machine's disk is too full for a trash: {shortage}")
+    keep_trash_on_full_disks(site.cluster)
     mkdir(site.admin, "/work/drafts")
     ok(put(site.admin, "/work/drafts/note.txt", b"first"))
     tab.go("files/work")

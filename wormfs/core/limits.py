@@ -90,4 +90,7 @@ TRASH_KEEP_MAX_S = 365 * 86400
 """The longest time for which the trash keeps a deleted file."""
 TRASH_ENTRIES_MAX = 10_000_000
 """Beyond so many deleted names the trash drops the oldest: checkpoints and backups grow with them."""
+TRASH_FREE_PERCENT = 12
+"""The default and the limit of `trash_free_percent`. With more free space the collector would keep the chunks
+of dropped entries for a backup."""
 TRASH_LIST_MAX = 10_000

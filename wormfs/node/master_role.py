@@ -273,7 +273,9 @@ class MasterRole:
         """Give the parts the settings that can change while the node runs."""
         assert cluster.retention is not None
         assert cluster.disk_watch is not None
+        assert cluster.trash is not None
         before, self._config = self._config, config
+        cluster.trash.free_percent = config.trash_free_percent
         cluster.repair.configure(after_s=config.repair_after_s, rate_bytes=config.repair_rate_bytes)
         cluster.retention.keep_s = config.backup_keep_s
         cluster.disk_watch.config = config.disk_health
@@ -359,6 +361,8 @@ class MasterRole:
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
         nursery.start_soon(packing.run, lambda: self._config.pack_after_s)
         repacker = Repacker(machine, self.nodes, master, connect)
+        assert cluster.trash is not None
+        cluster.trash.hurry_repacker = repacker.hurry
         nursery.start_soon(repacker.run, lambda: self._config.pack_after_s)
         nursery.start_soon(InlineDrain(machine, self.nodes, master, connect).run, self._drain_after_s)
         nursery.start_soon(dedup.run, lambda: self._config.dedup_after_s)

@@ -33,6 +33,7 @@ _SINGLE = (
     "repair_after",
     "repair_rate",
     "scrub_every",
+    "trash_free_percent",
 )
 _ALL_NAMES = setting_names(NodeConfig)
 _IN_SECTIONS = [name for name in _ALL_NAMES if name.startswith(("alerts.", "oidc."))]

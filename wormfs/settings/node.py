@@ -17,6 +17,7 @@ from wormfs.core.limits import (
     INLINE_BUFFER_DEFAULT_BYTES,
     STRIPE_SIZE_MAX_BYTES,
     STRIPE_WIDTH_MAX,
+    TRASH_FREE_PERCENT,
     TRASH_KEEP_MAX_S,
 )
 from wormfs.core.proxies import Network
@@ -341,6 +342,7 @@ class NodeConfig:
     pack_after_s: float = setting(duration(0, 3650 * 86400), default=30 * 86400.0)
     dedup_after_s: float = setting(duration(1, 30 * 86400), default=600.0)
     backup_keep_s: float = setting(duration(0, 3650 * 86400), default=2 * 86400.0)
+    trash_free_percent: int = setting(integer(0, TRASH_FREE_PERCENT), default=TRASH_FREE_PERCENT)
     catalog_every_s: float = setting(duration(0, 86400), default=5.0)
     repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
     pack_inline_after_s: float = setting(duration(0, 3650 * 86400), default=300.0)

@@ -49,6 +49,7 @@ SCAN_S = 86400.0
 SCANNED_AT_ONCE = 200
 """Packs of such a scan in each round."""
 NOTED_MAX = 250_000
+URGENT_S = 5.0
 
 
 class _Worn(NamedTuple):
@@ -116,13 +117,21 @@ class Repacker:
         self._noted: dict[int, _Noted] = {}  # by stripe id
         self._refused: dict[_Target, NoSpaceError] = {}  # in this round
         self._scan_after: int | None = None  # a stripe id; None: no scan is under way
-        self._scan_s = -inf
+        self._scan_s = self._urgent_until_s = -inf
+        self._worker = Worker("repacking", "merges packs of which much is garbage", log)
+
+    def hurry(self) -> None:
+        """Space is short: begin a round now, and do not rest for a while."""
+        self._urgent_until_s = trio.current_time() + URGENT_S
+        self._worker.wake()
+
+    async def _rest(self, work: Shift) -> None:
+        await work.rest(is_urgent=trio.current_time() < self._urgent_until_s)
 
     async def run(self, cold_s: Seconds) -> None:
         """Work until cancelled or no longer master. Rounds are no rarer than files get cold; 0: never."""
-        worker = Worker("repacking", "merges packs of which much is garbage", log)
         try:
-            await worker.run(self.look, lambda: min(seconds_of(cold_s) or LOOK_S, LOOK_S))
+            await self._worker.run(self.look, lambda: min(seconds_of(cold_s) or LOOK_S, LOOK_S))
         finally:
             if self._watched is not None and self._watched.stripe_notes.on_released == self._note:
                 self._watched.stripe_notes.on_released = None
@@ -147,7 +156,7 @@ class Repacker:
         self._refused.clear()
         async with shift(machine, self._connect) as work:
             for stripe_id in self._due():
-                await work.rest()  # thousands of worn packs may be waiting
+                await self._rest(work)  # thousands of worn packs may be waiting
                 if machine.keeper.identity.snapshots.deleted:  # see `pack_uses`
                     break
                 worn = machine.read(partial(_if_worn, stripe_id=stripe_id))
@@ -203,7 +212,7 @@ class Repacker:
                     await self._store(fs, kind._replace(replaces=replaces), read)
                 except NoSpaceError as error:  # other disks may have space
                     self._refused[target] = error
-        await work.rest()
+        await self._rest(work)
 
     async def _read(self, fs: FileSystem, worn: _Worn, work: Shift) -> list[memoryview]:
         """The bytes of each run. None at all if they are lost."""

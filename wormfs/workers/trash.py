@@ -11,7 +11,7 @@ from math import inf
 
 import trio
 
-from wormfs.core.limits import TRASH_ENTRIES_MAX
+from wormfs.core.limits import TRASH_ENTRIES_MAX, TRASH_FREE_PERCENT
 from wormfs.core.model.trash import ShareTrash
 from wormfs.core.placement.topology import Topology
 from wormfs.core.state import Decision, StateView
@@ -54,6 +54,9 @@ class TrashKeeper:
         self._freeing: deque[tuple[float, int]] = deque()  # when bytes were dropped, and how many
         self._gave_way_s = self._hurried_s = self._expire_s = -inf
         self._told = ""
+        self.free_percent = TRASH_FREE_PERCENT
+        self.hurry_repacker: Callable[[], None] = lambda: None
+        """Small files give their space back only when their packs are merged, which is rare otherwise."""
         master.space_waits.hurry = self.hurry
 
     async def run(self) -> None:
@@ -84,6 +87,7 @@ class TrashKeeper:
                 None if each.number in nodes.hosted else (servers.server_of(each.node), each.disk_class),
                 each.total_bytes,
                 each.free_bytes,
+                self.free_percent,
             )
             for each in known.disks
             if nodes.is_online(each.number) and each.number not in nodes.drained
@@ -107,16 +111,25 @@ class TrashKeeper:
 
     async def look(self) -> None:
         """One round."""
+        if trio.current_time() < self._gave_way_s + FREEING_S:
+            self.hurry_repacker()
         if not self._totals().entries:
             return
         await self._give_way()
         if trio.current_time() >= self._expire_s and not self._waits_for_hard_mount():
-            self._expire_s = trio.current_time() + EXPIRE_S
-            for share in list(self._machine.keeper.identity.trash.shares):
-                while await self._drop(partial(decide_expire, share=share, now_ns=self._machine.now_ns())):
-                    pass
+            await self._expire()
         if self._totals().entries > TRASH_ENTRIES_MAX:
             await self._drop_entries(self._totals().entries - TRASH_ENTRIES_MAX)
+
+    async def _expire(self) -> None:
+        """Millions of entries take many rounds: the disks may run low meanwhile."""
+        until_s = trio.current_time() + LOOK_S
+        for share in list(self._machine.keeper.identity.trash.shares):
+            while await self._drop(partial(decide_expire, share=share, now_ns=self._machine.now_ns())):
+                if trio.current_time() >= until_s:
+                    self._worker.wake()
+                    return
+        self._expire_s = trio.current_time() + EXPIRE_S
 
     def _waits_for_hard_mount(self) -> bool:
         """One that has not told this master its open files may have a file of the trash open."""

@@ -8,6 +8,7 @@ import trio
 from tests.unit.master.trash_world import DAY_S, with_trash
 from tests.unit.node.serving import FILE, join
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.trash import keeping
 from wormfs.core.trash.shortage import FREE_MIN_BYTES, DiskSpace, lowest_disk
 from wormfs.metadata.operations.names import MAKE_NODE
 from wormfs.metadata.space_keeper import SpaceKeeper
@@ -86,6 +87,47 @@ async def test_low_disks_take_the_oldest_entries_of_the_share_that_has_most(worl
         assert await t.listed() == ["/music/song"]
 
 
+async def test_a_file_that_was_written_after_its_removal_gives_way(world):
+    async with world() as t:
+        inode = t.make("/temporary")
+        t.remove("/temporary")
+        t.write(inode, bytes(1000))
+        set_free(t, 1 << 20)
+        await keeper_of(t).look()
+        assert not await t.exists(inode)
+
+
+async def test_a_long_expiry_does_not_keep_the_trash_from_giving_way(world, monkeypatch):
+    async with world() as t:
+        monkeypatch.setattr(keeping, "PAGE", 1)
+        monkeypatch.setattr(trash, "EXPIRE_S", 3600)
+        monkeypatch.setattr(trash, "LOOK_S", 0)
+        keeper = keeper_of(t)
+        t.make("/a", "/b", "/c")
+        t.remove("/a", "/b", "/c")
+        t.wait(DAY_S)
+        t.make("/photos/large", size=1000)
+        t.remove("/photos/large")
+        await keeper.look()
+        set_free(t, 1 << 20)
+        await keeper.look()
+        assert await t.listed() == ["/c"]
+
+
+async def test_packs_are_merged_at_once_while_the_trash_gives_way(world):
+    async with world() as t:
+        keeper, woken = keeper_of(t), []
+        keeper.hurry_repacker = lambda: woken.append(True)
+        t.make("/small", size=1000)
+        t.remove("/small")
+        await keeper.look()
+        assert not woken
+        set_free(t, 1 << 20)
+        await keeper.look()
+        await keeper.look()  # the trash is empty, but the collector frees its files only now
+        assert woken
+
+
 @pytest.mark.parametrize(
     ("groups", "low", "gives_way"),
     [
@@ -99,7 +141,7 @@ async def test_low_disks_take_the_oldest_entries_of_the_share_that_has_most(worl
 )
 def test_a_few_full_disks_do_not_empty_the_trash(groups, low, gives_way):
     disks = [
-        DiskSpace(at, None if group == "-" else group, 8 << 30, (1 << 30) - (at in low))
+        DiskSpace(at, None if group == "-" else group, 100 << 30, (12 << 30) - (at in low))
         for at, group in enumerate(groups)
     ]
     assert (lowest_disk(disks, 2) is not None) == gives_way

@@ -4,12 +4,10 @@ from collections import defaultdict
 from collections.abc import Hashable, Sequence
 from typing import NamedTuple
 
-FREE_MIN_PART = 8
-FREE_MIN_BYTES = 128 << 20
-"""A disk is low with less than one part in FREE_MIN_PART free, or less than this.
+from wormfs.core.limits import TRASH_FREE_PERCENT
 
-The part is no more than what the collector keeps free for a backup: else dropping entries would free nothing.
-"""
+FREE_MIN_BYTES = 128 << 20
+"""A disk with less free space is low, however small it is."""
 
 
 class DiskSpace(NamedTuple):
@@ -19,11 +17,12 @@ class DiskSpace(NamedTuple):
     group: Hashable | None  # its server and class; None for a hosted disk, whose owner may fill it at will
     total_bytes: int
     free_bytes: int
+    wanted_percent: int = TRASH_FREE_PERCENT  # of free space
 
     @property
     def lacking_bytes(self) -> int:
         """What it must gain in order not to be low."""
-        return max(0, max(self.total_bytes // FREE_MIN_PART, FREE_MIN_BYTES) - self.free_bytes)
+        return max(0, max(self.total_bytes * self.wanted_percent // 100, FREE_MIN_BYTES) - self.free_bytes)
 
 
 def lowest_disk(disks: Sequence[DiskSpace], parity_max: int) -> DiskSpace | None:
