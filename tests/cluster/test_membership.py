@@ -272,9 +272,13 @@ def test_the_first_server_with_an_old_system_disk_is_no_second_master(servers, t
 
 @pytest.mark.unsampled
 def test_an_interrupted_recovery_must_be_finished(servers):
-    _, one, two, three = _three(servers)
-    for server in (two, three, one):
-        server.kill()
+    token, one, two, three = _three(servers)
+    two.kill()
+    three.kill()
+    wait_until(lambda: not one.status(), "there is no master", LIMIT_S)
+    done = servers(4).set_up("join", token)
+    assert (done.returncode, "is not the metadata master" in done.stderr) == (3, True), done.stderr
+    one.kill()
     recover = [WORMFS, "members", "recover", "--yes", "--node-config", str(one.config)]
     process = spawn(recover, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     wait_until((one.folder / "home/etcd/data-before-recovery").exists, "the recovery has begun", LIMIT_S)

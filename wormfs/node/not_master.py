@@ -7,7 +7,7 @@ import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import NotMasterError, WormError
-from wormfs.node.admin.operations import is_operation
+from wormfs.node.admin.operations import is_operation, permission_of
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
 from wormfs.node.trust.first_servers import serve_first
@@ -71,7 +71,9 @@ def serve_as_not_master(
             method.name.startswith(_MASTER_SERVICES) or method.name in _MASTER_METHODS or is_operation(method)
         )
         if masters and not method.server_streaming and role.named(method.name) is None:
-            role.add(method, refuse, permission=Permission.CONNECT)
+            # A machine that joins or renews has no identity yet, and must learn that it may try again.
+            is_for_all = permission_of(method) is Permission.ENROLL
+            role.add(method, refuse, permission=Permission.ENROLL if is_for_all else Permission.CONNECT)
     parts.registry.set_role(role)
 
 
