@@ -39,8 +39,12 @@ def serve(requests):
     gc.freeze()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children
     nested, for_commands = socket.socketpair(type=socket.SOCK_SEQPACKET)  # `dev up` and `mount` start more
+    waiting = select.poll()  # `select` takes no descriptor above 1023
+    for each in (requests, nested):
+        waiting.register(each, select.POLLIN)
     while True:
-        for ready in select.select([requests, nested], [], [])[0]:
+        for number, _ in waiting.poll():
+            ready = requests if number == requests.fileno() else nested
             request, descriptors, _, _ = socket.recv_fds(ready, MESSAGE_BYTES, _DESCRIPTORS_MAX)
             if not request:
                 return
