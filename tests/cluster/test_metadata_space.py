@@ -87,6 +87,7 @@ async def fill(machine, care_every):
 async def test_writers_stop_while_a_checkpoint_still_fits_and_deletes_free_all(make_disk, mkfs, care_every):
     disks = [make_disk(name, mkfs) for name in "ab"]
     with opened(disks) as machine:
+        empty_bytes = machine.keeper.space.budget.size.used_bytes
         first, was_warned = await fill(machine, care_every)
         assert first > 40
         assert was_warned
@@ -94,7 +95,7 @@ async def test_writers_stop_while_a_checkpoint_still_fits_and_deletes_free_all(m
         assert machine.keeper.copy_disks() == disks
     with opened(disks) as machine:
         await remove_all(machine, range(first))
-        assert state_path(machine.keeper.disk).stat().st_size < 2 * SEGMENT
+        assert state_path(machine.keeper.disk).stat().st_size < empty_bytes + SEGMENT // 2
         second, _ = await fill(machine, care_every)
         assert second > 0.6 * first  # now there is a checkpoint of the empty tables: a page for each
         assert machine.keeper.copy_disks() == disks
