@@ -175,6 +175,7 @@ def test_an_eviction_survives_the_death_of_the_master(cluster: ClusterFactory, p
 def test_a_frozen_hard_mount_is_shown_and_reports_what_it_lost(one: Cluster, programs: ExitStack) -> None:
     first, second = one.mounts
     (first / "frozen").write_text("old")
+    (second / "unlocked").touch()  # a mount that is alone in a directory tells the master of new files later
     holder, number, pid = opened(programs, first / "frozen"), client_at(one, first)["id"], mount_pid(first)
     unlocked = opened(programs, first / "unlocked")
     assert holder.do("lock x w 0 0") == holder.do("write x new") == unlocked.do("write x new") == "done"

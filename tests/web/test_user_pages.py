@@ -141,27 +141,6 @@ def test_drives_are_described_charts_have_a_past_and_alerts_are_silenced(tab, si
     site.cluster.start(2)
 
 
-def test_a_user_without_a_role_makes_a_key_and_changes_the_password(tab, site):
-    ben = site.new_user("ben", uid=0)
-    ok(put(ben, "/<b>sent"))
-    url = ok(ben.post("/links", json={"path": "/<b>sent"}))["url"]
-    tab.button("Log out").click()
-    tab.log_in("ben", PASSWORD)
-    tab.page.get_by_role("link", name="ben").click()
-    tab.do("Create an API key", {"Name": "ben/laptop"})
-    assert ok(site.client(tab.copied()).get("/session"))["name"] == "ben/laptop"
-    picture(tab, "account")
-    tab.do("Revoke the link to /<b>sent")
-    tab.shows("You have no sharing links")
-    assert site.unauthenticated.get(url).status_code == 404
-    tab.do("End all links")
-    with tab.failing("401"):  # the live connection ends with the old login
-        tab.do("Change your password", {"Old password": PASSWORD, "New password": "another long password"})
-        tab.do("Revoke ben/laptop")
-    tab.shows("You have no API keys")
-    site.logged_in("ben", "another long password")
-
-
 def test_a_folder_comes_back_from_the_trash(tab, site):
     tab.go("snapshots")
     tab.do("Change the time", {"Time": "24h"})
@@ -183,3 +162,25 @@ def test_a_folder_comes_back_from_the_trash(tab, site):
     picture(tab, "trash-card")
     tab.do("Empty the trash")
     tab.shows("2 entries removed")
+
+
+# It is the last test, because it leaves the tab logged in as another user.
+def test_a_user_without_a_role_makes_a_key_and_changes_the_password(tab, site):
+    ben = site.new_user("ben", uid=0)
+    ok(put(ben, "/<b>sent"))
+    url = ok(ben.post("/links", json={"path": "/<b>sent"}))["url"]
+    tab.button("Log out").click()
+    tab.log_in("ben", PASSWORD)
+    tab.page.get_by_role("link", name="ben").click()
+    tab.do("Create an API key", {"Name": "ben/laptop"})
+    assert ok(site.client(tab.copied()).get("/session"))["name"] == "ben/laptop"
+    picture(tab, "account")
+    tab.do("Revoke the link to /<b>sent")
+    tab.shows("You have no sharing links")
+    assert site.unauthenticated.get(url).status_code == 404
+    tab.do("End all links")
+    with tab.failing("401"):  # the live connection ends with the old login
+        tab.do("Change your password", {"Old password": PASSWORD, "New password": "another long password"})
+        tab.do("Revoke ben/laptop")
+    tab.shows("You have no API keys")
+    site.logged_in("ben", "another long password")

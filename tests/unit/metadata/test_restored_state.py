@@ -185,7 +185,7 @@ async def test_disks_of_the_lost_metadata_are_not_taken_for_the_restored(
     machine.close()
     disks = folders(tmp_path, "new", 1)
     install(file, disks, copies=1)
-    with pytest.raises(er.WrongClusterError, match="remove one of them"):
+    with pytest.raises(er.WrongClusterError, match="move the folder `metadata` of the unwanted one away"):
         Machine.open([*disks, *lost], copies=1)
 
 

@@ -132,7 +132,7 @@ async def running_node(
         yield filesystem
 
     monkeypatch.setattr("wormfs.fs.sessions.open_filesystem", opened)
-    pool = SessionPool(list, ClientOptions(), IDLE_S)
+    pool = SessionPool(list, ClientOptions(), IDLE_S, counts_activity=False)
     gateway = Gateway(pool, SessionKey("a test"))
     registry = Registry()
     gateway.register(registry)
