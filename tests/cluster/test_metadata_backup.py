@@ -92,6 +92,8 @@ class Story:
         doomed = self.mount / "doomed"
         self.known.add(doomed, os.urandom(DOOMED_BYTES))
         self.doomed = doomed.stat().st_ino
+        # The mount's next pack was allocated ahead, so other files' chunks may be named after this inode.
+        self.doomed_chunks = chunks_of(made, self.doomed)
 
     def go_on(self) -> None:
         # A backup as an older program notes it: no chunks are kept for it, nor for the one before.
@@ -104,7 +106,8 @@ class Story:
         KnownFiles({}).add(later, os.urandom(LONG_BYTES))
         self.later = later.stat().st_ino
         self.made.unmount(self.mount)
-        wait_until(lambda: no_garbage(self.made) and not chunks_of(self.made, self.doomed), "doomed is gone")
+        chunks = self.doomed_chunks
+        wait_until(lambda: no_garbage(self.made) and not any(map(Path.exists, chunks)), "doomed is gone")
         assert "chunks that it may need were deleted" in status(self.made)["backup_stale"]
 
     def check(self, sequence: int) -> None:
