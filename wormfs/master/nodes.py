@@ -248,7 +248,9 @@ class Nodes:
 
     def _may_be_needed(self, disk: int) -> bool:
         counts = self._machine.content.stripe_counts()
-        return counts is None or counts.stripes()[disk] > 0
+        if counts is None:  # the stripes are being indexed, as after every restore
+            return not self._machine.keeper.state.cluster.is_skipped_disk(disk)
+        return counts.stripes()[disk] > 0
 
     def _forget_nodes_left(self, before: cluster_pb2.ClusterMap, uuids: set[str], heir: int) -> None:
         """An offline node leaves the cluster with its last disk, as it does when that disk is forgotten."""

@@ -1,6 +1,7 @@
 """Who is there: registration, heartbeats, silence; over a real machine with a clock of our own."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import NoReturn
@@ -11,6 +12,7 @@ import trio.testing
 
 from tests.unit.node.serving import join, open_machine
 from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WrongClusterError
+from wormfs.core.model.records import Stripe
 from wormfs.core.placement.danger import Danger
 from wormfs.core.placement.new_stripes import place_stripes
 from wormfs.core.types import Policy
@@ -111,6 +113,33 @@ async def test_a_disk_added_since_the_backup_is_to_be_kept(
     assert f"(event {backed_up})" in said
     assert "keep it as long as its chunks may be wanted" in said
     assert "empty" not in said
+
+
+@pytest.mark.parametrize("is_indexed", [False, True])
+async def test_a_disk_added_since_the_backup_does_not_pass_for_a_lost_one(
+    machine: Machine, nodes: Nodes, clock: Clock, tmp_path: Path, is_indexed: bool
+) -> None:
+    """With the same number it would hide the loss, and keep the lost disk out."""
+    join(nodes, "a", ["u1"])
+    await machine.keeper.checkpoint()
+    checkpoint = max((machine.keeper.copy_disks()[0] / "metadata" / "snapshots").iterdir())
+    (tmp_path / "new").mkdir()
+    install(checkpoint, [tmp_path / "new"], copies=1)
+    with closing(Machine.open([tmp_path / "new"], copies=1, create=False)) as restored:
+        nodes, state = Nodes(restored, silent_after_s=3.0, clock_s=clock), restored.keeper.state
+        node = join(nodes, "c", ["lost"])
+        number = restored.cluster.next_disk - 1
+        state.begin()
+        state.content.put_stripe(99, Stripe(0, 1, 0, 2, 0, 64, 9, 9, (1, number)))
+        beat(nodes, node, number, online=False)
+        nodes.forget_disk(number)
+        state.begin()
+        while is_indexed and not state.stripe_index.is_complete:
+            state.stripe_index.build_page(100)
+        assert state.stripe_index.is_complete == is_indexed
+        with pytest.raises(InvalidError, match="/u9 was disk 2, which is not in the backup"):
+            nodes.register(lost_disk(2))
+        assert nodes.register(lost_disk(number)).disks[0].number == number
 
 
 def test_numbers_are_kept_by_name_and_uuid(machine: Machine, clock: Clock) -> None:

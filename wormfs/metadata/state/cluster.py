@@ -8,6 +8,9 @@ from wormfs.core.placement.topology import Topology
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.stripe_index import StripeIndex
 
+DISKS_STEP = 1000
+"""More disks than a cluster gets between a backup and its loss, and few enough to type their numbers."""
+
 
 class SqliteCluster:
     """Implements wormfs.core.state.ClusterTable. Reads all but nodes and disks from memory."""
@@ -63,6 +66,15 @@ class SqliteCluster:
     def next_disk(self) -> int:
         """The next disk's number."""
         return self._head.numbers["last_disk"] + 1
+
+    def skip_disk_numbers(self) -> None:
+        """Leave out the numbers that lost entries may have given to disks."""
+        self._head.count("last_disk", DISKS_STEP)
+        self._head.set_number("restored_disk", self._head.numbers["last_disk"])
+
+    def is_skipped_disk(self, number: int) -> bool:
+        """Whether the last `skip_disk_numbers` has left out this number."""
+        return 0 <= self._head.numbers["restored_disk"] - number < DISKS_STEP
 
     def nodes(self) -> list[NodeRecord]:
         """All nodes, by number."""

@@ -11,7 +11,7 @@ from wormfs.core.model.records import Counts, Restored
 
 # Values that may differ between states of equal logs: a state that an older program began knows the highest
 # numbers only of those nodes and disks that still exist.
-_APART = frozenset({"log_id", "last_node", "last_disk"})
+_APART = frozenset({"log_id", "last_node", "last_disk", "restored_disk"})
 # Replicas with an older program do not know these values, and can follow the log only while they are 0.
 _NEWER = frozenset(
     {
@@ -101,6 +101,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "last_disk": 0,
     "restored_sequence": 0,  # last entry of the backup that the metadata was restored from; else 0
     "restored_stripe_id": 0,  # no stripe up to this one was allocated after the restore: restored.py
+    "restored_disk": 0,  # the highest disk number that the restore skipped; else 0
     "inodes": 0,  # counts, see core.model.records.Counts
     "stripes": 0,
     "extents": 0,

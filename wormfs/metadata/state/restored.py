@@ -3,6 +3,7 @@
 A backup is a checkpoint file (log/checkpoints.py). Changes made after the backup are lost, but chunks on
 disks and numbers in people's programs are left of them. So the restored state differs from the backup's:
 - inode, stripe and session ids go on NUMBERS_STEP higher: no id is given out twice;
+- disk numbers skip, too: a newer disk must not pass for one that gets its number later, and is lost;
 - the epoch goes on EPOCH_STEP higher, which distinguishes new entries from the lost ones;
 - people are logged out, because they may have logged out themselves since;
 - sessions are ended, and their allocated stripes are *forgotten*, not made garbage: garbage is deleted, and
@@ -136,6 +137,7 @@ def skip_numbers(state: SqliteState, tail: EntryOrigin) -> None:
     state.allocations.use_id(stripe_id)
     state.inodes.use_number(state.inodes.next_number + NUMBERS_STEP)
     state.sessions.use_id(state.sessions.next_id + NUMBERS_STEP)
+    state.cluster.skip_disk_numbers()
     state.head.set_restored(Restored(before, stripe_id))
     state.cluster.set_epoch(state.cluster.epoch + EPOCH_STEP, 0)
     state.head.set_applied(before + 1, state.cluster.epoch, tail)
