@@ -108,4 +108,6 @@ def from_status(code: str, details: str, trailing: dict[str, str]) -> WormError:
     if CODE_KEY in trailing:
         number = trailing.get(ERRNO_KEY, "")
         return _named(trailing[CODE_KEY], int(number) if number.isdecimal() else 0, details)
+    if code == "UNIMPLEMENTED" and details == "Method not found!":
+        details = "the node does not serve this request: it may be older than its client, so upgrade it"
     return _CLASS_OF_STATUS.get(code, WormError)(details or f"gRPC status {code}")

@@ -98,7 +98,7 @@ async def test_calls_raw_data_and_errors() -> None:
             assert caught.value.errno == errno.ENOENT
             with pytest.raises(WormError, match="internal error"):
                 await ask(FAILS, filesystem_pb2.UnlinkRequest(name=b"bug"))
-            with pytest.raises(ProtocolError):
+            with pytest.raises(ProtocolError, match="may be older than its client"):
                 await ask(methods.CLUSTER_LOCATE, cluster_pb2.LocateRequest())
         reply = await in_thread(call, address, ECHO, filesystem_pb2.GetAttrRequest(inode=6), TIMEOUT_S)
         assert reply.sequence == 6
