@@ -14,7 +14,7 @@ from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.home import Home
 from wormfs.node.offline.migration import open_stopped
 from wormfs.node.parts import node_info
-from wormfs.settings.disk_setting import with_disk, without_disk
+from wormfs.settings.editing import with_disk, without_disk
 from wormfs.settings.node import MetadataConfig, NodeConfig
 from wormfs.store.disk import Disk
 
@@ -92,8 +92,8 @@ def test_a_check_names_disks_that_cannot_be_used_and_changes_nothing(tmp_path: P
         ),
         ("disks:\n- /{a..c}", "disks:\n- /{a..c}\n- /n\n", "disks:\n- /a\n- /c\n"),
         ("disks: [/a, '/b']  # x\n", "disks: [/a, /b, /n]  # x\n", "disks: [/a]  # x\n"),
-        ("disks: /{a,b}\nname: x", 'disks: ["/{a,b}", /n]\nname: x', "disks: [/a]\nname: x"),
-        ('{"disks": ["/b", "/ü #"]}', '{"disks": [/b, "/ü #", /n]}', '{"disks": ["/ü #"]}'),
+        ("disks: /{a,b}\nname: x", "disks: ['/{a,b}', /n]\nname: x", "disks: [/a]\nname: x"),
+        ('{"disks": ["/b", "/ü #"]}', "disks:\n- /b\n- '/ü #'\n- /n\n", "disks:\n- '/ü #'\n"),
     ],
 )
 def test_only_the_list_of_disks_changes_in_a_file(text: str, added: str, without: str) -> None:

@@ -34,7 +34,7 @@ from wormfs.node.user import give_disk
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import own_disks_pb2 as pb
-from wormfs.settings.disk_setting import with_disk, without_disk
+from wormfs.settings.editing import with_disk, without_disk
 from wormfs.settings.node import NodeConfig, load_node_config
 from wormfs.store.disk import check_unused, read_identity
 from wormfs.store.mounting import refuse_unmounted
