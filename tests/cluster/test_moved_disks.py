@@ -12,6 +12,7 @@ from tests.cluster.test_etcd_members import config_file
 from tests.cluster.test_metadata_backup import load
 from tests.conftest import ClusterFactory
 from tests.harness import STATUS_CODES, Cluster, run, run_well, wait_until
+from wormfs.node.chunks import disk_changes
 from wormfs.store.disk import Disk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
@@ -102,6 +103,30 @@ def test_disks_come_and_go_while_their_nodes_run(cluster: ClusterFactory, tmp_pa
     two.up()
     assert online(two) == before
     assert not old.exists()
+
+
+@pytest.mark.unsampled
+def test_the_only_metadata_does_not_leave_with_its_disk(
+    cluster: ClusterFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one = cluster(nodes=1, disks=2, policy="1+0")
+    one.wormfs("mkdir", "/kept")
+    path = with_metadata(one, 1)
+    one.stop(1)
+    assert "holds the cluster's only metadata" in refused(one, 1, "detach", path, "--yes")
+    one.start(1)
+
+    def write_and_lose_power(file: Path, text: str) -> None:
+        file.write_text(text)
+        one.stop(1, kill=True)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(disk_changes, "_replace", write_and_lose_power)
+    with pytest.raises(KeyboardInterrupt):
+        disk_changes.detach_disk(config_file(one, 1), path)
+    one.start(1)
+    assert str(path) not in online(one)
+    assert "kept" in one.wormfs("ls", "/")
 
 
 @pytest.mark.unsampled

@@ -2,6 +2,7 @@
 
 The configuration file changes first, and then the running node is told (own_disks.py). So after a crash
 in between, both a restart of the node and a second run complete the change. A refusal restores the file.
+Only the node's metadata leaves a disk before that: a restart would not find it any more.
 """
 
 import fcntl
@@ -28,13 +29,16 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
+from wormfs.metadata.log.disks import current_copies
 from wormfs.node.chunks.disks import identity_at
 from wormfs.node.chunks.home import Home
+from wormfs.node.fast_disks import folders
 from wormfs.node.user import give_disk
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import own_disks_pb2 as pb
 from wormfs.settings.editing import with_disk, without_disk
+from wormfs.settings.membership import effective_config
 from wormfs.settings.node import NodeConfig, load_node_config
 from wormfs.store.disk import check_unused, read_identity
 from wormfs.store.mounting import refuse_unmounted
@@ -80,7 +84,8 @@ def detach_disk(file: Path, path: Path) -> bool:
     with _locked(file) as config:
         if _paths(config) == [path]:
             raise InvalidError(f"{path} is the node's last disk: add another one first, or remove the node")
-        is_listed = path in _paths(config)
+        if is_listed := path in _paths(config):
+            _vacate(config, path)
         with _edited(file, path, without_disk if is_listed else None):
             try:
                 _call(config, m.OWNDISKS_DETACH_DISK, pb.DetachDiskRequest(path=str(path)))
@@ -90,6 +95,21 @@ def detach_disk(file: Path, path: Path) -> bool:
                 Home(config.home).forget(path)
                 return isinstance(error, NotFoundError)
             return True
+
+
+def _vacate(config: NodeConfig, path: Path) -> None:
+    """Have the node move its metadata off a disk. Without a node, refuse if no other copy would be left."""
+    try:
+        with suppress(NotFoundError):
+            _call(config, m.OWNDISKS_DETACH_DISK, pb.DetachDiskRequest(path=str(path), only_metadata=True))
+    except _NodeAbsentError:
+        if not effective_config(config).is_master:  # other servers have the metadata
+            return
+        copies, _ = current_copies([*_paths(config), *folders.with_copies(config)])
+        if set(copies.values()) == {path}:
+            raise InvalidError(
+                f"{path} holds the cluster's only metadata: start or restart the node, and run this again"
+            ) from None
 
 
 def _paths(config: NodeConfig) -> list[Path]:

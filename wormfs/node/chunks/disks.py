@@ -279,11 +279,20 @@ class NodeDisks:
             await self._forget(path)
         await trio.to_thread.run_sync(self.open_late, abandon_on_cancel=True)
 
-    async def detach(self, path: Path) -> None:
-        """Stop using a path for good. Raises InvalidError for the last disk, and as FastDisks.vacate."""
-        disk, paths = self.at(path), self._paths
+    def _leaving(self, path: Path) -> Disk | None:
+        disk = self.at(path)
         if disk is not None and not any(each.online for each in self.disks if each is not disk):
             raise InvalidError("no other disk of this node is online: add one first, or stop the node")
+        return disk
+
+    async def vacate(self, path: Path) -> None:
+        """Move the node's metadata off a disk that is about to be detached. Raises as `detach`."""
+        if (disk := self._leaving(path)) is not None:
+            await self.fast.vacate(disk)
+
+    async def detach(self, path: Path) -> None:
+        """Stop using a path for good. Raises InvalidError for the last disk, and as FastDisks.vacate."""
+        disk, paths = self._leaving(path), self._paths
         self._list([each for each in paths if each != path])
         try:
             if disk is not None:

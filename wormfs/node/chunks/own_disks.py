@@ -66,15 +66,16 @@ class OwnDisksService:
     ) -> Empty:
         path = Path(request.path)
         async with self._changing:
-            if await self._is_listed(path):
+            if not request.only_metadata and await self._is_listed(path):
                 raise InvalidError(f"{path} is still in the running node's `disks`: {_OTHER_SOURCE}")
             if path not in (each.absolute() for each in self._disks.listed.paths):
                 raise NotFoundError(f"{path} is no disk of this node: `wormfs disk list` shows the paths")
             try:
-                await self._disks.detach(path)
+                await (self._disks.vacate if request.only_metadata else self._disks.detach)(path)
             except (OSError, sqlite3.Error) as error:
                 raise DiskError(f"{path}: the node's metadata cannot leave it: {error}") from error
-        self._registry.trail.add(RecordKind.ADMIN, context.principal, f"DetachDisk path={path}", "")
+        if not request.only_metadata:
+            self._registry.trail.add(RecordKind.ADMIN, context.principal, f"DetachDisk path={path}", "")
         return Empty()
 
 

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/own_disks.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"A\n\x0e\x41\x64\x64\x44iskRequest\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x0e\n\x06\x64\x65vice\x18\x02 \x01(\x04\x12\x11\n\tonly_asks\x18\x03 \x01(\x08\"/\n\x0c\x41\x64\x64\x44iskReply\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x0f\n\x07waiting\x18\x02 \x01(\t\"!\n\x11\x44\x65tachDiskRequest\x12\x0c\n\x04path\x18\x01 \x01(\t2\x87\x01\n\x08OwnDisks\x12=\n\x07\x41\x64\x64\x44isk\x12\x19.wormfs.v1.AddDiskRequest\x1a\x17.wormfs.v1.AddDiskReply\x12<\n\nDetachDisk\x12\x1c.wormfs.v1.DetachDiskRequest\x1a\x10.wormfs.v1.Emptyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/own_disks.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"A\n\x0e\x41\x64\x64\x44iskRequest\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x0e\n\x06\x64\x65vice\x18\x02 \x01(\x04\x12\x11\n\tonly_asks\x18\x03 \x01(\x08\"/\n\x0c\x41\x64\x64\x44iskReply\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x0f\n\x07waiting\x18\x02 \x01(\t\"8\n\x11\x44\x65tachDiskRequest\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x15\n\ronly_metadata\x18\x02 \x01(\x08\x32\x87\x01\n\x08OwnDisks\x12=\n\x07\x41\x64\x64\x44isk\x12\x19.wormfs.v1.AddDiskRequest\x1a\x17.wormfs.v1.AddDiskReply\x12<\n\nDetachDisk\x12\x1c.wormfs.v1.DetachDiskRequest\x1a\x10.wormfs.v1.Emptyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,7 +37,7 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ADDDISKREPLY']._serialized_start=130
   _globals['_ADDDISKREPLY']._serialized_end=177
   _globals['_DETACHDISKREQUEST']._serialized_start=179
-  _globals['_DETACHDISKREQUEST']._serialized_end=212
-  _globals['_OWNDISKS']._serialized_start=215
-  _globals['_OWNDISKS']._serialized_end=350
+  _globals['_DETACHDISKREQUEST']._serialized_end=235
+  _globals['_OWNDISKS']._serialized_start=238
+  _globals['_OWNDISKS']._serialized_end=373
 # @@protoc_insertion_point(module_scope)

@@ -24,7 +24,9 @@ class AddDiskReply(_message.Message):
     def __init__(self, number: _Optional[int] = ..., waiting: _Optional[str] = ...) -> None: ...
 
 class DetachDiskRequest(_message.Message):
-    __slots__ = ("path",)
+    __slots__ = ("path", "only_metadata")
     PATH_FIELD_NUMBER: _ClassVar[int]
+    ONLY_METADATA_FIELD_NUMBER: _ClassVar[int]
     path: str
-    def __init__(self, path: _Optional[str] = ...) -> None: ...
+    only_metadata: bool
+    def __init__(self, path: _Optional[str] = ..., only_metadata: _Optional[bool] = ...) -> None: ...
