@@ -167,6 +167,32 @@ def test_a_lost_file_in_the_trash_has_its_path(short_folder: Callable[[], Path])
 
 
 @pytest.mark.unsampled
+def test_a_loss_spares_a_server_in_maintenance_and_holds_up_no_removal(
+    cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    three = cluster(nodes=3, disks=2, policy="4+2")
+    (tmp_path / "file").write_bytes(Random(1).randbytes(STRIPE))
+    three.wormfs("put", tmp_path / "file", "/file")
+    before = online(three)
+    three.wormfs("node maintenance on", "node-3", "--for", "1h")
+    three.stop(3)
+    disk(three, 2, "detach", three.disk(2, 2), "--yes")
+    wait_until(lambda: len(online(three)) == 3, "the file is unreadable")
+    assert "nothing was changed" in three.wormfs("loss accept", "--yes")
+
+    missing = [str(before[path][1]) for path in before.keys() - online(three).keys()]
+    assert "the loss of 1 stripe is accepted" in three.wormfs("loss accept", *missing, "--yes")
+    more = [three.disk(1, number) for number in range(3, 7)]
+    for path in more:
+        path.mkdir()
+    disk(three, 1, "add", *more)
+    three.stop(2)  # with one of the stripe's last chunks
+    wait_until(lambda: len(online(three)) == 6, "node-2 is missed")
+    three.wormfs("node remove", "node-2", "--yes", "--no-wait")
+    wait_until(lambda: [node["name"] for node in status(three)["nodes"]] == ["node-1"], "it is removed")
+
+
+@pytest.mark.unsampled
 def test_two_of_three_servers_are_lost_for_good(cluster: ClusterFactory, tmp_path: Path) -> None:
     three, data = cluster(nodes=3, disks=2, engine="etcd"), Random(1).randbytes(STRIPE)
     for name, content in (("large", data), ("tiny", data[:100])):

@@ -46,7 +46,11 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs loss accept", "wormfs loss accept 3 4 5 6 --yes"],
     )
     accept.add_argument(
-        "disks", type=positive_int((1 << 32) - 1), nargs="*", metavar="NUMBER", help="(all offline disks)"
+        "disks",
+        type=positive_int((1 << 32) - 1),
+        nargs="*",
+        metavar="NUMBER",
+        help="(all offline disks but those in a maintenance)",
     )
     add_yes(accept, "go on without the question for the cluster's name")
     add_json(listed, accept)

@@ -22,7 +22,7 @@ async def forget_disk(cluster: Cluster, _: Principal, request: pb.ForgetDiskRequ
     await cluster.master.admit()
     disk = request.disk
     cluster.nodes.check_lost(disk)
-    if count := await _needing(cluster.machine, disk):
+    if count := await stripes_needing(cluster.machine, disk):
         raise InvalidError(
             f"files still need disk {disk}, for {counted(count, 'stripe')}: bring it back, or wait until "
             "they are repaired (`wormfs status`); `wormfs loss list` names those that cannot be"
@@ -35,7 +35,7 @@ async def forget_disk(cluster: Cluster, _: Principal, request: pb.ForgetDiskRequ
     return Empty()
 
 
-async def _needing(machine: Machine, disk: int) -> int:
+async def stripes_needing(machine: Machine, disk: int) -> int:
     """How many stripes have a chunk on the disk, without those whose loss is accepted."""
     counts, registered = await count_stripes(machine), machine.cluster.topology().places
     count = counts.stripes()[disk]

@@ -8,6 +8,7 @@ import trio
 from wormfs.audit.records import RecordKind
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError
+from wormfs.core.maintenance import in_maintenance
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.wording import counted
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
@@ -26,7 +27,11 @@ _REPLY_BYTES = 256 << 10
 async def count_loss(cluster: Cluster, _: Principal, request: pb.LossRequest) -> pb.LossCounts:
     """What would be given up with some disks. Raises NotFoundError, and InvalidError if one is online."""
     await _admit(cluster)
-    return await _count(cluster, _named(cluster, request) if request.disks else list(cluster.nodes.offline()))
+    if request.disks:
+        return await _count(cluster, _named(cluster, request))
+    planned = in_maintenance(cluster.machine.cluster.maintenance, cluster.machine.now_ns())
+    expected = {disk for window in planned.values() for disk in window.disks}
+    return await _count(cluster, cluster.nodes.offline().keys() - expected)
 
 
 @stream_operation(m.LOSS_LIST_LOST_FILES, Permission.ADMINISTER)

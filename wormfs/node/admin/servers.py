@@ -13,7 +13,7 @@ from wormfs.core.state import Decision
 from wormfs.core.wording import counted
 from wormfs.metadata.state.convert import job_message
 from wormfs.node.admin.access import revoke
-from wormfs.node.admin.disks import forget_disk
+from wormfs.node.admin.disks import forget_disk, stripes_needing
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
 from wormfs.node.membership.keeper import identity_of, is_revoked
@@ -185,7 +185,11 @@ class Removals:
         if online := [each for each in disks if cluster.nodes.is_online(each)]:
             cluster.jobs.start(JobKind.DRAIN, disks=online)
         counts = (await count_stripes(cluster.machine)).stripes()
-        if needed := [each for each in disks if counts[each]]:
+        # A drain also moves the last chunks of stripes whose loss is accepted. Nothing rebuilds them.
+        used = [each for each in disks if counts[each]]
+        if needed := [
+            each for each in used if each in online or await stripes_needing(cluster.machine, each)
+        ]:
             cluster.repair.start_now(needed)
             return "its chunks are being moved" if online else "its chunks are being rebuilt"
         if job not in self._running():
