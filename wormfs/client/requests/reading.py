@@ -1,6 +1,7 @@
 """Reading from open files."""
 
 import os
+from collections.abc import Container
 
 import trio
 
@@ -92,7 +93,7 @@ class ReadRequests:
             if refused:
                 await trio.sleep(REFUSED_PAUSES_S[attempt])
                 state.leases.read_ended()  # so that the map is fetched again, with capabilities of now
-            entered = state.gate.enter_read(state.map_version)
+            entered, known = state.gate.enter_read(state.map_version), self._peers.disk_paths
             try:
                 out = await self._read_parts(state, parts, handle, OPTIMISTIC_TRIES, sequential)
                 if out is None:  # writers keep changing the range: hold the lock
@@ -117,7 +118,7 @@ class ReadRequests:
             except TooFewChunksError as error:
                 refused = isinstance(error, ChunksRefusedError)
                 # Another client may have replaced the stripes and their chunks are collected.
-                if attempt == READ_TRIES - 1 or not (refused or await self._map_moved(state, entered)):
+                if attempt == READ_TRIES - 1 or not (refused or await self._map_moved(state, entered, known)):
                     raise DataLossError(f"inode {state.inode}: {error.message}") from error
             else:
                 self._locks.check(handle)
@@ -140,13 +141,16 @@ class ReadRequests:
             out += answer
         return out
 
-    async def _map_moved(self, state: InodeState, entered: int) -> bool:
-        """Fetch the map again. True if another attempt to read may succeed."""
+    async def _map_moved(self, state: InodeState, entered: int, known: Container[int]) -> bool:
+        """Fetch the map again. True if another attempt to read may succeed.
+
+        `known`: the cluster's disks when the read began. Another read may have learned of more since.
+        """
         attempts = self._session.attempts
         if state.map_version != entered:
             return True
         disks = {disk for stripe in state.all_stripes() for disk in stripe.disks}
-        unknown = {disk for disk in disks if not self._peers.knows_disk(disk)}
+        unknown = {disk for disk in disks if disk not in known}
         if unknown:
             await self._peers.refresh()
             if any(map(self._peers.knows_disk, unknown)):  # they joined a moment ago
