@@ -271,6 +271,26 @@ def test_the_first_server_with_an_old_system_disk_is_no_second_master(servers, t
 
 
 @pytest.mark.unsampled
+def test_a_single_server_gets_a_new_system_disk_and_grows(servers, mounted):
+    one, two, three = servers(1), servers(2), servers(3)
+    cluster_id = one.begin("init", "--cluster-name", "office")["cluster_id"]
+    (source := one.folder / "source").write_bytes(content := Random(1).randbytes(LONG_BYTES // 4))
+    one.run("put", source, "/film")
+    one.kill()
+    shutil.rmtree(one.folder / "home")
+    for file in (one.config, one.client):
+        file.unlink()
+    assert "`wormfs init --existing`" in one.set_up("init").stderr
+    again = one.begin("init", "--existing")
+    assert (again["cluster"], again["cluster_id"]) == ("office", cluster_id)
+    two.begin("join", again["token"])
+    assert three.begin("join", again["token"])["metadata_servers"] == ["s1", "s2", "s3"]
+    _wait_healthy(two)
+    one.kill()
+    assert (mounted(three) / "film").read_bytes() == content
+
+
+@pytest.mark.unsampled
 def test_an_interrupted_recovery_must_be_finished(servers):
     token, one, two, three = _three(servers)
     two.kill()
@@ -292,12 +312,12 @@ def test_an_interrupted_recovery_must_be_finished(servers):
     assert list(one.members()) == [one.host]
 
 
-def _by_hand(server, hosts):
+def _by_hand(server, hosts, **more):
     metadata = {"engine": "etcd", "endpoints": [f"{host}:2379" for host in hosts], "managed": True}
     metadata |= {"member": f"{server.host}:2379", "folder": str(server.folder / "home/etcd")}
     settings = {"name": server.name, "listen": f"{server.host}:7400", "disks": list(map(str, server.disks))}
     settings |= {"mounted_disks": False, "home": str(server.folder / "home"), "metadata": metadata}
-    server.config.write_text(json.dumps(settings), encoding="utf-8")
+    server.config.write_text(json.dumps(settings | more), encoding="utf-8")
     client = {"cluster": [settings["listen"]], "identity": str(server.folder / "home/security")}
     server.client.write_text(json.dumps(client), encoding="utf-8")
 
@@ -305,8 +325,12 @@ def _by_hand(server, hosts):
 @pytest.mark.unsampled
 def test_a_cluster_that_was_set_up_by_hand_replaces_its_first_server_with_its_disks(servers, mounted):
     one, two, three, four = (servers(number) for number in (1, 2, 3, 4))
-    for server in (one, two, three):
-        _by_hand(server, [one.host, two.host, three.host])
+    _by_hand(one, [one.host, two.host, three.host])
+    one.start(wait=False)
+    wait_until(lambda: one.call("token list").returncode == 0, "the first server has made the CA", LIMIT_S)
+    for server in (two, three):  # on loopback they call from 127.0.0.1, which admits nobody
+        token = one.run("token create", "--role", "node").strip()
+        _by_hand(server, [one.host, two.host, three.host], join_token=token)
         server.start(wait=False)
     wait_until(lambda: len(two.online()) == 3, "the cluster has formed", LIMIT_S)
     known = _files(point := mounted(two), 1)

@@ -1,6 +1,7 @@
 """`wormfs join`: makes this machine one more server of a cluster."""
 
 import shutil
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -57,6 +58,7 @@ from wormfs.system.retry import retry
 BEFORE_JOIN = "metadata-before-join"
 _ANSWER_S = 15.0
 """Longer than an election, and than a dead node counts as online."""
+_PAUSE_S = 0.5
 
 
 def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replaces: str = "") -> Draft:
@@ -81,9 +83,7 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
     before_id = before.identity.cluster_id if before else ""
     with as_node_user(config):
         known = _map_with_identity(config, token, servers, disks_cluster)
-    own = next((each for each in known.nodes if each.name == config.name), None) if known else None
-    is_online = own is not None and own.online and config.address in own.addresses
-    if known is not None and (is_online or (not draft.is_new and is_served(config))):
+    if known is not None and (_is_online(config, known) if draft.is_new else is_served(config)):
         if draft.is_new or draft.config != files.config_in(files.read_text(wishes.file)):
             raise ConfigError(f"{config.name} has joined already: see `wormfs disk add` and `node readdress`")
         return draft
@@ -91,6 +91,7 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
         with as_node_user(config):
             known = _enroll(config, Joiner(token, Kind.NODE, config.name, disks_cluster, server), servers)
     else:
+        known = _once_offline(config, known, servers)
         server.has_identity = not draft.is_new
         if replaces not in {each.name for each in known.nodes}:  # it may be gone since the first try
             server.replaces = ""
@@ -109,6 +110,23 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
         _begin_afresh(draft, known, layout)
     draft.write()
     return draft
+
+
+def _is_online(config: NodeConfig, known: cluster_pb2.ClusterMap) -> bool:
+    return any(
+        each.name == config.name and each.online and config.address in each.addresses for each in known.nodes
+    )
+
+
+def _once_offline(
+    config: NodeConfig, known: cluster_pb2.ClusterMap, servers: Sequence[str]
+) -> cluster_pb2.ClusterMap:
+    """The master's map. A node that has just died counts as online there for some seconds."""
+    until_s = time.monotonic() + _ANSWER_S
+    while _is_online(config, known) and time.monotonic() < until_s:
+        time.sleep(_PAUSE_S)
+        known = master_map(Target(tuple(servers), _ANSWER_S))
+    return known
 
 
 def _map_with_identity(
@@ -138,7 +156,7 @@ def _enroll(config: NodeConfig, joiner: Joiner, servers: Sequence[str]) -> clust
     is_first_try = not config.security_folder.exists()
     try:
         attempt = partial(join, joiner, servers, config.security_folder)
-        use(trio.run(partial(retry, attempt, on=UnavailableError, pause_s=0.5, limit_s=_ANSWER_S)))
+        use(trio.run(partial(retry, attempt, on=UnavailableError, pause_s=_PAUSE_S, limit_s=_ANSWER_S)))
     except (NotPermittedError, InvalidError, WrongClusterError):
         if is_first_try:  # only the key for the request is there
             shutil.rmtree(config.security_folder, ignore_errors=True)
