@@ -287,8 +287,8 @@ class Life:
             self.server[number].cut_power()
 
     def new_addresses(self) -> None:
+        ids = {int(name.partition(":")[0][-1]): each for name, each in self.members().items()}
         for network, host in (("10.45.0.{}/24", "10.45.0.{}"), ("fd00:44::{}/64", "server-{}.life.test")):
-            ids = set(self.members().values())
             self.move_network(network)
             hosts = " ".join(host.format(number) for number in (2, 3, 4))
             line = manual(
@@ -298,11 +298,11 @@ class Life:
                 self.type(machine, line, killed=machine is self.server[2])
             self.type(self.admin, "wormfs node ready --wait 5m")
             self.settle(2, 3, 4)
-            wanted = {f"{host.format(number)}:2379" for number in (2, 3, 4)}
-            wait_until(lambda w=wanted: set(self.members()) == w, "all members have moved", LIMIT_S)
-            assert set(self.members().values()) == ids
-            self.check_witnesses()
+            # Each member restarts once more at the end, without its detour.
             wait_until(lambda: not any(map(_has_proxy, self.server.values())), "the move has ended", LIMIT_S)
+            wanted = {f"{host.format(number)}:2379": ids[number] for number in (2, 3, 4)}
+            wait_until(lambda w=wanted: self.members() == w, "all have moved, and kept their ids", LIMIT_S)
+            self.check_witnesses()
 
     def lose_two_of_three(self) -> None:
         self.end_witness(self.laptop)
