@@ -50,13 +50,15 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o666, keep_owner: bool =
     """Make or replace a file atomically and durably. OSError when the disk fails.
 
     `mode`: who may read and write the file, less the umask; 0o600 for secrets.
-    `keep_owner`: when root replaces the file of another user, the new file belongs to this user, too.
+    `keep_owner`: when root replaces a file, the new one has the same owner and group.
     """
     temporary = path.with_name(new_name(path.name))
     temporary.unlink(missing_ok=True)  # what a crash left may have another mode
     with open(temporary, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
-        if keep_owner and os.geteuid() == 0 and path.exists() and (old := path.lstat()).st_uid != 0:
-            os.fchown(file.fileno(), old.st_uid, old.st_gid)
+        if keep_owner and os.geteuid() == 0 and path.exists():
+            old = path.lstat()
+            if old.st_uid or old.st_gid:
+                os.fchown(file.fileno(), old.st_uid, old.st_gid)
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
