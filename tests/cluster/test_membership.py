@@ -293,6 +293,8 @@ def test_a_single_server_gets_a_new_system_disk_and_grows(servers, mounted):
 @pytest.mark.unsampled
 def test_an_interrupted_recovery_must_be_finished(servers):
     token, one, two, three = _three(servers)
+    (source := one.folder / "source").write_bytes(Random(1).randbytes(LONG_BYTES // 4))
+    one.run("put", source, "/film")
     two.kill()
     three.kill()
     wait_until(lambda: not one.status(), "there is no master", LIMIT_S)
@@ -310,6 +312,15 @@ def test_an_interrupted_recovery_must_be_finished(servers):
     assert run_command(recover).returncode == 0
     one.start()
     assert list(one.members()) == [one.host]
+
+    # A server that has left with its last disk still has its identity, until it is removed.
+    wait_until(lambda: one.status().get("health") == "failed", "the film is lost", LIMIT_S)
+    one.run("loss accept", "--yes")
+    assert [node["name"] for node in one.status()["nodes"]] == ["s1"]
+    as_two = ("--cluster", one.host)
+    assert two.call("ls", "/", *as_two).returncode == 0
+    one.run("node remove", "s2")
+    assert "revoked" in two.call("ls", "/", *as_two).stderr
 
 
 def _by_hand(server, hosts, **more):

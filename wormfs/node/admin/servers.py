@@ -69,11 +69,11 @@ async def remove_node(
     node = next((each for each in known.nodes if each.name == name), None)
     if node is None:
         was_known = cluster.machine.read(lambda state: state.enrollment.certificate(identity_of(name)))
-        if not (is_revoked(cluster.machine.cluster.access, name) or (request.successor and was_known)):
+        if not (was_known or is_revoked(cluster.machine.cluster.access, name)):
             raise NotFoundError(
                 f"there is no node {name}; there are {', '.join(n.name for n in known.nodes)}"
             )
-        await _shut_out(cluster, principal, name)  # its successor has taken all its disks
+        await _shut_out(cluster, principal, name)  # its disks have moved, or their loss is accepted
         return done
     if node.online and request.successor not in ("", name):
         raise InvalidError(f"{name} is online, so nothing replaces it: see `wormfs node remove`")
