@@ -271,6 +271,27 @@ def test_the_first_server_with_an_old_system_disk_is_no_second_master(servers, t
 
 
 @pytest.mark.unsampled
+def test_a_replaced_server_that_joins_again_for_chunks_is_no_missing_replica(servers):
+    token, one, two, three = _three(servers)
+
+    def replicas():
+        return [each["name"] for each in two.status().get("replicas", ())]
+
+    wait_until(lambda: replicas() == ["s1", "s2", "s3"], "all replicas count", LIMIT_S)
+    three.kill()
+    servers(4).begin("join", token, "--replace", "s3")
+    _wait_healthy(one)
+    for disk in three.disks:
+        shutil.rmtree(disk)
+        disk.mkdir()
+    three.begin("join", one.run("token create", "--role", "node").strip())
+    one.stop()  # the next master reads all records of replicas at once
+    one.start()
+    wait_until(lambda: replicas() == ["s1", "s2", "s4"], "s3 counts as no replica", LIMIT_S)
+    assert len(_wait_healthy(two)["nodes"]) == 4
+
+
+@pytest.mark.unsampled
 def test_a_single_server_gets_a_new_system_disk_and_grows(servers, mounted):
     one, two, three = servers(1), servers(2), servers(3)
     cluster_id = one.begin("init", "--cluster-name", "office")["cluster_id"]

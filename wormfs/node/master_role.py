@@ -107,11 +107,17 @@ class MasterRole:
         self._handing_over = trio.Event()
         self._workers: dict[str, Worker] = {}
         self._registered: list[Disk] = []
+        self._members: MemberKeeper | None = None
         self.nodes = Nodes(
             machine, silent_after_s=parts.config.silent_after_s, is_hosting=parts.config.hosting.enabled
         )
         if seen is not None:
             self.nodes.adopt(seen)
+
+    def may_have_replicas(self) -> list[str]:
+        """The nodes whose replica counts. etcd may have the record of an earlier server of that name."""
+        names = (node.name for node in self._machine.cluster.nodes() if not node.owner)
+        return [name for name in names if self._members is None or not self._members.keeps_only_chunks(name)]
 
     async def register_self(self) -> None:
         """Register the master's own node like any other. If its disks were lost, its name identifies it.
@@ -308,6 +314,7 @@ class MasterRole:
         self._start_saving(cluster, nursery)
         nursery.start_soon(cluster.jobs.run)
         assert cluster.members is not None
+        self._members = cluster.members
         nursery.start_soon(cluster.members.run)
         nursery.start_soon(Removals(cluster).run)
         nursery.start_soon(raise_parity, machine, master, nodes, cluster.jobs, parts.membership.state)

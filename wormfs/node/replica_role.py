@@ -516,7 +516,7 @@ class ReplicaRole:
                 mastership.epoch,
                 table,
                 own=lambda: (parts.config.name, replica.sequence, replica.log.durable_sequence),
-                members=lambda: [node.name for node in machine.cluster.nodes() if not node.owner],
+                members=lambda: role.may_have_replicas(),  # noqa: PLW0108 (the role is made below)
             )
             entries.quota = guard = QuotaGuard(
                 self._alarm.space, trimmer, refuse=self._refuse_growth, clear_alarm=self._alarm.clear

@@ -116,6 +116,12 @@ class MemberKeeper:
         """Whether a node runs a member, or may: the last round may have been before a change."""
         return self._seen_version != self._stamp() or any(each.server == name for each in self._members)
 
+    def keeps_only_chunks(self, name: str) -> bool:
+        """Whether a node says that it has no replica, and it runs no member that would give it one."""
+        if (report := self._reports.get(name)) is None or not report.is_automatic or report.has_replica:
+            return False
+        return all(each.server != name for each in self._members)
+
     def node_at(self, endpoint: str) -> str:
         """The name of the node that runs the member with this address; empty if it is not known."""
         return next((each.server for each in self._members if each.endpoint == endpoint), "")
