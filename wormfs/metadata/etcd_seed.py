@@ -135,5 +135,5 @@ def _epoch_of(replica: Replica) -> int:
 
 _WHAT_TO_DO = (
     "if the replica is not needed, move the folder `metadata` of this node's disks away and start it again; "
-    "do the same with `metadata-NAME` in its `home` or on its fast disks"
+    "do the same with `metadata-NAME` in its `home` or on its fast disks; or run `wormfs join TOKEN` here"
 )

@@ -100,6 +100,10 @@ class NodeService:
         if self.is_managed:
             self._run("stop", UNIT)
 
+    def has_failed_before(self) -> bool:
+        """Whether systemd has restarted it since an admin last started it."""
+        return self.is_managed and self._show("NRestarts") not in ("", "0")
+
     def failure(self) -> str:
         """The last words of a node that has ended by itself; empty while it runs or starts."""
         if (

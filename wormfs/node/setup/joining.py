@@ -59,6 +59,8 @@ BEFORE_JOIN = "metadata-before-join"
 _ANSWER_S = 15.0
 """Longer than an election, and than a dead node counts as online."""
 _PAUSE_S = 0.5
+_LOOP_S = 30.0
+"""Longer than a node runs that fails at each start."""
 
 
 def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replaces: str = "") -> Draft:
@@ -83,7 +85,7 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
     before_id = before.identity.cluster_id if before else ""
     with as_node_user(config):
         known = _map_with_identity(config, token, servers, disks_cluster)
-    if known is not None and (_is_online(config, known) if draft.is_new else is_served(config)):
+    if known is not None and (_is_online(config, known) if draft.is_new else _runs(wishes, config)):
         if draft.is_new or draft.config != files.config_in(files.read_text(wishes.file)):
             raise ConfigError(f"{config.name} has joined already: see `wormfs disk add` and `node readdress`")
         return draft
@@ -110,6 +112,16 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
         _begin_afresh(draft, known, layout)
     draft.write()
     return draft
+
+
+def _runs(wishes: Wishes, config: NodeConfig) -> bool:
+    """Whether a node serves the disks. One that systemd restarts in a loop has them for some seconds."""
+    service, until_s = NodeService(wishes.file), time.monotonic() + _LOOP_S
+    while is_served(config) and not service.failure():
+        if not service.has_failed_before() or time.monotonic() > until_s:
+            return True
+        time.sleep(_PAUSE_S)
+    return False
 
 
 def _is_online(config: NodeConfig, known: cluster_pb2.ClusterMap) -> bool:
