@@ -167,6 +167,22 @@ def test_a_lost_file_in_the_trash_has_its_path(short_folder: Callable[[], Path])
 
 
 @pytest.mark.unsampled
+def test_a_snapshot_of_an_undeleted_file_has_its_path(short_folder: Callable[[], Path]) -> None:
+    with with_trash(short_folder()) as one:
+        top = one.mount()
+        (top / "a").mkdir()
+        write(top / "a/file", bytes(range(256)) * 4096)
+        one.wormfs("snapshot create", "monday")
+        shutil.rmtree(top / "a")
+        one.unmount(top)
+        one.wormfs("undelete", "/a")
+        disk(one, 1, "detach", "--yes", *list(online(one))[1:])
+        wait_until(lambda: len(online(one)) == 1, "the master misses the disks")
+        said = run("loss", "list", "--cluster", one.addresses).stdout
+        assert said == "/a/file: all 1.0 MiB; also in snapshot monday\n"
+
+
+@pytest.mark.unsampled
 def test_a_loss_spares_a_server_in_maintenance_and_holds_up_no_removal(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:

@@ -134,6 +134,8 @@ class LostFiles:
     def _names(self, inode: int, snapshot: Snapshot | None) -> list[tuple[int, bytes]]:
         """The names of an inode in a snapshot, or now, or else in the trash; each with its directory."""
         noted = self._scratch.run("SELECT parent, name FROM names WHERE inode = ?", (inode,))
+        if snapshot is not None:  # a newer directory has no undo records, so its names would seem old
+            noted = [(parent, name) for parent, name in noted if parent <= snapshot.last_inode]
 
         def names(state: SqliteState) -> list[tuple[int, bytes]]:
             found = [
