@@ -163,7 +163,8 @@ def _recover(arguments: argparse.Namespace) -> int:
         f"Else cluster {loss.cluster_name} can go on from what is here: entry {loss.sequence} or newer.\n"
         "Changes that this server has not got are lost: those of the last second, if it ran until the loss.\n"
         "The members above are taken out for good. Keep their servers' data disks.\n"
-        + data_loss_text(loss.data),
+        "Never start those servers while this one is down: they would go on with the old cluster, and what\n"
+        "is written there would be lost.\n" + data_loss_text(loss.data),
         file=asked,
         flush=True,
     )

@@ -399,7 +399,7 @@ class Nodes:
         """Raise NotFoundError for an unknown disk, and InvalidError for one that is online."""
         self.node_of(disk)
         if self.is_online(disk):
-            raise InvalidError(f"disk {disk} is online: only a lost disk can be forgotten")
+            raise InvalidError(f"disk {disk} is online: only a lost disk can be removed")
 
     def forget_disk(self, disk: int, *more: int) -> None:
         """Remove lost disks from the cluster. No file needs them, or an admin has accepted the loss.

@@ -91,7 +91,9 @@ def detach_disk(file: Path, path: Path) -> bool:
                 _call(config, m.OWNDISKS_DETACH_DISK, pb.DetachDiskRequest(path=str(path)))
             except (_NodeAbsentError, NotFoundError) as error:
                 if not is_listed:
-                    raise NotFoundError(f"{path} is not in `disks` of {file}: correct the path") from None
+                    raise NotFoundError(
+                        f"{path} is not in `disks` of {file}: correct the path, unless it is detached already"
+                    ) from None
                 Home(config.home).forget(path)
                 return isinstance(error, NotFoundError)
             return True
