@@ -85,9 +85,11 @@ async def fill(machine, care_every):
 
 @pytest.mark.parametrize(("mkfs", "care_every"), [(EXT4, 10), (XFS, 10**6)], ids=["ext4", "xfs-fast-writer"])
 async def test_writers_stop_while_a_checkpoint_still_fits_and_deletes_free_all(make_disk, mkfs, care_every):
-    disks = [make_disk(name, mkfs) for name in "ab"]
+    # Both fills begin beside a checkpoint of the empty tables, which takes two segments: a page for each.
+    disks = [make_disk(name, mkfs, ROOM + 2 * SEGMENT) for name in "ab"]
     with opened(disks) as machine:
         empty_bytes = machine.keeper.space.budget.size.used_bytes
+        await machine.keeper.checkpoint()
         first, was_warned = await fill(machine, care_every)
         assert first > 40
         assert was_warned
@@ -95,9 +97,10 @@ async def test_writers_stop_while_a_checkpoint_still_fits_and_deletes_free_all(m
         assert machine.keeper.copy_disks() == disks
     with opened(disks) as machine:
         await remove_all(machine, range(first))
-        assert state_path(machine.keeper.disk).stat().st_size < empty_bytes + SEGMENT // 2
+        # The state is copied to a smaller file when over a quarter of it is free.
+        assert state_path(machine.keeper.disk).stat().st_size <= empty_bytes * 4 / 3
         second, _ = await fill(machine, care_every)
-        assert second > 0.6 * first  # now there is a checkpoint of the empty tables: a page for each
+        assert second > 0.8 * first
         assert machine.keeper.copy_disks() == disks
 
 
