@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.other_users import run_as
 from tests.cluster.test_node import status_of
 from tests.cluster.test_shared_copies import chunk_files
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.conftest import ClusterFactory
-from tests.harness import WORMFS, Cluster, run, wait_until
+from tests.harness import Cluster, run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 NOBODY = 65534
@@ -222,16 +223,7 @@ def test_a_user_undeletes_only_files_that_the_user_may_read(one: Cluster, top: P
 
     def undelete(path: Path) -> subprocess.CompletedProcess[str]:
         path.unlink()
-        return subprocess.run(
-            [WORMFS, "undelete", path],
-            user=NOBODY,
-            group=NOBODY,
-            extra_groups=[],
-            env={"HOME": "/nonexistent"},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        return run_as(NOBODY, "undelete", path)
 
     done = undelete(top / "own")
     assert done.returncode == 0, done.stderr

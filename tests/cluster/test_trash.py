@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 import yaml
 
+from tests.cluster.other_users import run_as
 from tests.cluster.test_metadata_backup import lose, restore
 from tests.cluster.trees import describe, make_tree
 from tests.harness import WORMFS, run, run_well, spawn, wait_until
@@ -106,16 +107,7 @@ def test_a_user_undeletes_in_a_mount_of_a_share(one, mount):
     for name in ("hers/f", "roots"):
         (team / name).write_text(name)
         (team / name).unlink()
-    done = subprocess.run(
-        [WORMFS, "undelete", team / "hers" / "f", team / "roots"],
-        user=NOBODY,
-        group=NOBODY,
-        extra_groups=[],
-        env={"HOME": "/nonexistent"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_as(NOBODY, "undelete", team / "hers" / "f", team / "roots")
     assert (done.returncode, (team / "hers" / "f").read_text()) == (1, "hers/f")
     assert "/roots: it is not in the trash" in done.stderr
     status = asked(one, "trash set", "off", "--share", "team", "--yes")
