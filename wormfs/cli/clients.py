@@ -5,7 +5,7 @@ import os
 import sys
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.habits import add_json, add_yes, report, report_each
+from wormfs.cli.habits import add_json, add_yes, report, report_each, types_yes
 from wormfs.cli.output import printable, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
 from wormfs.cli.paths import places_of
@@ -114,8 +114,7 @@ def _confirm(clients: list[pb.ClientInfo]) -> None:
     if sys.stdin is None or not sys.stdin.isatty():
         raise InvalidError(f"{warning}: confirm with --yes")
     print(f"{_client_table(clients)}\n\n{warning.capitalize()}.", file=sys.stderr)
-    print("Type yes to go on: ", end="", file=sys.stderr, flush=True)
-    if sys.stdin.readline().strip().lower() != "yes":
+    if not types_yes():
         raise InvalidError("that was not confirmed: nothing has changed")
 
 

@@ -4,6 +4,7 @@ tests/unit/cli/test_habits.py holds every command to these habits.
 """
 
 import argparse
+import sys
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
@@ -25,6 +26,12 @@ def add_yes(parser: argparse.ArgumentParser, text: str, *, alias: str = "") -> N
     parser.add_argument("--yes", action="store_true", help=text)
     if alias:
         parser.add_argument(alias, dest="yes", action="store_true", help=f"{OLDER}the same as --yes")
+
+
+def types_yes() -> bool:
+    """Ask for a confirmation on the terminal."""
+    print("Type yes to go on: ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() == "yes"
 
 
 def report(arguments: argparse.Namespace, plain: object, *lines: str) -> int:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 
 from wormfs.cli.connection import add_cluster_options
-from wormfs.cli.habits import for_each
+from wormfs.cli.habits import for_each, types_yes
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import places_of
@@ -134,8 +134,7 @@ def _confirms(arguments: argparse.Namespace, mode: int | None, what: str) -> boo
         f"for {period_text(arguments.period)}" if arguments.period else f"until {date_text(arguments.until)}"
     )
     print(f"Nobody, not even an administrator, can change or remove {what} {span}.", file=sys.stderr)
-    print("Type yes to go on: ", end="", file=sys.stderr, flush=True)
-    if sys.stdin.readline().strip().lower() != "yes":
+    if not types_yes():
         raise InvalidError("compliance mode was not confirmed: nothing has changed")
     return True
 
