@@ -4,13 +4,13 @@ import argparse
 import sys
 from collections.abc import Iterator, Sequence
 
-from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options, needs_new_master, target_of
 from wormfs.cli.habits import add_json
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.cli.secrets import take_secret
 from wormfs.client.calls import call_master
-from wormfs.core.errors import ConfigError, InvalidError, NotSupportedError, ProtocolError
+from wormfs.core.errors import ConfigError, InvalidError
 from wormfs.core.escaping import escaped
 from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Request
@@ -69,10 +69,8 @@ def add_parsers(subparsers: Subparsers) -> None:
 def _call(
     arguments: argparse.Namespace, method: Method[Request, pb.ConfigReply], request: Request
 ) -> pb.ConfigReply:
-    try:
+    with needs_new_master():
         return call_master(target_of(arguments), method, request)
-    except ProtocolError:
-        raise NotSupportedError("the master has no settings of the cluster: upgrade WormFS there") from None
 
 
 def _expanded(given: Sequence[str]) -> list[str]:

@@ -1,6 +1,8 @@
-"""The options that name a cluster."""
+"""How commands reach a cluster: the options that name it, and a master that is older than they are."""
 
 import argparse
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -10,6 +12,7 @@ from wormfs.client.calls import (
     Target,
 )
 from wormfs.client.renewal import show_identity
+from wormfs.core.errors import NotSupportedError, ProtocolError
 from wormfs.fs.nearby import find_again
 from wormfs.settings.client import load_client_config
 from wormfs.system.retry import retry
@@ -38,3 +41,12 @@ def target_of(arguments: argparse.Namespace, wait_s: float = 0.0) -> Target:
     )
     trio.run(partial(retry, partial(show_identity, config), pause_s=_PAUSE_S, limit_s=wait_s))
     return Target(tuple(config.cluster), config.options.deadline_s)
+
+
+@contextmanager
+def needs_new_master() -> Iterator[None]:
+    """Raise NotSupportedError if the master does not know a method that is called within."""
+    try:
+        yield
+    except ProtocolError as error:
+        raise NotSupportedError("the master runs a release before 0.6.0: upgrade all nodes first") from error

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import OLDER
-from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.errors import InvalidError, UnavailableError, WormError
 
 Id = TypeVar("Id", str, int)
 
@@ -32,6 +32,15 @@ def types_yes() -> bool:
     """Ask for a confirmation on the terminal."""
     print("Type yes to go on: ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip().lower() == "yes"
+
+
+def confirm_cluster_name(name: str, given: str | None = None) -> None:
+    """Ask for the cluster's name unless one is `given`. Raises InvalidError if it is another."""
+    if given is None:
+        print(f"To go on, type the cluster's name ({name}): ", end="", file=sys.stderr, flush=True)
+        given = sys.stdin.readline().strip()
+    if given != name:
+        raise InvalidError(f"that is not the cluster's name, {name}: nothing was changed")
 
 
 def report(arguments: argparse.Namespace, plain: object, *lines: str) -> int:
@@ -68,11 +77,18 @@ def report_each(
     arguments: argparse.Namespace, ids: Iterable[Id], act: Callable[[Id], str], key: str = "removed"
 ) -> int:
     """As `for_each`, and print the text that `act` returns. With --json: `{key: [the ids that worked]}`."""
-    done: list[Id] = []
+    return report_results(arguments, ids, lambda each: (each, act(each)), key)
+
+
+def report_results(
+    arguments: argparse.Namespace, ids: Iterable[Id], act: Callable[[Id], tuple[object, str]], key: str
+) -> int:
+    """As `report_each`, but `act` returns what --json lists in place of the id, and the text."""
+    done: list[object] = []
 
     def act_and_tell(each: Id) -> None:
-        text = act(each)
-        done.append(each)
+        plain, text = act(each)
+        done.append(plain)
         if not arguments.json:
             print(text, flush=True)
 

@@ -6,12 +6,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.habits import add_json, add_yes, report
+from wormfs.cli.habits import add_json, add_yes, confirm_cluster_name, report
 from wormfs.cli.output import print_json, printable
 from wormfs.cli.parsing import Subparsers, command, command_with_actions, positive_int
 from wormfs.client.calls import call_master
 from wormfs.client.gateway import open_gateway
-from wormfs.core.errors import InvalidError, UnavailableError
+from wormfs.core.errors import UnavailableError
 from wormfs.core.escaping import escaped
 from wormfs.core.wording import counted, human_bytes
 from wormfs.rpc import methods
@@ -152,10 +152,7 @@ def _ask(counts: pb.LossCounts) -> None:
     print(
         f"These disks are removed from the cluster:\n{disks}"
         f"Without them {counted(counts.lost_stripes, 'stripe')} cannot be read; `wormfs loss list` names the "
-        f"files.\nTo go on, type the cluster's name ({counts.cluster_name}): ",
-        end="",
+        "files.",
         file=sys.stderr,
-        flush=True,
     )
-    if sys.stdin.readline().strip() != counts.cluster_name:
-        raise InvalidError(f"that is not the cluster's name, {counts.cluster_name}: nothing was changed")
+    confirm_cluster_name(counts.cluster_name)

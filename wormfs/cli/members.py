@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import trio
 
-from wormfs.cli.habits import add_json, add_yes, report, report_each
+from wormfs.cli.habits import add_json, add_yes, confirm_cluster_name, report, report_each
 from wormfs.cli.loss import data_loss_text
 from wormfs.cli.node_config import add_node_config, load_own_config, use_own_identity
 from wormfs.cli.output import print_json, table
@@ -168,12 +168,8 @@ def _recover(arguments: argparse.Namespace) -> int:
         file=asked,
         flush=True,
     )
-    name = loss.cluster_name if arguments.yes and arguments.confirm is None else arguments.confirm
-    if name is None:
-        print(f"To go on, type the cluster's name ({loss.cluster_name}): ", end="", file=asked, flush=True)
-        name = sys.stdin.readline().strip()
-    if name != loss.cluster_name:
-        raise InvalidError(f"that is not the cluster's name, {loss.cluster_name}: nothing was changed")
+    if not arguments.yes or arguments.confirm is not None:
+        confirm_cluster_name(loss.cluster_name, arguments.confirm)
     done = trio.run(recover, config)
     if arguments.json:
         return report(

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.habits import add_json, add_yes, report, report_each
+from wormfs.cli.habits import add_json, add_yes, report, report_each, types_yes
 from wormfs.cli.jobs import LOOK_S, MASTER_S
 from wormfs.cli.parsing import Subparsers, argument, command
 from wormfs.client.calls import Target, call_master
@@ -64,8 +64,8 @@ def _remove(arguments: argparse.Namespace) -> int:
     if arguments.cancel:
         return report_each(arguments, arguments.nodes, lambda name: _cancel(target, name), "cancelled")
     if not arguments.yes and sys.stdin.isatty():
-        print(f"Remove {', '.join(arguments.nodes)} for good? [y/N] ", end="", file=sys.stderr, flush=True)
-        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        print(f"Remove {', '.join(arguments.nodes)} for good?", file=sys.stderr)
+        if not types_yes():
             raise InvalidError("nothing was changed")
 
     def remove(name: str) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options, needs_new_master, target_of
 from wormfs.cli.habits import add_json, add_yes, report
 from wormfs.cli.node_config import add_node_config
 from wormfs.cli.node_ready import wait_ready
@@ -28,6 +28,7 @@ from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import maintenance_pb2 as pb
 from wormfs.security.credentials import find_identity, use
 from wormfs.settings.node import NodeConfig, load_node_config
+from wormfs.system.retry import polls
 
 NOT_NOW = 4
 """The exit code when waiting may help, as that of `wormfs status` for a degraded cluster."""
@@ -122,15 +123,16 @@ def _own_target(arguments: argparse.Namespace, own: NodeConfig) -> Target:
 
 
 def _until_ok(ask: Callable[[], pb.StopVerdict], wait_s: float) -> pb.StopVerdict:
-    until_s = time.monotonic() + wait_s
-    while True:
+    last: pb.StopVerdict | UnavailableError
+    for _ in polls(wait_s, 1.0):
         try:
-            if (verdict := ask()).ok or time.monotonic() >= until_s:
-                return verdict
-        except UnavailableError:
-            if time.monotonic() >= until_s:
-                raise
-        time.sleep(1.0)
+            if (last := ask()).ok:
+                break
+        except UnavailableError as error:
+            last = error
+    if isinstance(last, UnavailableError):
+        raise last
+    return last
 
 
 def _verdict(target: Target, names: Sequence[str]) -> pb.StopVerdict:
@@ -164,10 +166,8 @@ def _code(verdict: pb.StopVerdict) -> int:
 def _change(
     target: Target, method: Method[Request, pb.MaintenanceReply], request: Request
 ) -> pb.MaintenanceReply:
-    try:
+    with needs_new_master():
         return call_master(replace(target, deadline_s=_CHECK_S), method, request)
-    except ProtocolError:
-        raise NotSupportedError("the master's program knows no maintenance: upgrade WormFS there") from None
 
 
 def _on(arguments: argparse.Namespace) -> int:
@@ -197,12 +197,10 @@ def _on(arguments: argparse.Namespace) -> int:
 
 def _next_master(target: Target, old: str) -> str:
     """Wait for it. Raises UnavailableError."""
-    until_s = time.monotonic() + _HANDOVER_S
-    while time.monotonic() < until_s:
+    for _ in polls(_HANDOVER_S, _PAUSE_S):
         with suppress(UnavailableError):
             if (name := master_of(master_map(target)).name) != old:
                 return name
-        time.sleep(_PAUSE_S)
     raise UnavailableError(
         f"{old} is in maintenance, but no other node has become master: see `wormfs status`, and try again"
     )

@@ -7,9 +7,8 @@ from pathlib import Path
 
 import trio
 
-from wormfs.cli.habits import add_json, add_yes, for_each
+from wormfs.cli.habits import add_json, add_yes, report_results
 from wormfs.cli.node_config import add_node_config, use_own_identity
-from wormfs.cli.output import print_json
 from wormfs.cli.parsing import Subparsers, command, seconds
 from wormfs.cli.status import STATUS_LIMIT_S
 from wormfs.client.status import ask_status
@@ -55,27 +54,20 @@ def _path(text: str) -> str:
 
 def _add(arguments: argparse.Namespace) -> int:
     use_own_identity(load_node_config(arguments.node_config))
-    added: list[dict[str, object]] = []
 
-    def add(path: str) -> None:
+    def add(path: str) -> tuple[object, str]:
         before = identity_at(Path(path))
         number = add_disk(arguments.node_config, Path(path), arguments.wait)
         is_adopted = bool(before and before["number"])
-        added.append({"path": path, "number": number, "adopted": is_adopted})
         if is_mount_point(Path(path)) and not is_in_fstab(Path(path)):
             print(f"wormfs: warning: {path} is not in /etc/fstab: mount it at each boot", file=sys.stderr)
-        if arguments.json:
-            return
         if number:
-            print(f"{path} is disk {number}{', with its chunks' if is_adopted else ''}", flush=True)
+            text = f"{path} is disk {number}{', with its chunks' if is_adopted else ''}"
         else:
-            print(f"{path} is added to {arguments.node_config}: start or restart the node to use it")
+            text = f"{path} is added to {arguments.node_config}: start or restart the node to use it"
+        return {"path": path, "number": number, "adopted": is_adopted}, text
 
-    try:
-        return for_each(arguments.paths, add)
-    finally:
-        if arguments.json:
-            print_json({"added": added})
+    return report_results(arguments, arguments.paths, add, "added")
 
 
 def _detach(arguments: argparse.Namespace) -> int:
@@ -83,30 +75,23 @@ def _detach(arguments: argparse.Namespace) -> int:
     use_own_identity(config)
     if not arguments.yes:
         _refuse_needed(config, arguments.paths)
-    detached: list[dict[str, object]] = []
 
-    def detach(path: str) -> None:
+    def detach(path: str) -> tuple[object, str]:
         identity = identity_at(Path(path))
         is_released = detach_disk(arguments.node_config, Path(path))
         number = identity["number"] if identity else 0
-        detached.append({"path": path, "number": number, "released": is_released})
-        if arguments.json:
-            return
         if not is_released:
-            print(f"{path} is taken out of {arguments.node_config}: if the node runs, restart it")
+            text = f"{path} is taken out of {arguments.node_config}: if the node runs, restart it"
         elif number:
-            print(
+            text = (
                 f"{path} is detached, and can be unmounted: `wormfs disk add` it on another server, or run "
                 f"`wormfs disk remove {number}` when no file needs it"
             )
         else:
-            print(f"{path} is detached")
+            text = f"{path} is detached"
+        return {"path": path, "number": number, "released": is_released}, text
 
-    try:
-        return for_each(arguments.paths, detach)
-    finally:
-        if arguments.json:
-            print_json({"detached": detached})
+    return report_results(arguments, arguments.paths, detach, "detached")
 
 
 def _refuse_needed(config: NodeConfig, paths: list[str]) -> None:

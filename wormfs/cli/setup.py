@@ -28,6 +28,7 @@ from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2, servers_pb2
 from wormfs.settings.kinds import ADDRESS, FOLDERS, LABEL, POLICY, list_of
 from wormfs.settings.known_servers import known_servers
 from wormfs.settings.node import NodeConfig
+from wormfs.system.retry import polls
 
 _WAIT_S = 300.0
 _PAUSE_S = 0.3
@@ -231,7 +232,7 @@ class _Started:
 
     def _wait(self, lacking: Callable[[], str], *, is_shown: bool) -> None:
         said = set()
-        while True:
+        for _ in polls(self._until_s - time.monotonic(), _PAUSE_S):
             try:
                 if not (what := lacking()):
                     return
@@ -240,9 +241,7 @@ class _Started:
                     print(f"{escaped(what)} ...", file=sys.stderr)
             except (UnavailableError, NotPermittedError) as error:  # the first start makes the identity
                 what = error.message
-            if time.monotonic() > self._until_s:
-                raise DeadlineError(f"not done yet ({what}): it goes on; run this command again to wait")
-            time.sleep(_PAUSE_S)
+        raise DeadlineError(f"not done yet ({what}): it goes on; run this command again to wait")
 
     def tell_how_to_start(self) -> int:
         """For a node that systemd does not run."""

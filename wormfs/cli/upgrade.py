@@ -1,14 +1,11 @@
 """`wormfs upgrade`: which features wait after an upgrade, and the step that enables them."""
 
 import argparse
-from collections.abc import Iterator
-from contextlib import contextmanager
 
-from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options, needs_new_master, target_of
 from wormfs.cli.output import print_json, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
 from wormfs.client.calls import call_master
-from wormfs.core.errors import NotSupportedError, ProtocolError
 from wormfs.core.escaping import escaped
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
@@ -29,16 +26,8 @@ def add_parsers(subparsers: Subparsers) -> None:
         add_cluster_options(parser)
 
 
-@contextmanager
-def _new_master() -> Iterator[None]:
-    try:
-        yield
-    except ProtocolError as error:
-        raise NotSupportedError("the master runs a release before 0.6.0: upgrade all nodes first") from error
-
-
 def _status(arguments: argparse.Namespace) -> int:
-    with _new_master():
+    with needs_new_master():
         reply = call_master(target_of(arguments), methods.CLUSTER_LIST_FEATURES, pb.ListFeaturesRequest())
     if arguments.json:
         print_json(to_plain(reply))
@@ -58,7 +47,7 @@ def _older(feature: pb.FeatureStatus) -> str:
 
 
 def _finalize(arguments: argparse.Namespace) -> int:
-    with _new_master():
+    with needs_new_master():
         reply = call_master(
             target_of(arguments), methods.CLUSTER_FINALIZE_UPGRADE, pb.FinalizeUpgradeRequest()
         )

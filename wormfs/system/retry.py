@@ -1,7 +1,8 @@
 """Repeats a call that may succeed later."""
 
 import random
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import Awaitable, Callable, Iterator
 from math import inf
 from typing import Any, TypeVar
 
@@ -37,3 +38,12 @@ async def retry(
             failed(error)
         await trio.sleep(pause_s * (0.5 + random.random()) if jitter else pause_s)
         pause_s = max(pause_s, min(2 * pause_s, pause_max_s))
+
+
+def polls(limit_s: float, pause_s: float) -> Iterator[None]:
+    """For blocking loops: yields at once, and again after each pause until `limit_s` has passed."""
+    until_s = time.monotonic() + limit_s
+    yield
+    while time.monotonic() < until_s:
+        time.sleep(pause_s)
+        yield

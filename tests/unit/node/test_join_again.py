@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from wormfs.node.setup import joining
+from wormfs.system import retry
 
 
 @pytest.mark.parametrize(
@@ -17,5 +18,5 @@ def test_a_node_in_a_restart_loop_does_not_count_as_running(monkeypatch, has_fai
     service = SimpleNamespace(failure=iter(failures).__next__, has_failed_before=lambda: has_failed_before)
     monkeypatch.setattr(joining, "NodeService", lambda _: service)
     monkeypatch.setattr(joining, "is_served", lambda _: True)
-    monkeypatch.setattr(joining, "time", SimpleNamespace(sleep=slept.append, monotonic=lambda: sum(slept)))
+    monkeypatch.setattr(retry, "time", SimpleNamespace(sleep=slept.append, monotonic=lambda: sum(slept)))
     assert joining._runs(SimpleNamespace(file=None), None) is runs

@@ -1,7 +1,6 @@
 """`wormfs join`: makes this machine one more server of a cluster."""
 
 import shutil
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -53,7 +52,7 @@ from wormfs.settings.membership import Membership, MetadataAt, own_endpoint, sav
 from wormfs.settings.node import NodeConfig
 from wormfs.store.disk import read_identity
 from wormfs.system.durable import fsync_folder
-from wormfs.system.retry import retry
+from wormfs.system.retry import polls, retry
 
 BEFORE_JOIN = "metadata-before-join"
 _ANSWER_S = 15.0
@@ -116,12 +115,13 @@ def join_server(wishes: Wishes, token: JoinToken, servers: Sequence[str], replac
 
 def _runs(wishes: Wishes, config: NodeConfig) -> bool:
     """Whether a node serves the disks. One that systemd restarts in a loop has them for some seconds."""
-    service, until_s = NodeService(wishes.file), time.monotonic() + _LOOP_S
-    while is_served(config) and not service.failure():
-        if not service.has_failed_before() or time.monotonic() > until_s:
-            return True
-        time.sleep(_PAUSE_S)
-    return False
+    service = NodeService(wishes.file)
+    for _ in polls(_LOOP_S, _PAUSE_S):
+        if not is_served(config) or service.failure():
+            return False
+        if not service.has_failed_before():
+            break
+    return True
 
 
 def _is_online(config: NodeConfig, known: cluster_pb2.ClusterMap) -> bool:
@@ -134,9 +134,9 @@ def _once_offline(
     config: NodeConfig, known: cluster_pb2.ClusterMap, servers: Sequence[str]
 ) -> cluster_pb2.ClusterMap:
     """The master's map. A node that has just died counts as online there for some seconds."""
-    until_s = time.monotonic() + _ANSWER_S
-    while _is_online(config, known) and time.monotonic() < until_s:
-        time.sleep(_PAUSE_S)
+    for _ in polls(_ANSWER_S, _PAUSE_S):
+        if not _is_online(config, known):
+            break
         known = master_map(Target(tuple(servers), _ANSWER_S))
     return known
 
