@@ -344,6 +344,37 @@ def test_an_interrupted_recovery_must_be_finished(servers):
     assert "revoked" in two.call("ls", "/", *as_two).stderr
 
 
+@pytest.mark.unsampled
+def test_a_mount_does_not_follow_lost_servers_that_go_on_with_the_old_cluster(servers, tmp_path):
+    token, one, two, three = _three(servers)
+    (point := tmp_path / "mount").mkdir()
+    every = ",".join(each.host for each in (one, two, three))
+    one.run("mount", point, "--cluster", every, "--hard", "--log-file", log := tmp_path / "mount.log")
+    with ExitStack() as stack:
+        stack.callback(run, "umount", "--force", point)
+        for server in (two, three, one):
+            server.kill()
+        done = run_command([WORMFS, "members", "recover", "--yes", "--node-config", str(one.config)])
+        assert done.returncode == 0, done.stderr
+        one.start()
+        (point / "first").mkdir()
+        one.kill()
+        two.start(wait=False)
+        three.start()
+        assert "first" not in three.run("ls", "/")
+        maker = spawn(["mkdir", str(point / "second")])
+        is_refused = lambda: "from before a recovery" in log.read_text(encoding="utf-8")  # noqa: E731
+        wait_until(is_refused, "the mount has met the old cluster's master", LIMIT_S)
+        for server in (two, three):
+            server.kill()
+        one.start()
+        assert maker.wait(LIMIT_S) == 0
+        assert sorted(each.name for each in point.iterdir()) == ["first", "second"]
+    for server in (two, three):
+        server.begin("join", token)
+    assert len(_wait_healthy(one)["replicas"]) == 3
+
+
 def _by_hand(server, hosts, **more):
     metadata = {"engine": "etcd", "endpoints": [f"{host}:2379" for host in hosts], "managed": True}
     metadata |= {"member": f"{server.host}:2379", "folder": str(server.folder / "home/etcd")}

@@ -479,6 +479,7 @@ class Nodes:
             features=[each for each in Feature if self._machine.cluster.has(each)],
             closing=self._machine.cluster.access.closing,
             closed=self._machine.cluster.access.enforced,
+            generation=self._machine.generation + 1,
         )
         for info in self._machine.cluster.nodes():
             node = made.nodes.add()

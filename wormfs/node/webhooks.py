@@ -27,7 +27,6 @@ from wormfs.core.wording import counted
 from wormfs.master.object_feed import ObjectFeed
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.rpc.v1.cluster_pb2 import WebhookStatus
 from wormfs.settings.loader import read_secret
 from wormfs.settings.s3 import S3Config, Webhook
@@ -223,7 +222,7 @@ class _Sender:
         return count
 
     def _body(self, event: ObjectEvent, bucket: str, rule: NotificationRule) -> bytes:
-        to, restores = Audience(bucket, self._owner.config.region, rule.id), self._machine.epoch // EPOCH_STEP
+        to, restores = Audience(bucket, self._owner.config.region, rule.id), self._machine.generation
         record = self._machine.read(lambda state: event_record(state, event, to, restores))
         message = {"EventName": event.name, "Key": f"{bucket}/{event.key}", "Records": [record]}
         return json.dumps(message).encode()

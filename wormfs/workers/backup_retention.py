@@ -22,7 +22,6 @@ from wormfs.core.model.records import FileStripe, GarbageChunk
 from wormfs.core.placement.moving import Move
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord
 from wormfs.workers.repair import Repair
 
@@ -82,7 +81,7 @@ class BackupRetention:
         self._records = records
         self.keep_s = keep_s
         self._repair = repair
-        self._generation = machine.epoch // EPOCH_STEP
+        self._generation = machine.generation
         self._older = _OlderGarbage()
         self._noting: Iterator[None] | None = None
         self._released_through = 0  # the last entry of the newest backup, if this master saw it made

@@ -24,7 +24,6 @@ from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.system.worker import Worker
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.moved_chunks import MovedChunks
@@ -46,8 +45,7 @@ class Comparison:
         self._nodes = nodes
         self._master = master
         self._links = links
-        # Every log that begins anew from an older state skips EPOCH_STEP epochs (metadata/etcd_seed.py).
-        self._generation = machine.epoch // EPOCH_STEP
+        self._generation = machine.generation
         job = self._job()
         self.is_done = not self._generation or (job is not None and job.state == JobState.DONE)
         self._compared: set[int] = set()

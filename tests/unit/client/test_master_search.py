@@ -215,3 +215,27 @@ async def test_nodes_of_another_cluster_are_refused_by_name(caplog: pytest.LogCa
         table.learn(of("ghost", "one"))
         assert table.map.cluster_id == "ours"
         nursery.cancel_scope.cancel()
+
+
+async def test_a_master_from_before_a_recovery_is_not_used_by_a_client_that_has_seen_the_recovery() -> None:
+    def answer(name: str, generation: int) -> None:
+        found = nodes.map(name)
+        found.generation = generation
+        nodes.answers[name] = lambda: found
+
+    async with trio.open_nursery() as nursery:
+        nodes = Nodes(nursery)
+        for name in ("survivor", "lost"):
+            await nodes.add(name)
+        answer("survivor", 3)
+        answer("lost", 2)
+        table = nodes.table("survivor", connect_s=0.5)
+        await table.reach_master()
+        nodes.answers["survivor"] = refuse
+        with pytest.raises(UnavailableError, match=f"{nodes.addresses['lost']} has the metadata from before"):
+            await table.reach_master()
+        assert table.map.generation == 3
+        for generation in (4, 0):  # a later restore; a master whose program is older
+            answer("lost", generation)
+            assert (await table.reach_master()).address == nodes.addresses["lost"]
+        nursery.cancel_scope.cancel()

@@ -449,7 +449,11 @@ class PeerTable:
 
     async def _search(self, *, relays: bool = True) -> MasterSearch:
         search = MasterSearch(
-            self._nursery, limit_s=self._options.connect_s, cluster_id=self.cluster_id, relays=relays
+            self._nursery,
+            limit_s=self._options.connect_s,
+            cluster_id=self.cluster_id,
+            relays=relays,
+            generation=self.map.generation,
         )
         candidates = [self.master_addresses(), *([seed] for seed in self._seeds)]
         candidates += [peer.addresses for peer in self._peers.values() if not peer.owner]

@@ -11,7 +11,13 @@ from collections.abc import Sequence
 import trio
 
 from wormfs.client.master.no_master import explain_no_master, shown
-from wormfs.core.errors import DeadlineError, NotPermittedError, OtherClusterError, WormError
+from wormfs.core.errors import (
+    DeadlineError,
+    NotPermittedError,
+    OtherClusterError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS, RELAYS_REACH
 from wormfs.rpc.relayed import dial_master
 from wormfs.rpc.sockets import peer_of
@@ -57,12 +63,19 @@ class MasterSearch:
     """One search. `map` is the newest map it has met, `connection` leads to the master once it is found."""
 
     def __init__(
-        self, nursery: trio.Nursery, *, limit_s: float, cluster_id: str = "", relays: bool = True
+        self,
+        nursery: trio.Nursery,
+        *,
+        limit_s: float,
+        cluster_id: str = "",
+        relays: bool = True,
+        generation: int = 0,
     ) -> None:
         """Connections live in `nursery`; a search ends after `limit_s`, or later if a far node is connected.
 
         Only nodes of the cluster `cluster_id` are used; "" accepts any cluster. `relays`: whether another
-        node may carry the connection.
+        node may carry the connection. `generation`: nodes of an older one are not used. Servers that a
+        recovery has given up may find each other, and elect a master whose writes will be lost.
         """
         self._nursery = nursery
         self._limit_s = limit_s
@@ -77,6 +90,8 @@ class MasterSearch:
         self._tried: dict[str, str] = {}
         self._log_members = cluster_pb2.LogMembersReply()
         self._cluster_id = cluster_id
+        self._generation = generation
+        self._outdated = ""  # the address of a node of an older generation
         self._refusal: NotPermittedError | None = None
         self._foreign: set[str] = set()  # addresses where nodes of another cluster answer
         self.map: cluster_pb2.ClusterMap | None = None
@@ -100,6 +115,11 @@ class MasterSearch:
             return OtherClusterError(f"no node of cluster {self._cluster_id} answers: {shown(self._tried)}")
         if self._refusal is not None:
             return self._refusal
+        if self._outdated and self.map is None:
+            return UnavailableError(
+                f"No master: {self._outdated} has the metadata from before a recovery or restore, and is not "
+                "used. Start the cluster's other servers; if that metadata is wanted, restart this program."
+            )
         return explain_no_master(self.map, self._log_members, self._tried)
 
     @property
@@ -173,6 +193,9 @@ class MasterSearch:
         if self._cluster_id and found.cluster_id != self._cluster_id:
             self._foreign.add(addresses[0])
             raise OtherClusterError(f"a node of another cluster: {found.name} ({found.cluster_id})")
+        if 0 < found.generation < self._generation:
+            self._outdated = addresses[0]
+            raise UnavailableError("has the metadata from before a recovery or restore")
         if self.map is None or found.version > self.map.version:
             self.map = found
         named = addresses_of_master(found)

@@ -39,6 +39,7 @@ from wormfs.metadata.state import checks
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.guarded import PageFetcher
+from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.state.stripe_index import WRONG_INDEX
 from wormfs.metadata.state.totals_check import WRONG_TOTALS
@@ -74,6 +75,8 @@ class Machine:
         self.keeper = keeper
         self.log = log
         self.epoch = epoch
+        self.generation = epoch // EPOCH_STEP
+        """How often the log has begun anew: by a restore, a recovery or the move to etcd."""
         self._clock = clock
         self._sequencer = Sequencer(keeper, log, epoch, clock)
         self.cluster = ClusterRegistry(keeper, self._sequencer)

@@ -16,7 +16,6 @@ from wormfs.core.state import StateView
 from wormfs.core.wording import human_time
 from wormfs.master.object_feed import ObjectFeed
 from wormfs.metadata.operations.objects import user_of_scope
-from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc import methods as m
@@ -78,7 +77,7 @@ async def read_events(cluster: Cluster, _: Principal, request: pb.ReadEventsRequ
     if next(following, None) is not None:
         reply.after = seen[-1].sequence - 1
         reply.skip = sum(each.sequence > reply.after for each in seen)
-    page, restores = seen[request.skip :], machine.epoch // EPOCH_STEP
+    page, restores = seen[request.skip :], machine.generation
     reply.records.extend(machine.read(lambda state: list(_records(state, request, page, restores))))
     return reply
 

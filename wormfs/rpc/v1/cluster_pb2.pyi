@@ -96,7 +96,7 @@ class GetClusterMapRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ClusterMap(_message.Message):
-    __slots__ = ("cluster_id", "name", "version", "nodes", "disks", "policy", "features", "closing", "closed")
+    __slots__ = ("cluster_id", "name", "version", "nodes", "disks", "policy", "features", "closing", "closed", "generation")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +106,7 @@ class ClusterMap(_message.Message):
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     CLOSING_FIELD_NUMBER: _ClassVar[int]
     CLOSED_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     name: str
     version: int
@@ -115,7 +116,8 @@ class ClusterMap(_message.Message):
     features: _containers.RepeatedScalarFieldContainer[str]
     closing: bool
     closed: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeInfo, _Mapping]]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., features: _Optional[_Iterable[str]] = ..., closing: _Optional[bool] = ..., closed: _Optional[bool] = ...) -> None: ...
+    generation: int
+    def __init__(self, cluster_id: _Optional[str] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeInfo, _Mapping]]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., features: _Optional[_Iterable[str]] = ..., closing: _Optional[bool] = ..., closed: _Optional[bool] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class RegisterNodeRequest(_message.Message):
     __slots__ = ("cluster_id", "node", "disks", "features")

@@ -1029,6 +1029,7 @@ COMMENTS = {
     'ClusterMap.features': 'that are enabled',
     'ClusterMap.closing': 'machines without an identity ask for one now: the cluster is about to be closed',
     'ClusterMap.closed': 'nobody gets in over the network without an identity',
+    'ClusterMap.generation': 'grows with each restore, recovery and move to etcd; 0: the program is older',
     'RegisterNodeRequest': 'A node that starts says who it is and what disks it has.',
     'RegisterNodeRequest.cluster_id': "empty on a node's first start",
     'RegisterNodeRequest.node': 'number 0 on the first start',
