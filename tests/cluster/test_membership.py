@@ -78,6 +78,7 @@ def test_a_cluster_grows_from_one_disk_to_etcd_and_replaces_its_first_server(ser
     before = _files(point, 1)
     assert two.begin("join", token)["metadata_servers"] == []
     assert three.begin("join", token)["metadata_servers"] == ["s1", "s2", "s3"]
+    assert [each["name"] for each in one.status()["replicas"] if each["online"]] == ["s1", "s2", "s3"]
     after = _files(point, 2)
     status = _wait_healthy(two)
     assert (status["engine"], status["survival"]["servers"]) == ("etcd", 1)
@@ -271,7 +272,7 @@ def test_the_first_server_with_an_old_system_disk_is_no_second_master(servers, t
 
 
 @pytest.mark.unsampled
-def test_a_replaced_server_that_joins_again_for_chunks_is_no_missing_replica(servers):
+def test_a_replaced_server_stops_and_is_no_missing_replica_when_it_joins_again(servers):
     token, one, two, three = _three(servers)
 
     def replicas():
@@ -281,6 +282,9 @@ def test_a_replaced_server_that_joins_again_for_chunks_is_no_missing_replica(ser
     three.kill()
     servers(4).begin("join", token, "--replace", "s3")
     _wait_healthy(one)
+    three.start(wait=False)  # it does not know that it was replaced
+    assert three.process.wait(LIMIT_S) == 2
+    assert "was removed from its cluster" in three.text().splitlines()[-1]
     for disk in three.disks:
         shutil.rmtree(disk)
         disk.mkdir()

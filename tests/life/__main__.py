@@ -219,6 +219,11 @@ class Life:
             self.server[4], line, killed=True
         )
         assert self.settle(2, 3, 4)["survival"]["zones"] == 1
+        state = "systemctl is-active wormfs-node"
+        self.boot(self.server[1])  # it was not dead after all
+        wait_until(lambda: self.server[1].call(state).stdout == "failed\n", "server-1 has stopped", LIMIT_S)
+        assert "was removed from its cluster" in self.server[1].run("journalctl -u wormfs-node -n 10")
+        self.server[1].cut_power()
 
     def reinstall_a_system_disk(self) -> None:
         two, ids = self.server[2], self.members()
@@ -297,11 +302,9 @@ class Life:
             for machine in (self.server[4], self.laptop, self.server[2], self.server[3]):
                 self.type(machine, line, killed=machine is self.server[2])
             self.type(self.admin, "wormfs node ready --wait 5m")
+            assert not any(map(_has_proxy, self.server.values()))  # each member has restarted without it
+            assert self.members() == {f"{host.format(number)}:2379": ids[number] for number in (2, 3, 4)}
             self.settle(2, 3, 4)
-            # Each member restarts once more at the end, without its detour.
-            wait_until(lambda: not any(map(_has_proxy, self.server.values())), "the move has ended", LIMIT_S)
-            wanted = {f"{host.format(number)}:2379": ids[number] for number in (2, 3, 4)}
-            wait_until(lambda w=wanted: self.members() == w, "all have moved, and kept their ids", LIMIT_S)
             self.check_witnesses()
 
     def lose_two_of_three(self) -> None:

@@ -74,6 +74,8 @@ def reasons_to_wait(status: cluster_pb2.StatusReply, names: Sequence[str]) -> li
         for member in (*voters, *status.log_members.joining)
         if (member.problem or not member.answers) and host_of(member.address) not in elsewhere
     ]
+    if status.members_activity and not names:  # members may still restart
+        reasons.append(status.members_activity)
     spread = status.repair.spread
     if spread.counting:
         reasons.append("the stripes are still being counted")

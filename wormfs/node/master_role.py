@@ -263,7 +263,12 @@ class MasterRole:
             replication=self._replication,
             log_members=parts.log_members,
             members=MemberKeeper(
-                machine, nodes, links, parts.membership.state, lambda: parts.settings.current.repair_after_s
+                machine,
+                nodes,
+                links,
+                parts.membership.state,
+                lost_after_s=lambda: parts.settings.current.repair_after_s,
+                replicas=lambda: self._replication.names if self._replication is not None else (),
             ),
             trail=parts.trail,
             access=parts.access,

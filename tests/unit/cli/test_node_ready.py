@@ -66,6 +66,12 @@ def test_no_node_is_ready_until_the_stripes_are_spread(status: StatusReply) -> N
     assert reasons_to_wait(status, ["a"]) == ["the stripes are still being counted"]
 
 
+def test_the_cluster_is_not_ready_while_its_members_change(status: StatusReply) -> None:
+    status.members_activity = "etcd's members take their new addresses"
+    assert reasons_to_wait(status, []) == [status.members_activity]
+    assert reasons_to_wait(status, [status.master]) == []
+
+
 def test_a_member_at_an_unknown_address_may_belong_to_any_node(status: StatusReply) -> None:
     status.log_members.members.add(address="10.1.0.1:2379", answers=True, problem="no leader")
     assert reasons_to_wait(status, ["a"]) == ["the etcd member 10.1.0.1:2379 is not well"]

@@ -60,6 +60,7 @@ _OF_ROLES = {
     Role.ADMIN: Permission.VIEW | Permission.OPERATE | Permission.ADMINISTER,
 }
 
+WAS_REVOKED = "was revoked: join the cluster again with a new token"
 NEEDS_IDENTITY = (
     "this cluster needs an identity: join it with `wormfs mount --join TOKEN`, or `wormfs-node --join TOKEN`"
 )
@@ -286,7 +287,7 @@ def _refusal(principal: Principal) -> str:
         if not principal.permissions and parse_identity(principal.identity).kind is Kind.USER:
             return f"{principal.short} has no access any more"
         if not principal.permissions:
-            return f"{principal.short} was revoked: join the cluster again with a new token"
+            return f"{principal.short} {WAS_REVOKED}"
         if parse_identity(principal.identity).kind is Kind.HOST:
             return f"{principal.short} is a hosted node, and may only keep chunks"
         remedy = f"an administrator can give it more rights{_way_out(principal)}"

@@ -135,6 +135,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     problems += running_out(cluster, reply)
     problems += relayed_clients(cluster, reply.master)
     problems += layout_problems(cluster, reply.master)
+    reply.members_activity = cluster.members.activity if cluster.members is not None else ""
     problems += add_old_clients(cluster, reply)
     problems = with_maintenance(cluster, reply, problems)
     problems = sorted([*problems, *add_disk_care(cluster, reply)], key=lambda problem: problem.grade)

@@ -45,6 +45,7 @@ STALLED_S = 60.0
 AGAIN_S = 600.0
 """Its server is not tried again for this long, unless it is restarted."""
 _RESTART_S = 60.0
+_MOVING = "etcd's members take their new addresses"
 log = logging.getLogger(__name__)
 
 
@@ -68,7 +69,10 @@ class _Failure(NamedTuple):
 
 
 class MemberKeeper:
-    """Of one mastership. `lost_after_s`: a member whose server is offline for so long gets a successor."""
+    """Of one mastership. `lost_after_s`: a member whose server is offline for so long gets a successor.
+
+    `replicas`: the nodes that are known to have one, whether they are online or not.
+    """
 
     def __init__(
         self,
@@ -76,10 +80,12 @@ class MemberKeeper:
         nodes: Nodes,
         links: NodeLinks,
         state: MembershipState,
+        *,
         lost_after_s: Callable[[], float],
+        replicas: Callable[[], Collection[str]],
     ) -> None:
         self._machine, self._nodes, self._links, self._state = machine, nodes, links, state
-        self._lost_after_s = lost_after_s
+        self._lost_after_s, self._replicas = lost_after_s, replicas
         self._members = list(state.now.members)
         self._generation = state.now.generation
         self._in_etcd = state.config.metadata.engine == "etcd"
@@ -88,7 +94,7 @@ class MemberKeeper:
         self._failed: dict[str, _Failure] = {}  # by node
         self._turn = ("", -inf)  # the node that may restart as a replica, and until when
         self._worker = Worker("members", "keeps etcd at 3 or 5 members", log, progress=lambda: self.activity)
-        self.activity = ""
+        self.activity = _MOVING if state.now.is_moving else ""
         """What is being changed or waited for; empty if nothing is."""
         self._seen_version = 0
         nodes.listen(self._worker.wake, by_host=lambda: None)
@@ -177,6 +183,8 @@ class MemberKeeper:
             self.activity = await self._step(states)
             if self._members != before:
                 await self._tell_all(None)
+        else:
+            self.activity = ""
         self._seen_version = stamp
 
     async def _member_states(self) -> list[MemberState]:
@@ -263,7 +271,7 @@ class MemberKeeper:
         seats = [self._seat(*pair, leaving) for pair in zip(states, self._members, strict=True)]
         are_moving = [state.endpoint for state in states] != [each.endpoint for each in self._members]
         if are_moving and not any(seat.is_leaving for seat in seats):
-            return "etcd's members take their new addresses"
+            return _MOVING
         is_foreign = any(map(changes.is_plain, states)) or any(
             each.uses_own_ca for each in self._reports.values()
         )
@@ -275,9 +283,21 @@ class MemberKeeper:
         for state, member in zip(states, self._members, strict=True):
             if member.is_automatic and not member.votes:
                 return await self._promote(state, member.server)
-        if self._in_etcd and (name := self._turn[0] or next(iter(self._without_replica(states)), "")):
-            return f"{name} begins its replica of the metadata"
+        if self._in_etcd and (awaited := self._awaited(states)):
+            return awaited
         return "" if step is None and self._in_etcd else "etcd's members are being prepared"
+
+    def _awaited(self, states: Sequence[MemberState]) -> str:
+        """What other servers still have to do by themselves; empty if nothing."""
+        # A new master has no report of a node that has not registered with it yet.
+        well = [self._member_of(each) for each in states if each.votes and not each.problem]
+        uncounted = [
+            each.server for each in well if each.is_automatic and each.server not in self._replicas()
+        ]
+        if name := next(filter(None, (self._turn[0], *self._without_replica(states), *uncounted)), ""):
+            return f"{name} begins its replica of the metadata"
+        is_moving = any(each.is_moving and each.has_member_data for each in self._reports.values())
+        return _MOVING if is_moving and len(well) == len(states) else ""
 
     def _spare(self, shunned: Collection[int]) -> list[Candidate]:
         online = {node.name: node.number for node in self._nodes.trusted() if node.online}

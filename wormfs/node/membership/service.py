@@ -7,8 +7,8 @@ from math import inf
 
 import trio
 
-from wormfs.core.auth.access import Permission
-from wormfs.core.errors import ConfigError, WormError
+from wormfs.core.auth.access import WAS_REVOKED, Permission
+from wormfs.core.errors import ConfigError, RefusedError, WormError
 from wormfs.etcd.member.command import find_binary
 from wormfs.etcd.member.discard import discard_member
 from wormfs.node.membership.own_member import OwnMember
@@ -126,12 +126,24 @@ class MembershipService:
 
         async def ask(address: str) -> None:
             with suppress(WormError):
-                async with open_connection([address], timeout_s=CALL_S) as connection:
-                    report = self.state.report()
-                    report.is_master = False  # only the master's own rounds give orders
-                    reply = await connection.call(m.SERVERS_EXCHANGE, report, timeout_s=CALL_S)
-                await self._take(reply.message)
+                try:
+                    await self._take(await self._ask(address))
+                except RefusedError as error:
+                    if error.message.endswith(WAS_REVOKED):
+                        await self._leave()
 
         async with trio.open_nursery() as nursery:
             for address in self.state.servers():
                 nursery.start_soon(ask, address)
+
+    async def _ask(self, address: str) -> pb.ServerReport:
+        async with open_connection([address], timeout_s=CALL_S) as connection:
+            report = self.state.report()
+            report.is_master = False  # only the master's own rounds give orders
+            return (await connection.call(m.SERVERS_EXCHANGE, report, timeout_s=CALL_S)).message
+
+    async def _leave(self) -> None:
+        """This server was removed while it was off. It stays while the quorum may need its member."""
+        state = self.state
+        if state.given.metadata.automatic and not (state.etcd is not None and state.etcd.managed):
+            await state.change(lambda now: replace(now, has_left=True))

@@ -1155,6 +1155,7 @@ COMMENTS = {
     'StatusReply.metadata_places': 'of the online nodes that keep metadata',
     'StatusReply.inline': 'bytes of files that lie in the metadata',
     'StatusReply.classes': 'the disk classes that policies with data name',
+    'StatusReply.members_activity': "the change of etcd's members that is under way, for people; empty: none",
     'InlineStatus': 'Inline data: the write buffer for small writes.',
     'InlineStatus.total_bytes': 'of all files, without what only snapshots keep',
     'InlineStatus.waiting_bytes': 'the part that counts against the bound, and 256 for each of its files',
