@@ -87,6 +87,12 @@ def load_membership(config: NodeConfig) -> Membership:
         raise ConfigError(f"{file} is damaged: run `wormfs join TOKEN` on this server") from None
 
 
+def still_valid(config: NodeConfig, membership: Membership) -> Membership:
+    """Without the members if an admin has edited `metadata.endpoints` since: they may be of another etcd."""
+    is_edited = not config.metadata.automatic and membership.configured != config.metadata.endpoints
+    return replace(membership, members=()) if is_edited and not membership.is_moving else membership
+
+
 def save_membership(config: NodeConfig, membership: Membership) -> None:
     """Record it durably. Raises OSError."""
     assert config.security_folder is not None

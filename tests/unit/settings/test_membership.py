@@ -5,6 +5,8 @@ from dataclasses import replace
 import pytest
 
 from wormfs.core.errors import ConfigError
+from wormfs.node.membership.state import MembershipState
+from wormfs.rpc.v1.servers_pb2 import Layout, ServerReport
 from wormfs.settings.client import load_client_config
 from wormfs.settings.known_servers import known_servers, note_servers
 from wormfs.settings.membership import (
@@ -93,3 +95,12 @@ def test_a_client_tries_the_servers_seen_last_only_for_the_cluster_of_its_own_fi
     assert load(environment=nothing) == ("old:7400", "new:7400")
     assert load(environment=nothing, cluster="other") == ("other:7400",)
     assert load(environment=nothing | {"WORMFS_CLUSTER": "other"}) == ("other:7400",)
+
+
+async def test_members_from_before_an_edit_of_the_endpoints_are_never_used_again(first):
+    external = ("10.0.9.1:2379",)
+    config = replace(first, metadata=MetadataConfig(engine="etcd", endpoints=external))
+    save_membership(config, replace(IN_ETCD, configured=ENDPOINTS))
+    state = MembershipState(config)
+    await state.obey(ServerReport(name="s2", is_master=True, layout=Layout(in_etcd=True)))
+    assert (state.etcd.endpoints, list(state.report().layout.members)) == (external, [])

@@ -20,6 +20,7 @@ from wormfs.settings.membership import (
     load_membership,
     own_endpoint,
     save_membership,
+    still_valid,
 )
 from wormfs.settings.node import MetadataConfig, NodeConfig, peer_address
 
@@ -31,7 +32,7 @@ class MembershipState:
 
     def __init__(self, given: NodeConfig) -> None:
         self.given = given
-        self.now = load_membership(given)
+        self.now = still_valid(given, load_membership(given))
         self.config = effective_config(given, self.now)
         """With which this start runs. Only `etcd` changes without another start."""
         self.etcd: MetadataConfig | None = etcd_settings(given, self.now)

@@ -15,7 +15,14 @@ from wormfs.security.credentials import find_identity
 from wormfs.settings.client import identity_folders, load_client_config
 from wormfs.settings.editing import with_settings, with_values
 from wormfs.settings.known_servers import known_servers, note_servers
-from wormfs.settings.membership import Member, has_member_data, load_membership, own_endpoint, save_membership
+from wormfs.settings.membership import (
+    Member,
+    has_member_data,
+    load_membership,
+    own_endpoint,
+    save_membership,
+    still_valid,
+)
 from wormfs.settings.node import NodeConfig, host_of
 
 _ADDRESS_KEYS = ("listen", "advertise", "grpc_listen", "grpc_advertise", "member", "endpoints", "names")
@@ -100,16 +107,10 @@ def _moved(text: str, before: NodeConfig, host: str) -> str:
 
 
 def _note_move(before: NodeConfig, after: NodeConfig) -> None:
-    now, old, new = load_membership(before), own_endpoint(before), own_endpoint(after)
+    now, old, new = still_valid(before, load_membership(before)), own_endpoint(before), own_endpoint(after)
     if not has_member_data(before):
         return
-    is_learned = now.members and (before.metadata.automatic or now.configured == before.metadata.endpoints)
-    is_learned = is_learned or now.is_moving
-    members = (
-        now.members
-        if is_learned
-        else [Member("", each, True, True, False) for each in before.metadata.endpoints]
-    )
+    members = now.members or [Member("", each, True, True, False) for each in before.metadata.endpoints]
     moved = replace(
         now,
         members=tuple(replace(each, endpoint=new) if each.endpoint == old else each for each in members),
