@@ -11,7 +11,7 @@ from pathlib import Path
 
 from wormfs.client.joining import ADMITTED
 from wormfs.core.auth.identities import Identity, Kind
-from wormfs.core.errors import ConfigError, InvalidError, WrongClusterError
+from wormfs.core.errors import ConfigError, DiskError, InvalidError, WrongClusterError
 from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.joining import FORMED, has_joined
 from wormfs.security.ca import CertificateAuthority
@@ -70,9 +70,12 @@ def was_formed(folder: Path) -> bool:
 
 
 def note_formed(folder: Path) -> None:
-    """Record that the cluster of this identity has metadata."""
-    if not was_formed(folder):
-        write_file(folder / FORMED, b"")
+    """Record that the cluster of this identity has metadata. Raises DiskError."""
+    try:
+        if not was_formed(folder):
+            write_file(folder / FORMED, b"")
+    except OSError as error:
+        raise DiskError(f"{folder} cannot be written: {error.strerror}") from None
     (folder / ADMITTED).unlink(missing_ok=True)
 
 
