@@ -1,10 +1,13 @@
 """`wormfs init`, `join` and `node remove` with real nodes and etcd. `make test-life` does it with systemd."""
 
 import json
+import os
 import re
 import shutil
 import socket
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from random import Random
 
@@ -14,8 +17,15 @@ from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, KnownFiles
 from tests.cluster.joined_servers import LIMIT_S, Server
 from tests.harness import WORMFS, run, run_command, spawn, wait_until
 from tests.live_files import contents_under
+from tests.storm.disks import LoopDisk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
+_STEPS_OF_THE_MOVE = (
+    "preparing etcd's members",
+    "s3 gets an etcd member",
+    "the metadata moves there",
+    "is in etcd",
+)
 
 
 @pytest.fixture
@@ -190,9 +200,7 @@ def test_five_servers_have_five_members_and_the_master_can_be_removed(servers, m
 
 
 @pytest.mark.unsampled
-@pytest.mark.parametrize(
-    "words", ["preparing etcd's members", "s3 gets an etcd member", "the metadata moves there", "is in etcd"]
-)
+@pytest.mark.parametrize("words", _STEPS_OF_THE_MOVE)
 def test_the_move_to_etcd_goes_on_after_a_kill_of_the_first_server(servers, mounted, words):
     one, two, three = servers(1), servers(2), servers(3)
     token = one.begin("init")["token"]
@@ -208,6 +216,54 @@ def test_the_move_to_etcd_goes_on_after_a_kill_of_the_first_server(servers, moun
     one.kill()
     _files(point, 2)
     known.check()
+
+
+@pytest.mark.unsampled
+@pytest.mark.skipif(os.geteuid() != 0, reason="loop devices need root")
+@pytest.mark.parametrize("words", [*_STEPS_OF_THE_MOVE, "disk 3 of s2 is offline"])
+def test_the_move_to_etcd_goes_on_after_a_power_cut_of_all_servers(servers, tmp_path, words):
+    with ExitStack() as stack:
+        (top := tmp_path / "top").mkdir()
+        disk = LoopDisk(tmp_path / "image", top, 8 << 30)
+        disk.make()
+        stack.callback(disk.unmount)
+        one, two, three = made = [Server(top, number) for number in (1, 2, 3)]
+        for server in made:
+            stack.callback(server.end)
+            server.log = tmp_path / f"{server.name}.log"
+        token = one.begin("init")["token"]
+        two.begin("join", token)
+        (source := tmp_path / "source").write_bytes(content := Random(1).randbytes(LONG_BYTES // 4))
+        one.run("put", source, "/0")
+        stored, is_cut = ["/0"], threading.Event()
+
+        def write():
+            while not is_cut.wait(0.5):
+                if one.call("put", source, name := f"/{len(stored)}").returncode == 0:
+                    stored.append(name)
+
+        three.set_up("join", token)
+        three.start(wait=False)
+        writing = stack.enter_context(ThreadPoolExecutor()).submit(write)
+        stack.callback(is_cut.set)
+        wait_until(lambda: words in one.text(), words, LIMIT_S)
+        disk.cut_power()
+        is_cut.set()
+        for server in made:
+            server.kill()
+        disk.unmount()
+        disk.mount()
+        for server in made:
+            server.start(wait=False)
+        wait_until(lambda: len(one.online()) == 3, "all servers are back", LIMIT_S)
+        assert three.finish("join", token)["metadata_servers"] == ["s1", "s2", "s3"]
+        writing.result()
+        _wait_healthy(two)
+        one.kill()
+        wait_until(two.status, "another server is master", LIMIT_S)
+        for name in stored:
+            two.run("get", name, copy := tmp_path / f"copy-{name[1:]}")
+            assert copy.read_bytes() == content
 
 
 @pytest.mark.unsampled
@@ -300,7 +356,12 @@ def test_a_single_server_gets_a_new_system_disk_and_grows(servers, mounted):
     one, two, three = servers(1), servers(2), servers(3)
     cluster_id = one.begin("init", "--cluster-name", "office")["cluster_id"]
     (source := one.folder / "source").write_bytes(content := Random(1).randbytes(LONG_BYTES // 4))
-    one.run("put", source, "/film")
+    one.run("mkdir", "/private")
+    one.run("share create", "/private", "--encrypted")
+    for path in ("/film", "/private/film"):
+        one.run("put", source, path)
+    keys = [WORMFS, "keys", "print", "--node-config", str(one.config)]
+    printed = run_command(keys).stdout
     one.kill()
     shutil.rmtree(one.folder / "home")
     for file in (one.config, one.client):
@@ -308,11 +369,15 @@ def test_a_single_server_gets_a_new_system_disk_and_grows(servers, mounted):
     assert "`wormfs init --existing`" in one.set_up("init").stderr
     again = one.begin("init", "--existing")
     assert (again["cluster"], again["cluster_id"]) == ("office", cluster_id)
+    assert "`wormfs keys import`" in one.call("get", "/private/film", one.folder / "copy").stderr
+    keys[2] = "import"
+    subprocess.run(keys, input=printed, text=True, check=True, timeout=LIMIT_S)
     two.begin("join", again["token"])
     assert three.begin("join", again["token"])["metadata_servers"] == ["s1", "s2", "s3"]
     _wait_healthy(two)
     one.kill()
-    assert (mounted(three) / "film").read_bytes() == content
+    point = mounted(three)
+    assert (point / "film").read_bytes() == (point / "private/film").read_bytes() == content
 
 
 @pytest.mark.unsampled
