@@ -57,9 +57,11 @@ class SpillReturner:
         if not any(policy.disk_class for policy in policies.values()):
             return
         counts, views = await count_stripes(self._machine, is_urgent=False), self._nodes.views(hosted=True)
-        roomy = self._roomy(views, counts)
+        with_free_space = self._with_free_space(views, counts)
         found = spilled(counts, views, policies).disks
-        disks = set().union(*(each for number, each in found.items() if self._has_space(roomy, number)))
+        disks = set().union(
+            *(each for number, each in found.items() if self._has_space(with_free_space, number))
+        )
         if disks:
             returned, began_s = self._returned, trio.current_time()
             walk = StripeWalk(self._machine, lists=disks, page_size=_PLANNED_AT_ONCE)
@@ -68,20 +70,22 @@ class SpillReturner:
                 self._pause_s = min(max(LOOK_S, IDLE_FACTOR * (trio.current_time() - began_s)), 600.0)
             self._repair.round_ended()
 
-    def _roomy(self, views: Sequence[DiskView], counts: StripeCounts) -> list[DiskView]:
-        """The disks, with no space on those that are nearly full."""
+    def _with_free_space(self, views: Sequence[DiskView], counts: StripeCounts) -> list[DiskView]:
+        """The disks with the free space that chunks may return to: none on those that are nearly full."""
         full = Crowding(views, {}).nearly_full(counts.used_bytes())
         return [replace(disk, free_bytes=0) if disk.number in full else disk for disk in views]
 
-    def _has_space(self, roomy: Sequence[DiskView], number: int) -> bool:
+    def _has_space(self, with_free_space: Sequence[DiskView], number: int) -> bool:
         """Whether a policy's class takes chunks back. Not while it waits for a disk: stripes would narrow."""
         policy = self._machine.cluster.policies[number]
         absent = self._repair.awaited_disks()
         if not policy.disk_class or any(
-            each.number in absent for each in roomy if each.disk_class == policy.disk_class
+            each.number in absent for each in with_free_space if each.disk_class == policy.disk_class
         ):
             return False
-        return bool(of_class(writable([disk for disk in roomy if not disk.suspect], policy), policy))
+        return bool(
+            of_class(writable([disk for disk in with_free_space if not disk.suspect], policy), policy)
+        )
 
     def _tasks_of(self, page: Page, counts: StripeCounts) -> Iterator[Task]:
         counts = self._machine.content.stripe_counts() or counts
@@ -90,10 +94,20 @@ class SpillReturner:
             self._machine.cluster.policies,
             self._repair.mover,
         )
-        roomy, classes = self._roomy(views, counts), {disk.number: disk.disk_class for disk in views}
-        full = {disk.number for disk in roomy if not disk.free_bytes}
-        ready = {number for number in {each.stripe.policy for each in page} if self._has_space(roomy, number)}
-        crowding, levels = Crowding(views, policies), Levels(roomy, counts.used_bytes(), policies=policies)
+        with_free_space, classes = (
+            self._with_free_space(views, counts),
+            {disk.number: disk.disk_class for disk in views},
+        )
+        full = {disk.number for disk in with_free_space if not disk.free_bytes}
+        ready = {
+            number
+            for number in {each.stripe.policy for each in page}
+            if self._has_space(with_free_space, number)
+        }
+        crowding, levels = (
+            Crowding(views, policies),
+            Levels(with_free_space, counts.used_bytes(), policies=policies),
+        )
 
         def foreign_count(each: FileStripe) -> int:
             return sum(classes[disk] != policies[each.stripe.policy].disk_class for disk in each.stripe.disks)

@@ -84,8 +84,10 @@ class Crowding:
         if not (full := self.too_full(stripe, used_bytes)):
             return True
         usable = writable(self._disks, self._policies[stripe.policy])
-        roomy = FailureDomains.of([disk for disk in usable if disk.number not in full])
-        return (roomy.zone_k if self.wanted(stripe).zones else roomy.surviving_k)(stripe.k, stripe.m) > 0
+        with_free_space = FailureDomains.of([disk for disk in usable if disk.number not in full])
+        return (with_free_space.zone_k if self.wanted(stripe).zones else with_free_space.surviving_k)(
+            stripe.k, stripe.m
+        ) > 0
 
     def is_wider_with(self, stripe: Stripe, absent: Collection[int]) -> bool:
         """Whether the stripe, if written anew, would get more data chunks once these offline disks return."""
