@@ -3,9 +3,10 @@
 The master asks this, with exact counts. So does `wormfs node ok-to-stop` if the master's program is older.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.model.records import NodeRecord
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.wording import counted, one_of, printable
 from wormfs.etcd.slow_disks import IS_SLOW
@@ -70,13 +71,19 @@ def successors(status: pb.StatusReply, leaving: Collection[str]) -> list[str]:
     ]
 
 
+def nodes_by_host(nodes: Iterable[pb.NodeInfo | NodeRecord]) -> dict[str, set[int]]:
+    """The numbers of the nodes that have an address on each host."""
+    on_host: dict[str, set[int]] = {}
+    for node in nodes:
+        for address in node.addresses:
+            on_host.setdefault(host_of(address), set()).add(node.number)
+    return on_host
+
+
 def member_nodes(status: pb.StatusReply) -> dict[str, set[int]]:
     """By an etcd member's address, its node. If the master does not know that, the nodes on its host."""
     named = {node.name: {node.number} for node in status.map.nodes}
-    on_host: dict[str, set[int]] = {}
-    for node in status.map.nodes:
-        for address in node.addresses:
-            on_host.setdefault(host_of(address), set()).add(node.number)
+    on_host = nodes_by_host(status.map.nodes)
     return {
         each.address: named.get(each.node) or on_host.get(host_of(each.address), set())
         for each in status.log_members.members

@@ -448,6 +448,11 @@ class Nodes:
             return [node.name for node in self.without(feature) if node.online]
         return []
 
+    @property
+    def topology(self) -> Topology:
+        """The zones and servers of the map's nodes and disks."""
+        return self._topology
+
     def node_of(self, disk: int) -> int:
         """The number of the disk's node; NotFoundError for an unknown disk."""
         if disk not in self._node_of:

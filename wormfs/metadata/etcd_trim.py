@@ -146,7 +146,7 @@ class LogTrimmer:
         if len(lasts) < 2:
             return 0
         head = lasts[-1]
-        held = self._table.held(self._table.needed)
+        held = min(self._table.held(self._table.needed), self._table.held_on_servers())
         if self.log_bytes > self.limits.patient_bytes:
             held = max(held, self._table.held(self._table.majority))
         bound = min(self._before_tail(lasts), held, lasts[-2])

@@ -253,21 +253,21 @@ class ReplicaRole:
             paths = [disk.path for disk in self._parts.disks]
             await self._replica.begin_again([each for each in paths if not fast.has_failed(each)])
 
-    async def _online(self) -> int:
-        """How many replicas are online; 0 while this node neither leads nor follows. Asks etcd rarely."""
+    async def _online(self) -> set[int]:
+        """The nodes with an online replica; none unless this one leads or follows. Asks etcd rarely."""
         if self._led is not None:
             known = self._led.map()
         elif self._registration is not None:
             known = self._registration.map
         else:
-            return 0
-        online = {node.name for node in known.nodes if node.online}
+            return set()
         # A node names its replica a moment after it has joined.
         if (stamp := known.version + int(trio.current_time() / _PEERS_S)) != self._peers[0]:
             with suppress(UnavailableError):
                 peers = await peers_of(self._client, self._keys, self._parts.config.name)
                 self._peers = stamp, {each.name for each in peers}
-        return 1 + len(online & self._peers[1])
+        others = {node.number for node in known.nodes if node.online and node.name in self._peers[1]}
+        return {self._parts.info.number, *others}
 
     async def _tell_silent(self, level: int, error: UnavailableError) -> None:
         """Log why etcd does not answer.
@@ -508,7 +508,7 @@ class ReplicaRole:
                     f"{replica.sequence}: etcd has lost data, or was set up anew"
                 )
             entries = EtcdLog(replica.log, self._client, self._keys, mastership, head)
-            table = ReplicaTable(trio.current_time)
+            table = ReplicaTable(trio.current_time, lambda: machine.cluster.topology().servers_by_name())
             followers = Followers(table, lambda: entries.durable_sequence)
             trimmer = LogTrimmer(
                 self._client,

@@ -1,7 +1,7 @@
 """Decides which disks are marked out: those offline for too long, and those that an admin names sooner.
 
 The disks of a node in maintenance are not marked out before it ends. That holds only while no disk of another
-node is missing: after such a second fault, they are marked out like any other disk.
+server is missing: after such a second fault, they are marked out like any other disk.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -53,10 +53,11 @@ class MarkedOutDisks:
         held = {disk: left_s for disk, left_s in self._planned().items() if left_s > 0 and disk in offline}
         if not held:
             return held
-        servers = set(map(nodes.node_of, held))
+        server_of = nodes.topology.server_of_disk
+        servers = set(map(server_of, held))
         # Hosted disks come and go all the time.
         faults = (offline.keys() - nodes.hosted.keys()) | nodes.offline(self.after_s).keys()
-        return {} if any(nodes.node_of(disk) not in servers for disk in faults - {*self._empty()}) else held
+        return {} if any(server_of(disk) not in servers for disk in faults - {*self._empty()}) else held
 
     def deadlines_s(self) -> list[float]:
         """The times, also past ones, at which an offline disk may be marked out."""

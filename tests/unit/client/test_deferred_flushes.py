@@ -2,6 +2,7 @@
 
 import os
 from contextlib import asynccontextmanager, nullcontext
+from copy import deepcopy
 from dataclasses import replace
 from random import Random
 
@@ -16,6 +17,7 @@ from tests.unit.node.space_world import OPTIONS, space_world
 from tests.waiting import until
 from wormfs.client.content import deferred_flushes
 from wormfs.client.delegated import closed_stripes
+from wormfs.client.delegated.closed_stripes import ClosedStripes
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.core.errors import DataLossError, DeadlineError, StaleError, UnavailableError
@@ -27,7 +29,7 @@ from wormfs.core.types import ChunkKey, Policy
 from wormfs.master import delegated_queue, unflushed_stripes
 from wormfs.master.service import MasterService
 from wormfs.rpc.methods import METADATA_SYNC
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.workers.stripe_checks import StripeChecks
 
 pytestmark = pytest.mark.timeout(120)
@@ -297,6 +299,18 @@ async def test_close_waits_for_the_flush(tmp_path, why):
 async def test_close_waits_if_one_server_has_more_chunks_than_the_stripe_can_lose(tmp_path):
     async with mounted(tmp_path, servers=(3,)) as world:  # the master has a node of its own
         assert world.row(await photo(world)).size_bytes == PHOTO
+
+
+async def test_two_nodes_of_one_server_do_not_let_a_stripe_outlive_it(tmp_path):
+    async with mounted(tmp_path) as world:
+        peers, stripe = world.one.peers, types_pb2.Stripe(k=2, m=1, disks=[1, 2, 3])
+        closed = ClosedStripes(peers, None, PATIENT)
+        assert closed.outlives_server(stripe)
+        newer = deepcopy(peers.map)
+        newer.version += 1
+        newer.nodes[0].server = newer.nodes[1].server = "big"
+        peers.learn(newer)
+        assert not closed.outlives_server(stripe)
 
 
 @pytest.mark.parametrize("lost", [(), (1,), (1, 2)], ids=str)

@@ -301,6 +301,18 @@ async def test_an_idle_log_is_not_compacted_to_its_last_revision(nodes, table):
         assert [await is_compacted(one, revision - back) for back in (1, 2)] == [False, True]
 
 
+async def test_replicas_on_one_server_count_once_for_trimming(nodes: list[Node], clock: Clock) -> None:
+    table = ReplicaTable(clock, lambda: {"a": 1, "b": 1, "c": 1, "d": 4, "e": 5})
+    trimmer = trimmer_of(nodes[0], 1, table)
+    trimmer._sizes = dict.fromkeys(range(10, 110, 10), 1)
+    table.set_known("abcde")
+    for name, durable in zip("abcde", (100, 100, 100, 50, 30), strict=True):
+        table.acknowledge(name, applied=100, durable=durable)
+    assert trimmer.target() == 30
+    table.set_known("abcd")
+    assert trimmer.target() == 50
+
+
 async def test_who_lags_and_how_many_hold(clock: Clock, table: ReplicaTable) -> None:
     table.set_known(["a", "b", "c", "d"])
     table.sample(100)

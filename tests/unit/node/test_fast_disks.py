@@ -17,8 +17,10 @@ from tests.small_disks import small_disk, take_bytes
 from tests.storm.disks import LoopDisk, tool
 from tests.unit.metadata.test_metadata_copies import formed, make, names_on
 from wormfs.core.errors import ConfigError, DataLossError, DiskError, WormError
+from wormfs.core.events import NodeLabelled
 from wormfs.core.features import Feature
 from wormfs.core.placement.fast_disks import SYNCS_NEEDED, Speed, is_faster, is_one_copy_enough
+from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.metadata.log import pointers
 from wormfs.metadata.machine.machine import Machine
@@ -29,6 +31,7 @@ from wormfs.node.fast_disks import folders, planner, speed, survey
 from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.node.space import places_of
 from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1.cluster_pb2 import NodeInfo
 from wormfs.settings.node import MetadataConfig, NodeConfig, PolicyConfig, load_node_config
 from wormfs.system.block_devices import Drive
 from wormfs.system.mounts import file_system_of
@@ -432,17 +435,28 @@ async def test_hung_data_disks_do_not_silence_the_fast_one(tmp_path):
         assert await survey.Calls().on(tmp_path, os.path.isdir, tmp_path)
 
 
-@pytest.mark.parametrize(("catalog_every_s", "data_copies"), [(5.0, 0), (0.0, 1)])
-async def test_without_a_catalog_a_replica_keeps_a_copy_on_a_data_disk(server, catalog_every_s, data_copies):
-    formed(server.disks, 2, SEGMENT).close()
-    etcd = MetadataConfig(engine="etcd", endpoints=("a:1", "b:1", "c:1"))
+@pytest.mark.parametrize(
+    ("catalog_every_s", "replicas", "members", "data_copies"),
+    [(5.0, "abc", "abc", 0), (0.0, "abc", "abc", 1), (5.0, "abd", "abc", 1), (5.0, "abc", "abd", 1)],
+)
+async def test_without_a_catalog_or_three_servers_a_replica_keeps_a_copy_on_a_data_disk(
+    server, catalog_every_s, replicas, members, data_copies
+):
+    """The nodes a and d are one server."""
+    with closing(formed(server.disks, 2, SEGMENT)) as machine:
+        events = [NodeLabelled(number, "", "big", 0) for number in (1, 4)]
+        for name in "abcd":
+            machine.cluster.register_node(NodeInfo(name=name, addresses=[f"{name}:7400"]))
+        machine.change(lambda _: Decision(tuple(events)))
+    online = {"abcd".index(name) + 1 for name in replicas}
+    etcd = MetadataConfig(engine="etcd", endpoints=tuple(f"{host}:1" for host in members))
     config = replace(server.config, metadata=etcd, catalog_every_s=catalog_every_s)
     with (
         closing(FastDisks(config, [SimpleDisk(disk) for disk in server.disks])) as fast,
         closing(Replica.open(server.disks, segment_bytes=SEGMENT, has_peers=True)) as replica,
     ):
         for _ in range(3):
-            await fast.look(lambda: replica.keeper, AsyncMock(return_value=3))
+            await fast.look(lambda: replica.keeper, AsyncMock(return_value=online))
             await replica.keeper.care()
         await replica.log.wait_durable(replica.sequence)
     assert server.holding("log") == [*server.disks[:data_copies], server.fast]

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from tests.unit.node.serving import join, open_machine
 from tests.unit.node.test_members import Clock, beat
-from wormfs.core.events import NodeMaintenanceSet
+from wormfs.core.events import NodeLabelled, NodeMaintenanceSet
 from wormfs.core.maintenance import in_maintenance
 from wormfs.core.state import Decision
 from wormfs.master.node_service import STOPPED
@@ -63,6 +63,23 @@ def test_a_maintenance_holds_back_repair_until_it_expires_or_another_server_has_
 
     clock.now_s = end_s
     assert marked.disks() == {1, 2, 3}
+    machine.close()
+
+
+def test_another_node_of_the_server_in_maintenance_is_no_second_fault(tmp_path: Path) -> None:
+    machine, clock = open_machine(tmp_path), Clock()
+    nodes = Nodes(machine, silent_after_s=1e9, clock_s=clock)
+    marked = MarkedOutDisks(nodes, AFTER_S, clock, planned=lambda: {1: 3600})
+    for name in "abc":
+        join(nodes, name, [name])
+    machine.change(lambda _: Decision((NodeLabelled(1, "", "big", 0), NodeLabelled(2, "", "big", 0))))
+    nodes.touch()
+    for node in (1, 2):
+        beat(nodes, node, node, online=False)
+    clock.now_s += 600
+    assert marked.disks() == {2}
+    beat(nodes, 3, 3, online=False)
+    assert marked.disks() == {1, 2}
     machine.close()
 
 

@@ -40,7 +40,7 @@ class ClosedStripes:
         """Whether a master that outlives this mount and one server can still read an unflushed stripe."""
         if not all(map(self._peers.knows_disk, stripe.disks)):
             return False
-        counts = Counter(map(self._peers.peer_of_disk, stripe.disks))
+        counts = Counter(map(self._peers.topology.server_of_disk, stripe.disks))
         return len(self._peers.map.nodes) == 1 or max(counts.values()) <= stripe.m
 
     async def flush(self, files: Sequence[LongFile]) -> None:

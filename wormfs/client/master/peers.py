@@ -22,6 +22,7 @@ from wormfs.client.master.search import (
 from wormfs.client.master.side_by_side import connect_side_by_side
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DeadlineError, NotFoundError, UnavailableError, WormError
+from wormfs.core.placement.topology import Topology
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import CHUNKS_ECHO, CLUSTER_GET_CLUSTER_MAP, Method
@@ -260,6 +261,7 @@ class PeerTable:
         self._options = options
         self._peers: dict[int, Peer] = {}
         self._nodes_by_disk: dict[int, int] = {}
+        self.topology = Topology()
         self.disk_paths: dict[int, str] = {}
         """The folder of each disk, on its node's machine."""
         self.offline_disks: frozenset[int] = frozenset()
@@ -375,6 +377,7 @@ class PeerTable:
                 self._peers[node.number] = Peer(addresses, self._nursery, self._options, node.owner)
         offline_nodes = {node.number for node in new.nodes if not node.online}
         self._nodes_by_disk = {disk.number: disk.node for disk in new.disks}
+        self.topology = Topology.of(new)
         self.disk_paths = {disk.number: disk.path for disk in new.disks}
         self.offline_disks = frozenset(
             disk.number

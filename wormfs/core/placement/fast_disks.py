@@ -64,5 +64,8 @@ def needed_free_bytes(state_bytes: int, segment_bytes: int, *, has_copy: bool) -
 
 
 def is_one_copy_enough(*, replicas: int, members: int, m: int) -> bool:
-    """Whether other servers heal the loss of a replica, and of the etcd member that may share its disk."""
+    """Whether other servers heal the loss of a replica, and of the etcd member that may share its disk.
+
+    `replicas` and `members`: how many servers have one.
+    """
     return min(replicas, members) >= REPLICAS_FOR_ONE_COPY and replicas > m

@@ -178,6 +178,10 @@ class Topology:
         """The trusted servers."""
         return sorted({server for node, server in self._servers.items() if not self._nodes[node].owner})
 
+    def servers_by_name(self) -> dict[str, int]:
+        """The server of each node, by the node's name."""
+        return {node.name: self._servers[number] for number, node in self._nodes.items()}
+
     def zones(self) -> list[int]:
         """The zones; none while they do not count."""
         return sorted(set(self._zones.values()))

@@ -4,7 +4,7 @@ A new master starts without this knowledge.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 HOLDERS = 3
@@ -41,8 +41,9 @@ class _Heard:
 class ReplicaTable:
     """The last report of each replica. After an election every replica reports anew."""
 
-    def __init__(self, clock_s: Callable[[], float]) -> None:
-        """`clock_s`: seconds that never go back."""
+    def __init__(self, clock_s: Callable[[], float], servers: Callable[[], Mapping[str, int]] = dict) -> None:
+        """`clock_s`: seconds that never go back. `servers`: gives the server of each node, by name."""
+        self._servers = servers
         self._clock_s = clock_s
         self._begun_s = clock_s()
         self._known: tuple[str, ...] = ()
@@ -82,6 +83,15 @@ class ReplicaTable:
         """The last entry that `count` replicas hold durably; 0 while too few replicas report."""
         durable = sorted((heard.durable for heard in self._fresh()), reverse=True)
         return durable[count - 1] if 0 < count <= len(durable) else 0
+
+    def held_on_servers(self) -> int:
+        """The last entry that HOLDERS servers hold durably, or all servers when there are fewer."""
+        servers, limit_s = self._servers(), self._clock_s() - FRESH_S
+        best: dict[int | str, int] = {}
+        for name in self._known:
+            heard, server = self._heard.get(name), servers.get(name, name)
+            best[server] = max(best.get(server, 0), heard.durable if heard and heard.at_s >= limit_s else 0)
+        return min(sorted(best.values())[-HOLDERS:], default=0)
 
     def applied(self) -> list[int]:
         """The last entry that each online replica has applied."""

@@ -6,7 +6,7 @@ A fast disk keeps its copy until it fails or fills up, or the setting changes: n
 import logging
 import shutil
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import trio
 
+from wormfs.client.stopping import nodes_by_host
 from wormfs.core.features import Feature
 from wormfs.core.placement.fast_disks import is_one_copy_enough, needed_free_bytes
 from wormfs.core.wording import human_bytes, plain_reason
@@ -27,7 +28,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.fast_disks import folders
 from wormfs.node.fast_disks.survey import Calls, Survey
 from wormfs.rpc.v1.cluster_pb2 import MetadataPlace
-from wormfs.settings.node import NodeConfig
+from wormfs.settings.node import NodeConfig, host_of
 from wormfs.store.disk import Disk
 from wormfs.system.worker import NodeWorker
 
@@ -43,8 +44,8 @@ _NOT_ENCRYPTED = MetadataPlace(
     problem="is not encrypted, unlike a data disk", remedy="encrypt it, or name it in `metadata.fast_disks`"
 )
 log = logging.getLogger(__name__)
-Replicas = Callable[[], Awaitable[int]]
-"""Counts the replicas that are online; 0 while this node does not belong to a master."""
+Replicas = Callable[[], Awaitable[Collection[int]]]
+"""Gives the nodes with an online replica; none while this node does not belong to a master."""
 
 
 class _Failure(NamedTuple):
@@ -187,11 +188,12 @@ class FastDisks:
             candidates = safe
         if not candidates and not self._outside and not self._fast:
             return
-        policy_m = keeper.state.policies.root.m
-        if not (replica_count := await replicas() if replicas is not None else 1):
+        online = await replicas() if replicas is not None else ()
+        if replicas is not None and not online:
             return  # the copy that a move would delete may be the newest one
+        has_others = self._has_other_servers(keeper.state, online)
         usable = await self._usable(candidates, keeper) if candidates else []
-        copies = self._copies(usable, replica_count, policy_m)
+        copies = self._copies(usable, has_others=has_others)
         fast = [each for each in usable[:copies] if await self._is_made(each)]
         self._fast = tuple(fast)
         await self._forget_emptied(keeper)
@@ -267,14 +269,24 @@ class FastDisks:
             "free inodes there" if free_inodes(root) < INODES_NEEDED else ""
         )
 
-    def _copies(self, usable: Sequence[Path], replica_count: int, policy_m: int) -> int:
+    def _has_other_servers(self, state: SqliteState, online: Collection[int]) -> bool:
+        """Whether one copy is enough. An etcd member whose server is unknown counts as one of its own."""
+        server_of, on_host = state.cluster.topology().server_of, nodes_by_host(state.cluster.nodes())
+        members: set[int | str] = set()
+        for endpoint in self._config.metadata.endpoints:
+            servers = set(map(server_of, on_host.get(host_of(endpoint), ())))
+            members.add(servers.pop() if len(servers) == 1 else endpoint)
+        replicas = set(map(server_of, online))
+        return is_one_copy_enough(replicas=len(replicas), members=len(members), m=state.policies.root.m)
+
+    def _copies(self, usable: Sequence[Path], *, has_others: bool) -> int:
         """How many copies the node wants with these fast disks."""
         config, now_s = self._config, trio.current_time()
         if config.metadata.engine == "embedded":
             wanted = config.policy.m + 1
             has_outside = any(each not in self._data_paths for each in usable[:wanted])
             return max(wanted, 2) if has_outside else wanted  # a new system disk must not cost the only copy
-        if is_one_copy_enough(replicas=replica_count, members=len(config.metadata.endpoints), m=policy_m):
+        if has_others:
             self._many_replicas_s = now_s
         elif self._many_replicas_s is None and any(each.copies == 1 for each in self.pointers):
             self._many_replicas_s = now_s  # the others may be starting, too
