@@ -14,10 +14,11 @@ from wormfs.cli.status_text import policy_name
 from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import InvalidError
 from wormfs.core.escaping import escaped
-from wormfs.core.features import Feature, check_enabled
+from wormfs.core.features import check_enabled
 from wormfs.core.limits import CHUNK_SIZE_MAX_BYTES
 from wormfs.core.wording import human_bytes, human_time, survived_text
 from wormfs.rpc import methods
+from wormfs.rpc.access_messages import feature_for
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2
@@ -146,10 +147,10 @@ def _wanted(arguments: argparse.Namespace) -> types_pb2.Policy:
 def _set(arguments: argparse.Namespace) -> int:
     policy = _wanted(arguments)
     target, (path,) = places_of(arguments, [arguments.path])
-    if policy.disk_class or policy.HasField("cold"):  # an older master would ignore them
-        found = call_master(target, methods.CLUSTER_GET_CLUSTER_MAP, pb.GetClusterMapRequest())
-        check_enabled(Feature.TOPOLOGY, found.features)
     request = pb.SetPolicyRequest(path=os.fsencode(path), policy=policy)
+    if feature := feature_for(request):
+        found = call_master(target, methods.CLUSTER_GET_CLUSTER_MAP, pb.GetClusterMapRequest())
+        check_enabled(feature, found.features)
     call_master(target, methods.CLUSTER_SET_POLICY, request)
     if arguments.convert:
         if not arguments.json:

@@ -1,12 +1,12 @@
 """Gives cold files their directory's cold policy, and writes their stripes anew (core/cold_files.py).
 
-A scan looks at all files below a directory that has a cold policy. So a new master needs to know nothing of
-the scan before. The longer a scan takes, the rarer it is.
+A scan looks at the files below a directory that has a cold policy, down to directories with a policy of their
+own. So a new master needs to know nothing of the scan before. The longer a scan takes, the rarer it is.
 """
 
 import logging
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from functools import partial
 from math import inf
 from typing import NamedTuple
@@ -25,7 +25,7 @@ from wormfs.core.state import StateView
 from wormfs.core.types import Policy
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state.policy_places import PolicyPlace, cold_directories
+from wormfs.metadata.state.policy_places import own_policies
 from wormfs.system.worker import Worker
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.repair import Repair
@@ -44,10 +44,10 @@ _PAUSES_MAX = 24
 
 
 class _NextScan(NamedTuple):
-    """When a directory is scanned again, unless its cold policies change."""
+    """When a directory is scanned again, unless its policy changes."""
 
     at_s: float
-    places: set[PolicyPlace]
+    policy: int
 
 
 class Cooling:
@@ -87,23 +87,24 @@ class Cooling:
     async def _round(self) -> None:
         if not any(each.cold for each in self._machine.cluster.policies.values()):
             return
-        tops = self._machine.read(cold_directories)
-        self._next = {top: each for top, each in self._next.items() if each.places == tops.get(top)}
-        for top, places in tops.items():
+        own, policies = self._machine.read(own_policies), self._machine.cluster.policies
+        tops = {top: number for top, number in own.items() if policies[number].cold}
+        self._next = {top: each for top, each in self._next.items() if each.policy == tops.get(top)}
+        for top, number in tops.items():
             began_s = trio.current_time()
             if top not in self._next or self._next[top].at_s <= began_s:
-                await self._scan(top)
+                await self._scan(top, own)
                 now_s = trio.current_time()
                 pause_s = min(
                     max(self._every_s, _PAUSE_FACTOR * (now_s - began_s)),
                     _PAUSES_MAX * self._every_s,
-                    _longest_pause_s(each.policy for each in places),
+                    _longest_pause_s([policies[number]]),
                 )
-                self._next[top] = _NextScan(now_s + pause_s, places)
+                self._next[top] = _NextScan(now_s + pause_s, number)
 
-    async def _scan(self, top: int) -> None:
+    async def _scan(self, top: int, others: Container[int]) -> None:
         moved, began_s = self._moved, trio.current_time()
-        async for page in NameWalk(self._machine, top):
+        async for page in NameWalk(self._machine, top, without=others):
             await trio.sleep(_REST_FACTOR * (trio.current_time() - began_s))
             files = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
             for start in range(0, len(files), _ROWS_AT_ONCE):

@@ -4,7 +4,7 @@ It holds no more than a page of names for each level of directories.
 """
 
 import stat
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple, Self, cast
 
 import trio
@@ -28,8 +28,11 @@ class NamePage(NamedTuple):
 class NameWalk:
     """`async for page in NameWalk(machine)`. The loop raises UnavailableError while there is no state."""
 
-    def __init__(self, machine: Machine, top: int = ROOT_INODE, path: bytes = b"") -> None:
-        """`path`: of the directory `top`."""
+    def __init__(
+        self, machine: Machine, top: int = ROOT_INODE, path: bytes = b"", *, without: Container[int] = ()
+    ) -> None:
+        """`path`: of the directory `top`. `without`: directories below it that are not entered."""
+        self._without = without
         self._machine = machine
         self._left = [(top, path, b"")]  # directory, its path, after this name
 
@@ -48,7 +51,7 @@ class NameWalk:
             if not page.end and page.entries:
                 self._left.append((directory, path, page.entries[-1].name))
             for entry in page.entries:
-                if stat.S_ISDIR(entry.mode):
+                if stat.S_ISDIR(entry.mode) and entry.inode not in self._without:
                     self._left.append((entry.inode, path + b"/" + entry.name, b""))
             return NamePage(directory, path, page.entries)
         raise StopAsyncIteration

@@ -1,5 +1,6 @@
 """Three servers with an SSD and two HDDs each: chunks spill and return, and cold files move."""
 
+import stat
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -15,12 +16,16 @@ from tests.waiting import until
 from wormfs.core.cold_files import decide_cooling
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import DiskLabelled, PolicySet
+from wormfs.core.features import Feature
 from wormfs.core.placement.classes import check_class, spilled
 from wormfs.core.placement.new_stripes import DiskView, place_stripes
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.core.state import Decision
 from wormfs.core.types import Cold, Policy
 from wormfs.metadata.state.convert import policy_message, policy_record
+from wormfs.rpc.access_messages import feature_for
+from wormfs.rpc.v1.cluster_pb2 import SetPolicyRequest
+from wormfs.rpc.v1.filesystem_pb2 import MakeNodeRequest, ReadDirRequest
 from wormfs.workers import cooling as cooling_module
 from wormfs.workers import spills
 from wormfs.workers.cooling import Cooling
@@ -139,7 +144,7 @@ async def test_long_scans_are_rare_and_a_replaced_policy_hurries_none(
     async with mixed(tmp_path) as servers:
         machine, clock, scans = servers.world.machine, SimpleNamespace(now_s=0), []
 
-        async def walk(*_: object) -> AsyncIterator[None]:
+        async def walk(*_: object, **__: object) -> AsyncIterator[None]:
             scans.append(clock.now_s)
             clock.now_s += scan_s
             for page in ():
@@ -156,6 +161,41 @@ async def test_long_scans_are_rare_and_a_replaced_policy_hurries_none(
         machine.cluster.set_policy(HOT)
         await cooling._round()
         assert len(scans) == 3
+
+
+async def test_only_the_directories_with_a_cold_policy_are_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with mixed(tmp_path) as servers:
+        machine, execute, listed = servers.world.machine, servers.world.machine.execute, []
+
+        def folder(parent: int, name: bytes) -> int:
+            request = MakeNodeRequest(parent=parent, name=name, mode=stat.S_IFDIR | 0o755)
+            return execute(request).reply.attributes.inode
+
+        def noting(request: object) -> object:
+            listed.extend([request.inode] if isinstance(request, ReadDirRequest) else [])
+            return execute(request)
+
+        async def read_in_a_round() -> list[int]:
+            listed.clear()
+            await cooling._round()
+            return sorted(listed)
+
+        top, _other = folder(1, b"top"), folder(1, b"other")
+        plain, hot = folder(top, b"plain"), folder(top, b"hot")
+        inner, _below = folder(hot, b"inner"), folder(hot, b"below")
+        monkeypatch.setattr(machine, "execute", noting)
+        cooling = Cooling(machine, servers.world.nodes, servers.repair, 3600)
+        assert await read_in_a_round() == []
+        for inode, policy in ((top, HOT), (hot, replace(HOT, cold=None)), (inner, HOT)):
+            machine.cluster.set_policy(policy, inode)
+        assert await read_in_a_round() == [top, plain, inner]
+        machine.cluster.set_policy(replace(HOT, cold=Cold(4, 2, "hdd", 2 * DAY_S)), inner)
+        assert await read_in_a_round() == [inner]
+        for inode in (top, inner):
+            machine.cluster.set_policy(None, inode)
+        assert await read_in_a_round() == []
 
 
 async def test_a_held_file_gets_no_weaker_cold_policy(tmp_path: Path) -> None:
@@ -183,6 +223,12 @@ def test_a_class_that_could_never_hold_the_stripes_is_refused(policy: Policy, te
     disks = [DiskView(disk, disk // 3, 0, disk_class="ssd" if disk < 3 else "hdd") for disk in range(9)]
     with pytest.raises(InvalidError, match=text):
         check_class(policy, disks)
+
+
+def test_no_front_end_sends_a_class_to_a_master_that_would_ignore_it() -> None:
+    policies = [{"disk_class": "ssd"}, {"cold": {"k": 4, "m": 2}}, {"cold": {}}]
+    found = [feature_for(SetPolicyRequest(policy={"k": 1, **each})) for each in policies]
+    assert found == [Feature.TOPOLOGY, Feature.TOPOLOGY, None]
 
 
 def test_a_class_keeps_stripes_off_hosted_disks_until_it_is_full() -> None:

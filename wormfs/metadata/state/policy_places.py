@@ -35,17 +35,10 @@ def policy_places(state: SqliteState) -> list[PolicyPlace]:
     return [policy_at(state, ROOT_INODE), *sorted(places, key=lambda place: place.path)]
 
 
-def cold_directories(state: SqliteState) -> dict[int, set[PolicyPlace]]:
-    """The topmost directories whose own policy names one for cold files, each with all such places in it."""
-    own = {inode: policy_at(state, inode) for inode in (ROOT_INODE, *state.inodes.directories_with_policy())}
-    paths = {inode: place.path.rstrip(b"/") + b"/" for inode, place in own.items() if place.policy.cold}
-    tops: dict[int, set[PolicyPlace]] = {}
-    top = 0
-    for inode in sorted(paths, key=paths.__getitem__):
-        if not top or not paths[inode].startswith(paths[top]):
-            top = inode
-        tops.setdefault(top, set()).add(own[inode])
-    return tops
+def own_policies(state: SqliteState) -> dict[int, int]:
+    """The policy numbers of the root and of every directory that has its own, by inode. Uses an index."""
+    own = {inode: existing_inode(state, inode).policy for inode in state.inodes.directories_with_policy()}
+    return {**own, ROOT_INODE: state.policies.root_number}
 
 
 def path_of(state: SqliteState, directory: int) -> bytes:
