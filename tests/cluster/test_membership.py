@@ -108,6 +108,55 @@ def test_a_cluster_grows_from_one_disk_to_etcd_and_replaces_its_first_server(ser
     after.check()
 
 
+@pytest.mark.unsampled
+def test_a_locked_snapshot_and_the_trash_get_the_parity_of_the_grown_cluster(servers, mounted):
+    one, two, three = servers(1), servers(2), servers(3)
+    token = one.begin("init")["token"]
+    point, random = mounted(one), Random(1)
+    contents = {name: random.randbytes(5 << 20) for name in ("purged", "trashed")}
+
+    def write(name):
+        with (point / name).open("wb") as file:
+            file.write(contents[name])
+            file.flush()
+            os.fsync(file.fileno())
+
+    def parity(status):
+        return {each["policy"]["m"] for each in status["policies"]}
+
+    one.run("trash set", "off")
+    write("purged")
+    one.run("snapshot create", "first")
+    one.run("retention set", "--snapshot", "first", "--mode", "compliance", "--for", "1d", "--yes")
+    (point / "purged").unlink()
+    one.run("trash set", "24h")
+    write("trashed")
+    (point / "trashed").unlink()
+    for server in (two, three):
+        server.begin("join", token)
+    status = _wait_healthy(two)
+    assert (parity(status), status["survival"]["disks"], status["survival"]["servers"]) == ({2}, 2, 1)
+    one.run("undelete", "/trashed")
+    assert json.loads(one.run("policy get", "--json", "/trashed"))["policy"]["m"] == 2
+
+    def notes():
+        return [each for each in two.status()["problems"] if "earlier policy" in each["text"]]
+
+    assert notes() == []
+    two.run("policy set", "/", "3+3", "--cold", "2+3", "--after", "30d")
+    (note,) = notes()
+    assert "4+2, with less parity than 3+3" in note["text"]
+    assert "snapshots" in note["text"]
+    before = two.run("policy get", "/")
+    two.run("policy set", *note["remedy"].split("`")[1].split()[3:], "--watch")
+    wait_until(lambda: parity(two.status()) == {3} and not notes(), "all stripes are converted", LIMIT_S)
+    assert two.run("policy get", "/") == before
+    one.kill()
+    point = mounted(three)
+    assert (point / ".snapshots/first/purged").read_bytes() == contents["purged"]
+    assert (point / "trashed").read_bytes() == contents["trashed"]
+
+
 def test_bad_input_changes_nothing(servers, tmp_path):
     one, two, other = servers(1), servers(2), servers(3)
     one.begin("init")

@@ -70,6 +70,7 @@ class Jobs:
         self._workers: list[Worker] = []
         self._tallies: dict[int, JobTally] = {}
         self._paused: set[int] = set()  # numbers of jobs that cannot go on now
+        self._started_again: set[int] = set()  # numbers of conversions, since their round began
         self._scrub = Scrub(machine, nodes, links, repair)
         self.savers: dict[int, Callable[[Job, JobTally, Callable[[], bool]], Awaitable[None]]] = {}
         """What does each kind of SAVING in one pass. It ends early when its last argument returns False."""
@@ -114,6 +115,8 @@ class Jobs:
         for job in jobs:
             same = (job.kind, job.inode, job.deep) == (kind, inode, deep) and set(job.disks) >= set(disks)
             if same and job.holds and kind is not JobKind.REMOVE:
+                if kind is JobKind.CONVERT:  # the round may have passed files that have a new policy now
+                    self._started_again.add(job.number)
                 return job
         if kind is JobKind.DRAIN:
             self.check_drain(disks, target)
@@ -242,13 +245,14 @@ class Jobs:
         if job.kind == JobKind.REBALANCE:  # both would move the same chunks
             while self._repair.spreader.is_busy and self._goes_on(job):  # noqa: ASYNC110 - either ends it
                 await trio.sleep(SPREADER_LOOK_S)
+        self._started_again.discard(job.number)
         plan = await plan_round(job, tally.rounds, self._machine, self._nodes, self._repair.mover)
         tally.left_bytes = await self._count(job, plan)
         if not tally.left_bytes:
             stuck = [disk for disk in job.disks if plan.used_bytes.get(disk)]
             if stuck:
                 tally.problem = f"what is left on disk {stuck[0]} can be moved nowhere now"
-            return not stuck
+            return not stuck and job.number not in self._started_again
         tally.rounds += 1
         await self._work(job, tally, plan.planner())
         self._repair.round_ended()  # what the cluster survives has changed

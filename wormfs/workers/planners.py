@@ -26,6 +26,7 @@ from wormfs.core.placement.survival import NO_TOLERANCE
 from wormfs.core.state import Decision, StateView
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.policy_places import outdated_now
 from wormfs.workers.mover import Mover
 from wormfs.workers.name_walk import NamePage, NameWalk
 from wormfs.workers.walk import Page, Task, count_stripes
@@ -56,7 +57,10 @@ async def plan_round(job: Job, rounds: int, machine: Machine, nodes: Nodes, move
     if job.kind == JobKind.CONVERT:
         async for page in NameWalk(machine, job.inode or ROOT_INODE):
             await mover.give_policy(partial(_give_policy, page=page, now_ns=machine.now_ns()))
-        return JobPlan(lambda: partial(_conversions, machine=machine, nodes=nodes, mover=mover), {})
+        # A removed file does not know its directory, so only a conversion of the root is meant for it.
+        outdated = machine.read(outdated_now) if job.inode in (0, ROOT_INODE) else {}
+        planner = partial(_conversions, machine=machine, nodes=nodes, mover=mover, outdated=outdated)
+        return JobPlan(lambda: planner, {})
     used_bytes = (await count_stripes(machine)).used_bytes()
 
     def make() -> Planner:
@@ -130,9 +134,11 @@ def _give_policy(view: StateView, page: NamePage, now_ns: int) -> Decision:
     )
 
 
-def _conversions(page: Page, *, machine: Machine, nodes: Nodes, mover: Mover) -> list[Work]:
+def _conversions(
+    page: Page, *, machine: Machine, nodes: Nodes, mover: Mover, outdated: Mapping[int, int]
+) -> list[Work]:
     """Stripes that were written for another policy than their file has now."""
-    wanted = machine.read(lambda view: [wanted_policy(view, *each) for each in page])
+    wanted = machine.read(lambda view: [wanted_policy(view, *each, outdated) for each in page])
     policies, registered = machine.cluster.policies, machine.cluster.topology().places
     crowding = Crowding(nodes.views(hosted=True), policies)
     found = []

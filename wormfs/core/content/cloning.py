@@ -29,6 +29,7 @@ from wormfs.core.namespace.changes import (
     relinked,
 )
 from wormfs.core.namespace.own_names import S3_BUCKET_XATTR, S3_XATTR_PREFIX
+from wormfs.core.placement.policies import policy_on_return
 from wormfs.core.shares.membership import is_share_directory, share_below, share_of
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import At, Decision, StateView, Touch
@@ -101,7 +102,7 @@ def _free_name(view: StateView, at: At, holder: Inode, name: bytes, *, replace: 
 def decide_clone(
     view: StateView, at: At, *, source: int, parent: int, name: bytes, replace: bool
 ) -> Decision:
-    """The first step: make the copy. It has the policy of its source, because it has the source's stripes.
+    """The first step: make the copy. It has the policy of its source's stripes, which it shares.
 
     Raises as decide_make_node and decide_unlink; CrossShareError if only one side is encrypted, or each with
     its own key.
@@ -110,7 +111,8 @@ def decide_clone(
     removal = _free_name(view, at, holder, name, replace=replace)
     share = _share_of_copy(view, row, holder)
     kind = row.mode, row.uid, row.gid, row.rdev, row.link_target
-    layout = row.stripe_size_bytes, row.policy, share, without_capability(row.inline_xattrs)
+    policy = policy_on_return(view, row, holder) if row.is_file else row.policy
+    layout = row.stripe_size_bytes, policy, share, without_capability(row.inline_xattrs)
     made = ev.InodeMade(view.inodes.next_number, parent, name, *kind, *layout)
     copy = made_inode(made, at)
     rest = () if row.is_dir else _step(view, at, row, copy, 0)

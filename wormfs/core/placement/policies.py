@@ -5,14 +5,14 @@ number inherited from its directory when the file was made, also when it moves. 
 that it was written for.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import Event, PolicyGiven, PolicyMade
 from wormfs.core.inheritance import setting_directory
 from wormfs.core.layout.owners import owners_of
-from wormfs.core.limits import ROOT_INODE
+from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode, Stripe
 from wormfs.core.model.snapshot_inodes import real_inode
@@ -84,15 +84,62 @@ def has_retained_owner(view: StateView, inode: int, stripe: Stripe) -> bool:
     return any(_is_retained(view, row) for row in rows if row is not None)
 
 
-def wanted_policy(view: StateView, inode: int, stripe: Stripe) -> int:
+def outdated_policies(view: StateView, in_use: Iterable[int]) -> dict[int, int]:
+    """The policies that no directory has any more, and that have less parity than the root's.
+
+    `in_use`: the numbers that other directories have. Each comes with the number that replaces it: the
+    root's, or for a cold one the root's cold one.
+    """
+    policies, root = view.policies.all, view.policies.root_number
+    kept = {each for number in {root, *in_use} for each in (number, cold_number(view, number))}
+    cold = cold_number(view, root)
+    heirs = {
+        number: cold if each.is_cold else root for number, each in policies.items() if number not in kept
+    }
+    return {old: new for old, new in heirs.items() if policies[old].m < policies[new].m}
+
+
+def _after_removal(view: StateView, row: Inode, stripe: Stripe, outdated: Mapping[int, int]) -> Inode:
+    """An owner of a stripe, with the policy that it asks for.
+
+    No conversion gives a policy to a file that only snapshots or the trash have: it is in no directory, and
+    a snapshot's rows never change. So its row may be older than its stripes, and must not weaken them again.
+    """
+    real = row if real_inode(row.inode) == row.inode else view.inodes.get(real_inode(row.inode))
+    if real is not None and real.nlink:
+        return row
+    policies = view.policies.all
+    if stripe.m == policies[stripe.policy].m >= policies[row.policy].m:
+        row = row._replace(policy=stripe.policy)
+    heir = outdated.get(row.policy, row.policy)
+    return row._replace(policy=heir) if may_convert(view, row, heir) else row
+
+
+def policy_on_return(view: StateView, file: Inode, holder: Inode) -> int:
+    """The number of the policy for a file that comes from a snapshot or from the trash into `holder`.
+
+    It is the file's own, unless its stripes have more parity by now. For a file without stripes, the
+    directory's policy counts instead of theirs.
+    """
+    first = next(iter(view.content.stripes_from(file.inode, 0, 1, NUMBER_MAX)), None)
+    number = policy_below(view, holder) if first is None else first.policy
+    new, old = view.policies.all[number], view.policies.all[file.policy]
+    return number if new.m > old.m and may_convert(view, file, number) else file.policy
+
+
+def wanted_policy(
+    view: StateView, inode: int, stripe: Stripe, outdated: Mapping[int, int] | None = None
+) -> int:
     """The number of the policy that a stripe of `inode` should have now: that of its file.
 
     If several files share it, it is the policy that survives the loss of the most disks, and that
     retention allows for them all. Among equals, it stays hot while one of the files is.
+    `outdated`: from `outdated_policies`, if removed files are to get the policies that replace these.
     """
-    rows = [view.inodes.get(owner.inode) for owner in owners_of(view, inode, stripe)]
-    numbers = {row.policy for row in rows if row is not None}
-    allowed = {each for each in numbers if all(may_convert(view, row, each) for row in rows if row)}
+    found = filter(None, [view.inodes.get(owner.inode) for owner in owners_of(view, inode, stripe)])
+    rows = [_after_removal(view, row, stripe, outdated or {}) for row in found]
+    numbers = {row.policy for row in rows}
+    allowed = {each for each in numbers if all(may_convert(view, row, each) for row in rows)}
     policies = view.policies.all
     return max(
         allowed or numbers,

@@ -25,6 +25,7 @@ from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved
 from wormfs.core.model.trash import Restore, TrashEntry
 from wormfs.core.namespace.changes import check_name, directory, existing_inode, made_inode, relinked
+from wormfs.core.placement.policies import policy_on_return
 from wormfs.core.shares.membership import check_markable, marked_by_move, share_below, share_of
 from wormfs.core.shares.share_access import is_device
 from wormfs.core.state import At, Decision, StateView, Touch
@@ -138,8 +139,11 @@ def decide_restore(
         begin = ev.TrashRestoreBegun(number, made.inode, since_ns, mtime_ns)
         return Decision((made, *settings, begin), made_inode(made, at), (touched,), created=True)
     _check_file(asker, entry, row)
-    events = (*marked_by_move(share, row), ev.EntryLinked(row.inode, parent, name), ev.TrashRestored(number))
-    return Decision(events, relinked(row, 1, at), (touched, Touch(row.inode)))
+    policy = policy_on_return(view, row, holder) if row.is_file and not row.nlink else row.policy
+    given = [ev.PolicyGiven(row.inode, policy)] if policy != row.policy else []
+    linked = ev.EntryLinked(row.inode, parent, name)
+    events = (*marked_by_move(share, row), linked, *given, ev.TrashRestored(number))
+    return Decision(events, relinked(row._replace(policy=policy), 1, at), (touched, Touch(row.inode)))
 
 
 def _check_share(view: StateView, entry: TrashEntry, row: Inode, share: int) -> None:

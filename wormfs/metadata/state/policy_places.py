@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.placement.policies import policy_source
+from wormfs.core.placement.policies import outdated_policies, policy_source
 from wormfs.core.types import Policy
 from wormfs.metadata.state.sqlite_state import SqliteState
 
@@ -39,6 +39,11 @@ def own_policies(state: SqliteState) -> dict[int, int]:
     """The policy numbers of the root and of every directory that has its own, by inode. Uses an index."""
     own = {inode: existing_inode(state, inode).policy for inode in state.inodes.directories_with_policy()}
     return {**own, ROOT_INODE: state.policies.root_number}
+
+
+def outdated_now(state: SqliteState) -> dict[int, int]:
+    """As `outdated_policies`, with the policies that the directories have now."""
+    return outdated_policies(state, own_policies(state).values())
 
 
 def path_of(state: SqliteState, directory: int) -> bytes:

@@ -26,6 +26,7 @@ from wormfs.node.admin.maintenance_status import with_maintenance
 from wormfs.node.admin.metadata_places import add_metadata_places
 from wormfs.node.admin.notifications import webhook_problems
 from wormfs.node.admin.old_clients import add_old_clients
+from wormfs.node.admin.old_parity import old_parity
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
@@ -122,6 +123,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     )
     problems += cluster.hosting.problems()
     problems += _narrowed(cluster)
+    problems += old_parity(cluster)
     problems += topology_notes(reply.map)
     problems += member_notes(reply)
     problems += add_classes(cluster, reply, used)
