@@ -177,6 +177,36 @@ def test_an_upload_goes_on_after_a_new_visit_a_lost_link_and_a_new_login(tab: Ta
 
 
 @pytest.mark.unsampled
+def test_a_folder_gets_a_class_and_a_cold_policy(tab: Tab) -> None:
+    admin = tab.site.admin
+    name = ok(admin.get("/status"))["map"]["disks"][0]["disk_class"]
+
+    def policy() -> tuple[object, ...]:
+        found = ok(admin.get("/policies", params={"path": "/tiers"}))["policies"][0]["policy"]
+        return found["disk_class"], found["cold"]
+
+    cold = {"k": 4, "m": 2, "disk_class": name, "after_s": 36 * 3600}
+    mkdir(admin, "/tiers")
+    tab.go("files/tiers")
+    for values, problem in (
+        ({"Disk class": "tape"}, "no disk has the class tape"),
+        ({"Cold after": "30d"}, "no policy"),
+        ({"Policy for cold files": "4+2", "Cold after": "soon"}, "a duration such as 30d"),
+        ({"Policy for cold files": "4+2", "Cold after": "200y"}, "after_s"),
+    ):
+        with tab.failing("4[02][02]"):
+            expect(tab.submit("Policy 2+1", values)).to_contain_text(problem, ignore_case=True)
+        tab.close_dialog()
+    assert policy() == ("", None)
+    tab.do("Policy 2+1", {"Disk class": name, "Policy for cold files": f"4+2@{name}", "Cold after": "36h"})
+    assert policy() == (name, cold)
+    tab.do(f"Policy 2+1@{name}", {"Data chunks": "1"})
+    assert policy() == (name, cold)
+    tab.do(f"Policy 1+1@{name}", {"Disk class": "", "Policy for cold files": "", "Cold after": ""})
+    assert policy() == ("", None)
+
+
+@pytest.mark.unsampled
 def test_a_folder_gets_a_policy_a_share_and_a_user(tab: Tab, browser: Browser) -> None:
     site = tab.site
     mkdir(site.admin, "/team")

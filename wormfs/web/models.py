@@ -68,6 +68,7 @@ _TYPED: dict[str, Any] = {
     "period_s": Seconds,
     "quiet_s": Seconds,
     "keep_s": Seconds,
+    "after_s": Annotated[int, Field(ge=0, lt=1 << 32), AS_SECONDS, NUMBER_OR_TEXT],
     "until_ns": TimeNs,
 }
 """Fields of requests that also take the forms of docs/reference/values.md."""

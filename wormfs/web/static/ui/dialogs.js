@@ -84,7 +84,7 @@ export function Field({ label, hint, options, value, optional, ...rest }) {
   if (rest.rows) input = html`<textarea spellcheck=${false} required=${!optional} ...${common} />`;
   if (options) input = html`<select ...${common}>${Object.entries(options).map(choice)}</select>`;
   return html`
-    <div class="field ${rest.type ?? ""}">
+    <div class="field ${rest.type === "checkbox" ? "checkbox" : ""}">
       <label for=${id}>${label}</label>${input}${hint && html`<small id="${id}-hint">${hint}</small>`}
     </div>`;
 }
