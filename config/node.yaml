@@ -241,7 +241,8 @@ s3:
   region: us-east-1
   # The length of a day in lifecycle rules, while this node is master. Shorten it only to try rules out.
   lifecycle_day: 1d
-  # Receivers of bucket notifications (docs/use/notifications.md), by name. The master sends, so give all servers the same.
+  # Receivers of bucket notifications (docs/use/notifications.md), by name. The master sends, so give all servers the same,
+  # or use `wormfs config set`. Each has a url, and may have a token or a token_file, and a ca_file.
   # webhooks: {primary: {url: "https://app.example.org/events", token_file: /etc/wormfs/primary.token}}
   # A file that is written outside S3 is announced when it has had no write for so long.
   notify_after: 5s

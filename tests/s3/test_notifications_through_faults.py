@@ -88,6 +88,41 @@ def test_no_event_is_lost_when_the_master_is_killed(short_folder):
         assert not [node for node in (1, 2, 3) if "Traceback" in s3.log(node)]
 
 
+def test_webhooks_of_the_cluster_change_without_a_restart(short_folder):
+    with (
+        Receiver() as dead,
+        Receiver() as hook,
+        s3_cluster(short_folder() / "c") as s3,
+        closing(connect(s3)) as boto,
+    ):
+        wormfs, dead.status = s3.cluster.wormfs, 503
+        boto.create_bucket(Bucket=BUCKET)
+        said = wormfs("config set", f"s3.webhooks={{hook: '{dead.url}/HIDDEN'}}", "catalog_every=1h")
+        subscribe(boto, BUCKET, rule("hook"))
+        boto.put_object(Bucket=BUCKET, Key="a")
+        wait_until(lambda: "status 503" in wormfs("status"), "it is tried")
+        said += wormfs("status", "--json")
+        assert int(_status(s3)["catalog"]["sequence"]) < int(_status(s3)["sequence"])
+
+        working = f"s3.webhooks={{hook: {{url: '{hook.url}', token: HIDDEN}}}}"
+        said += wormfs("config set", working, "catalog_every=1s")
+        assert hook.until(BUCKET, "a") == []
+        assert hook.requests[0][1] == "Bearer HIDDEN"
+        wait_until(lambda: not int(_status(s3)["catalog"]["behind_s"]), "the catalog follows")
+        said += wormfs("config get", "s3.webhooks") + wormfs("config list", "--json") + wormfs("workers")
+
+        wormfs("config remove", "s3.webhooks")
+        assert "lacks it in s3.webhooks" in wormfs("status")
+        assert "webhook-hook" not in wormfs("workers")
+        boto.put_object(Bucket=BUCKET, Key="b")
+        wormfs("config set", working)
+        hook.until(BUCKET, "b")
+        _restart(s3, boto, lambda _: None)
+        boto.put_object(Bucket=BUCKET, Key="c")
+        hook.until(BUCKET, "c")
+        assert "HIDDEN" not in said + wormfs("audit") + s3.log(1)
+
+
 def test_one_server_resumes_after_a_kill_and_reports_what_it_cannot_deliver(short_folder):
     with (
         Receiver() as hook,

@@ -49,6 +49,7 @@ def add_parsers(subparsers: Subparsers) -> None:
             "wormfs config set repair_rate 100MB/s",
             "wormfs config set alerts.email.to=anna@example.org alerts.email.server=mail.example.org:587",
             "wormfs config set alerts.email.user=wormfs alerts.email.password=-    # asks for the secret",
+            "wormfs config set s3.webhooks '{thumbnails: https://app.example.org/events}'",
         ],
     )
     text = "or one NAME and its VALUE. A secret with the value - is read from the standard input"

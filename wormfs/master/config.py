@@ -9,10 +9,7 @@ from wormfs.core.state import Decision
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import config_pb2 as pb
 from wormfs.security.cluster_keys import ClusterKeys, wrapped_by
-from wormfs.settings.cluster import SECRETS, check_change
-
-_ANY_SECRET = "https://unreadable"
-"""Stands for a secret that cannot be decrypted. It is valid for each of them."""
+from wormfs.settings.cluster import SECRETS, any_secret, check_change
 
 
 class StoredConfig:
@@ -43,7 +40,8 @@ class StoredConfig:
     def check(self, changed: Mapping[str, str], removed: Collection[str]) -> None:
         """Raise ConfigError unless the settings are valid after this change."""
         copy = self.copy()
-        before = {each.name: each.value for each in copy.values} | dict.fromkeys(copy.unreadable, _ANY_SECRET)
+        before = {each.name: each.value for each in copy.values}
+        before |= {name: any_secret(name) for name in copy.unreadable}
         check_change(before, changed, removed)
 
     def change(self, changed: Mapping[str, str], removed: Collection[str]) -> None:

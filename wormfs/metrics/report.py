@@ -20,7 +20,7 @@ from wormfs.system.machine import package_version
 
 RECORDS_MAX = 1000
 _TEXT_MAX = 1000
-_SECRET_KEY = re.compile(r"(token|password|secret|key|webhook|command)$")
+_SECRET_KEY = re.compile(r"(token|password|secret|key|webhooks?|command)$")
 _OUR_LOGGERS = ("wormfs", "fuse_client")
 _records: deque[dict[str, Any]] = deque(maxlen=RECORDS_MAX)
 

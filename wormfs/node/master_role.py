@@ -210,6 +210,7 @@ class MasterRole:
             nursery.start_soon(parts.settings.follow, partial(self._configure, cluster))
             nursery.start_soon(parts.settings.follow, lambda config: oidc.configure(config.oidc))
             webhooks.start(nursery)
+            nursery.start_soon(parts.settings.follow, lambda config: webhooks.configure(config.s3, nursery))
             if self._resign is not None:
                 nursery.start_soon(resign_when, self._handing_over, catch_up, self._resign)
 
@@ -285,10 +286,12 @@ class MasterRole:
         assert cluster.retention is not None
         assert cluster.disk_watch is not None
         assert cluster.trash is not None
+        assert cluster.catalog is not None
         before, self._config = self._config, config
         cluster.trash.free_percent = config.trash_free_percent
         cluster.repair.configure(after_s=config.repair_after_s, rate_bytes=config.repair_rate_bytes)
         cluster.retention.keep_s = config.backup_keep_s
+        cluster.catalog.configure(config.catalog_every_s)
         cluster.disk_watch.config = config.disk_health
         cluster.master.inline.bound_bytes = config.inline_buffer_bytes if self._drain_after_s() else 0
         for name, field in _PACED_BY.items():
@@ -299,7 +302,7 @@ class MasterRole:
         return min(self._config.pack_inline_after_s, self._config.pack_after_s)
 
     def _make_webhooks(self, cluster: Cluster) -> Webhooks:
-        config, feed = self._parts.config.s3, None
+        config, feed = self._parts.settings.current.s3, None
         if cluster.past is not None:
             source = partial(cluster.past.object_events, fill=partial(fill_history, cluster))
             feed = ObjectFeed(self._machine, source, config.notify_after_s)

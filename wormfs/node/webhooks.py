@@ -5,7 +5,6 @@ The history is the queue. Each webhook has a worker and a position in the log, w
 
 import json
 import logging
-import re
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
@@ -29,7 +28,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1.cluster_pb2 import WebhookStatus
 from wormfs.settings.loader import read_secret
-from wormfs.settings.s3 import S3Config, Webhook
+from wormfs.settings.s3 import TOKEN, S3Config, Webhook
 from wormfs.system.worker import Worker
 
 log = logging.getLogger(__name__)
@@ -42,7 +41,6 @@ PAGE_EVENTS = 50
 BACKOFF_MAX_S = 30.0
 UNSTORED_MAX = 1000
 """A position is stored after deliveries, or when it has passed so many entries: else it would feed itself."""
-_TOKEN = re.compile(r"[!-~]{1,8192}( [!-~]{1,8192})?")
 Post = Callable[[Webhook, Iterable[bytes], str], int]
 """Sends JSON with an Authorization header, unless that is empty. Blocks.
 
@@ -76,6 +74,19 @@ class Webhooks:
         for each in (self.feed, *self._senders.values()):
             if each is not None:
                 nursery.start_soon(each.run)
+
+    def configure(self, config: S3Config, nursery: trio.Nursery) -> None:
+        """After `start`: send to these webhooks from now on. One that keeps its name keeps its position."""
+        self.config = config
+        wanted = {each.name: each for each in config.webhooks} if self.feed else {}
+        for name in self._senders.keys() - wanted.keys():
+            self._senders.pop(name).running.cancel()
+        for name, webhook in wanted.items():
+            if name in self._senders:
+                self._senders[name].redirect(webhook)
+            else:
+                self._senders[name] = _Sender(self, webhook)
+                nursery.start_soon(self._senders[name].run)
 
     def subscriptions(self) -> dict[str, _Subscriptions]:
         """The rules of all buckets now, by webhook."""
@@ -126,6 +137,7 @@ class _Sender:
         self._is_dirty = False  # something was delivered or lost since the position was stored
         self._reading_since_ns = 0
         self._delivered = 0
+        self.running = trio.CancelScope()
         self._threads = trio.CapacityLimiter(1)  # a receiver that hangs takes no thread from anybody else
         self._worker = Worker(
             f"webhook-{webhook.name}",
@@ -154,7 +166,13 @@ class _Sender:
         return f"{now.delivered} delivered, {now.lag_s} s behind{lost}"
 
     async def run(self) -> None:
-        await self._worker.run(self._round, self._pause_s, at_once=True)
+        with self.running:
+            await self._worker.run(self._round, self._pause_s, at_once=True)
+
+    def redirect(self, webhook: Webhook) -> None:
+        if webhook != self._webhook:
+            self._webhook = webhook
+            self._worker.wake()
 
     def _pause_s(self) -> float:
         if failures := self._worker.failures_in_a_row:
@@ -240,13 +258,13 @@ class _Sender:
 
 def _send(post: Post, webhook: Webhook, bodies: Iterable[bytes]) -> int:
     """Blocks. The token is read each time, so a new one needs no restart."""
-    authorization = ""
+    token = webhook.token
     if webhook.token_file is not None:
         key = f"s3.webhooks.{webhook.name}.token_file"
         token = read_secret(webhook.token_file, key)
-        if not _TOKEN.fullmatch(token):  # http.client would put it into its error
+        if not TOKEN.fullmatch(token):  # http.client would put it into its error
             raise ConfigError(f"{key} holds no token: write one line of ASCII, such as `Bearer abc`")
-        authorization = token if " " in token else f"Bearer {token}"
+    authorization = token if " " in token or not token else f"Bearer {token}"
     return post(webhook, _for_one_round(bodies), authorization)
 
 

@@ -6,6 +6,7 @@ names a program or a file must stay out: the role admin gives no access to the s
 
 import difflib
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -22,8 +23,11 @@ VALUE_MAX_BYTES = 64 << 10
 RECEIVERS_MAX = 30
 """Of e-mail addresses, and of webhooks. Each node stands still for some milliseconds for each of them."""
 _OF_SERVERS = ("_file", ".command")
+_NO_SERVER_ACCESS = "names a program or a file on the servers, to which the role admin gives no access"
+_WEBHOOKS = "s3.webhooks"
 _SINGLE = (
     "backup_keep",
+    "catalog_every",
     "compact_after",
     "dedup_after",
     "disk_health.take_out",
@@ -32,6 +36,7 @@ _SINGLE = (
     "pack_inline_after",
     "repair_after",
     "repair_rate",
+    _WEBHOOKS,
     "scrub_every",
     "trash_free_percent",
 )
@@ -77,11 +82,16 @@ def checked_name(given: str) -> str:
         return name
     if name in _IN_SECTIONS:
         instead = f"set {name.removesuffix('_file')}, or " if name.removesuffix("_file") in NAMES else ""
+        raise ConfigError(f"{name} {_NO_SERVER_ACCESS}: {instead}write it into each node.yaml")
+    if name == "lease":
         raise ConfigError(
-            f"{name} names a program or a file on the servers: {instead}write it into each node.yaml"
+            "lease cannot change while nodes run, because a new master must wait as long as the old one's "
+            "leases last: write the same value into each node.yaml"
         )
     if name in _ALL_NAMES:
-        raise ConfigError(f"{name} is no setting of the whole cluster: write it into node.yaml")
+        raise ConfigError(
+            f"{name} belongs to one server, or is read when a node starts: write it into node.yaml"
+        )
     if not name.replace(".", "").replace("-", "").replace("_", "").isalpha():  # it may be a misplaced secret
         raise ConfigError("expected the name of a setting, such as repair_rate: see `wormfs config list`")
     near = difflib.get_close_matches(name.lower(), NAMES, n=1)
@@ -96,12 +106,34 @@ def checked_value(name: str, text: str) -> object:
     if len(text.encode()) > VALUE_MAX_BYTES:
         raise ConfigError(f"{name}: a value has {VALUE_MAX_BYTES >> 10} KiB at most")
     given: object = text
-    if kind_of(NodeConfig, name).many and text.lstrip().startswith("["):
-        try:
-            given = yaml.load(text, yaml.BaseLoader)  # it makes only texts, lists and mappings
-        except (yaml.YAMLError, RecursionError):
-            raise ConfigError(f"{name}: expected a list such as a,b or [a, b]") from None
-    return parsed(NodeConfig, name, given)
+    if name == _WEBHOOKS:
+        given = _loaded(text.strip() or "{}", dict, f"{name}: expected {kind_of(NodeConfig, name).expected}")
+    elif kind_of(NodeConfig, name).many and text.lstrip().startswith("["):
+        given = _loaded(text, list, f"{name}: expected a list such as a,b or [a, b]")
+    value = parsed(NodeConfig, name, given)
+    if name == _WEBHOOKS and any(each.token_file or each.ca_file for each in value):
+        raise ConfigError(
+            f"{name}: token_file or ca_file {_NO_SERVER_ACCESS}: give `token`, or use each node.yaml"
+        )
+    if name == "catalog_every" and not value:
+        raise ConfigError(
+            f"{name}: without a catalog the servers must keep more copies of the metadata, and nothing can "
+            "be rescued: to turn it off, write 0s into each node.yaml"
+        )
+    return value
+
+
+def _loaded(text: str, kind: type, complaint: str) -> object:
+    with suppress(yaml.YAMLError, RecursionError):  # their messages quote the text
+        found = yaml.load(text, yaml.BaseLoader)  # it makes only texts, lists and mappings
+        if isinstance(found, kind):
+            return found
+    raise ConfigError(complaint)
+
+
+def any_secret(name: str) -> str:
+    """A valid value that stands for a secret that cannot be decrypted."""
+    return "{}" if name == _WEBHOOKS else "https://unreadable"
 
 
 def check_change(before: Mapping[str, str], changed: Mapping[str, str], removed: Collection[str]) -> None:

@@ -32,6 +32,8 @@ _DOMAIN = re.compile(
 _ORIGIN = re.compile(r"\*|[a-z][a-z0-9+.-]{0,31}://[a-z0-9*.:\[\]_-]{1,261}")
 _REGION = re.compile(r"[A-Za-z0-9_-]{1,63}")
 WEBHOOKS_MAX = 64
+TOKEN = re.compile(r"[!-~]{1,8192}( [!-~]{1,8192})?")
+"""What a webhook's header Authorization can be made of."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,18 +44,24 @@ class Webhook:
     url: str = field(repr=False)
     token_file: Path | None = None
     ca_file: Path | None = None
+    token: str = field(default="", repr=False)
 
 
 def _webhook(name: object, given: object) -> Webhook:
     if isinstance(name, bool) or not WEBHOOK_NAME.fullmatch(str(name)):
         raise ValueError("a name has up to 64 letters, digits, - and _")
     values = given if isinstance(given, dict) else {"url": given}
-    if values.keys() - {"url", "token_file", "ca_file"}:
-        raise ValueError(f"{name} can have url, token_file and ca_file")
+    if values.keys() - {"url", "token", "token_file", "ca_file"}:
+        raise ValueError(f"{name} can have url, token, token_file and ca_file")
     if not isinstance(url := values.get("url"), str) or not is_url(url):
         raise ValueError(f"{name} needs a url such as https://app.example.org/events")
-    files = {key: PATH.parse(value) for key, value in values.items() if key != "url" and value}
-    return Webhook(str(name), url, **files)
+    token = values.get("token", "")
+    if token != "" and not (isinstance(token, str) and TOKEN.fullmatch(token)):
+        raise ValueError(f"the token of {name} must be one or two words of ASCII, in quotes")
+    if token and values.get("token_file"):
+        raise ValueError(f"{name} can have token or token_file, not both")
+    files = {key: PATH.parse(value) for key, value in values.items() if key.endswith("_file") and value}
+    return Webhook(str(name), url, token=token, **files)
 
 
 def _webhooks(value: object) -> tuple[Webhook, ...]:
@@ -69,7 +77,7 @@ def _webhooks(value: object) -> tuple[Webhook, ...]:
     return tuple(_webhook(*each) for each in value.items())
 
 
-_WEBHOOKS = ValueKind("a mapping such as {NAME: {url: URL, token_file: FILE}}", _webhooks, is_secret=True)
+_WEBHOOKS = ValueKind("a mapping such as {NAME: {url: URL, token: TOKEN}}", _webhooks, is_secret=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,6 +49,8 @@ CATCH_UP_S = 8.0
 """A master that stops waits at most so long for its catalog: for two writes on busy spinning disks."""
 _FORMING_ENTRIES = 100
 """A cluster with fewer is new. Its catalog follows the disks closely, to be there before the first files."""
+_RETRY_MAX_S = 5.0
+"""Bounds the pauses that `configure` cannot end."""
 _POLL_S = 0.01
 _RECORDS, _COPY = "the newest changes", "a copy of the state"
 
@@ -86,6 +88,13 @@ class Catalog:
         if self.every_s:
             nursery.start_soon(self._run)
 
+    def configure(self, every_s: float) -> None:
+        """Use another interval from now on. Whether the catalog is turned on cannot change."""
+        if every_s != self.every_s:
+            self.every_s = every_s
+            self._store_now.set()
+            self._copy_now.set()
+
     async def _run(self) -> None:
         self._records_after = self._records_through = self._log.last_sequence
         self._log.tap = self._take
@@ -103,7 +112,7 @@ class Catalog:
         errors = (OSError, sqlite3.Error, WormError)
         purpose = f"stores {what} in the catalog"
         self._workers[what] = Worker(name, purpose, log, errors=errors, fatal=(NotMasterError,))
-        await self._workers[what].run(duty, 0.0, self.every_s)
+        await self._workers[what].run(duty, 0.0, min(self.every_s, _RETRY_MAX_S))
 
     @property
     def _problems(self) -> dict[str, str]:
@@ -185,7 +194,7 @@ class Catalog:
         with trio.move_on_after(self.every_s):
             await self._store_now.wait()
         while self._is_paused:  # noqa: ASYNC110 - a state without an event
-            await trio.sleep(self.every_s)
+            await trio.sleep(min(self.every_s, _RETRY_MAX_S))
         self._store_now = trio.Event()
         waiting, left_bytes = self._waiting, self._waiting_bytes
         began_s, through = trio.current_time(), self._log.last_sequence

@@ -6,7 +6,16 @@ import pytest
 
 from wormfs.core.errors import ConfigError
 from wormfs.metrics.report import plain_settings
-from wormfs.settings.cluster import NAMES, SECRETS, check_change, checked_name, checked_value, combine, shown
+from wormfs.settings.cluster import (
+    NAMES,
+    SECRETS,
+    any_secret,
+    check_change,
+    checked_name,
+    checked_value,
+    combine,
+    shown,
+)
 from wormfs.settings.loader import field_of, setting_names
 from wormfs.settings.node import NodeConfig, load_node_config
 
@@ -46,6 +55,23 @@ def test_no_setting_of_the_cluster_names_a_program_or_a_file() -> None:
     assert combine(NodeConfig(disks=(Path("/a"),)), {"alerts.command": "true"}).config.alerts.command == ""
 
 
+@pytest.mark.parametrize(
+    ("name", "why"), [("lease", "a new master must wait"), ("alerts.command", "gives no access")]
+)
+def test_a_setting_that_stays_in_the_file_says_why(name: str, why: str) -> None:
+    with pytest.raises(ConfigError, match=f"^{name} .*{why}.*node.yaml$"):
+        checked_name(name)
+
+
+def test_a_node_keeps_its_own_webhooks_and_its_catalog_off(tmp_path: Path) -> None:
+    config = own(tmp_path, "s3: {webhooks: {own: 'http://a'}}\ncatalog_every: 0s")
+    assert combine(config, {"s3.webhooks": "{b: 'http://b'}", "catalog_every": "1m"}).config == config
+
+
+def test_a_secret_that_cannot_be_decrypted_blocks_no_other_change() -> None:
+    check_change(MAIL | OIDC | {name: any_secret(name) for name in SECRETS}, {"repair_after": "1h"}, ())
+
+
 def test_every_default_can_be_set_as_it_is_shown(tmp_path: Path) -> None:
     defaults = {name: shown(name) for name in NAMES if name != "oidc.groups"}
     check_change({}, defaults, ())
@@ -67,6 +93,12 @@ def test_every_default_can_be_set_as_it_is_shown(tmp_path: Path) -> None:
         ({}, {"alerts.email.to": ",".join(f"{n}@b" for n in range(31))}, (), "30 receivers at most"),
         ({}, {"alerts.webhook": ", ".join(f"http://a/SECRET{n}" for n in range(31))}, (), "30 receivers"),
         ({}, {"alerts.webhook": "[SECRET"}, (), "expected a list"),
+        ({}, {"s3.webhooks": "https://a/SECRET"}, (), "expected a mapping"),
+        ({}, {"s3.webhooks": "{a: [SECRET"}, (), "expected a mapping"),
+        ({}, {"s3.webhooks": "{a: !!int SECRET}"}, (), "a needs a url"),
+        ({}, {"s3.webhooks": "{a: {url: 'http://a/SECRET', token_file: /etc/key}}"}, (), "gives no access"),
+        ({}, {"s3.webhooks": "{a: {url: 'http://a/SECRET', ca_file: /etc/key}}"}, (), "gives no access"),
+        ({}, {"catalog_every": "0"}, (), "nothing can be rescued"),
         ({}, {"oidc.issuer": "https://a.example"}, (), "client_id is missing"),
         ({}, {"oidc.client_secret": "SECRET"}, (), "needs oidc.issuer"),
         (OIDC, {}, ("oidc.groups",), "groups is missing"),
@@ -110,6 +142,11 @@ def test_a_section_that_conflicts_stays_the_nodes_own(tmp_path: Path) -> None:
 
 
 def test_no_report_of_the_settings_has_a_secret(tmp_path: Path) -> None:
-    config = combine(own(tmp_path), MAIL | OIDC | {"alerts.webhook": "https://a/SECRET"}).config
-    assert all("SECRET" in str(field_of(config, name)) for name in SECRETS)
+    hooks = {
+        "alerts.webhook": "https://a/SECRET",
+        "s3.webhooks": "a: {url: 'http://a/SECRET', token: SECRET}",
+    }
+    config = combine(own(tmp_path), MAIL | OIDC | hooks).config
+    assert all("SECRET" in str(field_of(config, name)) for name in SECRETS - {"s3.webhooks"})
+    assert config.s3.webhooks[0].token == "SECRET"
     assert "SECRET" not in str([config, plain_settings(config), *(shown(name, config) for name in NAMES)])

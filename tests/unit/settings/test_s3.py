@@ -78,7 +78,9 @@ def test_webhooks_come_from_the_file_or_a_variable(tmp_path):
     [
         "'http://h/secret'",
         "{a: 'ftp://h/secret'}",
-        "{a: {url: 'http://h', token: secret}}",
+        "{a: {url: 'http://h', password: secret}}",
+        "{a: {url: 'http://h', token: 'secret of three'}}",
+        "{a: {url: 'http://h', token: secret, token_file: /t}}",
         "{'h/secret': a}",
     ],
 )

@@ -161,3 +161,12 @@ async def test_a_stream_of_new_garbage_does_not_keep_an_older_file_from_being_co
         await until(lambda: False in waits or len(waits) > 10, "the collector has had its turns")
         assert not garbage.has(1, old_id)
         world.node.nursery.cancel_scope.cancel()
+
+
+async def test_a_shorter_interval_counts_at_once(tmp_path):
+    async with space_world(tmp_path) as world:
+        node, catalog = world.node, await started(world.node)
+        catalog.configure(0.01)
+        for name in (b"a", b"b"):
+            node.make_file(name)
+            await until(lambda: not catalog.lacks(node.machine.sequence), "the catalog has the file")

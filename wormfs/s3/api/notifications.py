@@ -71,7 +71,7 @@ async def put_notification(call: Call) -> None:
         if name not in source.webhooks:
             raise S3Error.of(
                 "InvalidArgument",
-                f"there is no webhook {name}: an admin defines it in s3.webhooks of node.yaml",
+                f"there is no webhook {name}: an admin defines it in the setting s3.webhooks",
             )
     rules = [continued(each, before, source.sequence) for each in rules]
     rules = [each._replace(id=each.id or secrets.token_hex(8)) for each in rules]
