@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.harness import WORMFS, Cluster, run, spawn
+from tests.harness import WORMFS, Cluster, spawn
 from wormfs.cli.main import main
 from wormfs.cli.progress import CopyObserver
 from wormfs.client.calls import Target
@@ -116,11 +116,19 @@ def test_a_tree_is_whole(
 
 
 @pytest.mark.unsampled
-def test_put_from_a_pipe_fails_and_leaves_no_file(three: Cluster) -> None:
-    master, at = three.master(), ("--cluster", three.addresses)
-    with spawn([WORMFS, "put", "-", "/piped", *at], stdin=subprocess.PIPE, **PIPES) as put:
+@pytest.mark.parametrize(
+    ("source", "how", "more_bytes"),
+    [("-", "killed", 0), ("-", "stopped", 1000), ("/dev/stdin", "killed", 1000)],
+)
+def test_put_from_a_pipe_says_why_it_stops_and_leaves_the_old_file(
+    three: Cluster, tmp_path: Path, source: str, how: str, more_bytes: int
+) -> None:
+    (tmp_path / "old").write_text("old")
+    three.wormfs("put", tmp_path / "old", "/piped")
+    master, at, names = three.master(), ("--cluster", three.addresses), three.wormfs("ls", "/")
+    with spawn([WORMFS, "put", source, "/piped", *at], stdin=subprocess.PIPE, **PIPES) as put:
         put.stdin.write(bytes(3 * MIB))
-        with lost(three, master, "killed"):
-            put.stdin.close()
-            assert (put.stderr.read().count(b"\n"), put.wait() != 0) == (1, True)
-    assert run("ls", "/piped", *at).returncode == 1
+        with lost(three, master, how):
+            said = put.communicate(bytes(more_bytes))[1].decode()
+    assert (said.count("\n"), put.returncode, "/piped: the master has changed" in said) == (1, 3, True), said
+    assert (three.wormfs("get", "/piped", "-"), three.wormfs("ls", "/")) == ("old", names)

@@ -5,6 +5,7 @@ import os
 import posixpath
 import sys
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from wormfs.cli.connection import add_cluster_options
@@ -15,7 +16,7 @@ from wormfs.core.errors import InvalidError, NotDirectoryError
 from wormfs.fs.namespace import is_directory
 from wormfs.fs.tree import check_target, clean_path, open_tree
 from wormfs.fs.trees.cluster import ClusterDirectory
-from wormfs.fs.trees.copying import TreeCopier
+from wormfs.fs.trees.copying import TreeCopier, copy_once
 from wormfs.fs.trees.directory import FileContent, TreeEntry
 from wormfs.fs.trees.local import LocalDirectory, read_to_end, write_pieces
 from wormfs.fs.trees.targets import place_of_copy
@@ -75,7 +76,8 @@ def _put(arguments: argparse.Namespace) -> int:
             place = place_of_copy(tree, target, name, recursive=arguments.recursive)
             holder = ClusterDirectory.above(tree, place)
             if source == "-":
-                copier.write(_standard_input(observer), holder, place.name, current_umask())
+                write = partial(copier.write, _standard_input(observer), holder, place.name, current_umask())
+                copy_once(write, holder, place.name)
             else:
                 copier.copy(*local_source(source), holder, place.name)
         tree.sync()

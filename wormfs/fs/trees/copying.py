@@ -2,6 +2,7 @@
 
 import os
 import stat
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Protocol
@@ -13,6 +14,7 @@ from wormfs.core.errors import (
     IsADirectoryWormError,
     NotDirectoryError,
     NotPermittedError,
+    UnavailableError,
 )
 from wormfs.core.model.inline_xattrs import ACCESS_ACL, DEFAULT_ACL
 from wormfs.core.namespace.xattrs import inline_values
@@ -95,8 +97,8 @@ class TreeCopier:
 
         if stat.S_ISREG(entry.mode):
             target.persist(copy)
-        else:  # a pipe cannot be read twice
-            copy()
+        else:
+            copy_once(copy, target, name)
 
     def _copy_files(self, source: Directory, entries: list[TreeEntry], target: Directory) -> None:
         """Copy these files, and empty the list. After an error, those under way are finished."""
@@ -147,6 +149,23 @@ class TreeCopier:
             here, top = source.lookup(entry.name), self._top[0].lookup(self._top[1].name)
             if here is not None and top is not None and here.ctime_ns == top.ctime_ns:
                 raise InvalidError(f"{source.shown(entry.name)}: a directory cannot be copied into itself")
+
+
+def copy_once(copy: Callable[[], None], target: Directory, name: bytes) -> None:
+    """Copy from a pipe. Raises UnavailableError where the copy of a file would begin again."""
+    left = [copy]
+
+    def is_copied() -> bool:
+        if not left:
+            return False
+        left.pop()()
+        return True
+
+    if not target.persist(is_copied):
+        raise UnavailableError(
+            f"{target.shown(name)}: the master has changed, and a pipe cannot be read twice: "
+            "run the command again"
+        )
 
 
 def _writable_directory(target: Directory, name: bytes) -> TreeEntry:
