@@ -98,6 +98,15 @@ class Health:
         return await count_danger(self._machine, online, is_urgent=bool(offline))
 
 
+def danger_at_once(machine: Machine, node_of: Mapping[int, int]) -> dict[int, Danger] | None:
+    """As `count_danger`. None if that would have to read stripes."""
+    counts = machine.content.stripe_counts()
+    if counts is None:
+        return None
+    topology, missing = machine.cluster.topology(), counts.used_bytes().keys() - node_of.keys()
+    return danger_from_counts(counts, topology.disk_servers, missing, has_zones=bool(topology.disk_zones))
+
+
 async def count_danger(
     machine: Machine, node_of: Mapping[int, int], *, is_urgent: bool = True
 ) -> dict[int, Danger]:

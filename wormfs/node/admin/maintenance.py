@@ -1,16 +1,16 @@
 """Planned stops: whether nodes may stop, and the begin and end of their maintenance."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import trio
 
 from wormfs.client.stopping import judge_stop, named_nodes, stopping_with, successors
 from wormfs.core.auth.access import Permission, Principal
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import BusyError, InvalidError
 from wormfs.core.events import NodeMaintenanceSet
 from wormfs.core.features import Feature, check_enabled
 from wormfs.core.maintenance import MAINTENANCE_MAX_S
-from wormfs.core.placement.danger import total
+from wormfs.core.placement.danger import Danger, total
 from wormfs.core.state import Decision
 from wormfs.master.node_service import STOPPED
 from wormfs.master.nodes import Nodes
@@ -20,7 +20,7 @@ from wormfs.node.admin.status import get_status
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import maintenance_pb2 as pb
-from wormfs.workers.health import count_danger
+from wormfs.workers.health import count_danger, danger_at_once
 
 _HEARD_S = 4.0
 """How long a check waits for new heartbeats. Nodes send one each second."""
@@ -30,7 +30,10 @@ _LOOK_S = 0.05
 @operation(m.MAINTENANCE_CHECK_STOP, Permission.VIEW)
 async def check_stop(cluster: Cluster, principal: Principal, request: pb.CheckStopRequest) -> pb.StopVerdict:
     """Whether these nodes may stop now. Raises NotFoundError, InvalidError."""
-    return (await _judged(cluster, principal, request.nodes))[0]
+    try:
+        return (await _judged(cluster, principal, request.nodes))[0]
+    except BusyError as error:
+        return pb.StopVerdict(reasons=[error.message], is_temporary=True)
 
 
 @operation(m.MAINTENANCE_BEGIN_MAINTENANCE, Permission.OPERATE)
@@ -104,7 +107,7 @@ async def _judged(
     silent = await _silent_nodes(cluster, names)
     status = await get_status(cluster, principal, cluster_pb2.GetStatusRequest())
     stopping = {node.number for node in stopping_with(status, [*names, *silent])}
-    verdict = judge_stop(status, [*names, *silent], await _unreadable_stripes(cluster, stopping))
+    verdict = judge_stop(status, [*names, *silent], await _unreadable_stripes(cluster, principal, stopping))
     if silent and not verdict.ok:
         verdict.reasons.extend(f"{name} has just fallen silent" for name in silent)
         verdict.is_temporary = True
@@ -126,7 +129,22 @@ async def _silent_nodes(cluster: Cluster, stopping: Collection[str]) -> list[str
     return silent()
 
 
-async def _unreadable_stripes(cluster: Cluster, stopping: Collection[int]) -> int:
+async def _danger(cluster: Cluster, principal: Principal, online: Mapping[int, int]) -> Danger:
+    """Of all stripes, with these disks. Raises BusyError.
+
+    Every client is a viewer. All viewers together get one walk through the stripes, and a gentle one.
+    """
+    if (found := danger_at_once(cluster.machine, online)) is not None:
+        return total(found.values())
+    if Permission.OPERATE in principal.permissions:
+        return total((await count_danger(cluster.machine, online)).values())
+    if cluster.viewer_walk_lock.locked():
+        raise BusyError("the stripes are being counted for another viewer: ask again, or as an operator")
+    async with cluster.viewer_walk_lock:
+        return total((await count_danger(cluster.machine, online, is_urgent=False)).values())
+
+
+async def _unreadable_stripes(cluster: Cluster, principal: Principal, stopping: Collection[int]) -> int:
     """How many stripes can be read now, but not without these nodes. It counts anew: files may be new."""
     nodes, machine = cluster.nodes, cluster.machine
     online = {
@@ -136,14 +154,14 @@ async def _unreadable_stripes(cluster: Cluster, stopping: Collection[int]) -> in
     }
     left = {disk: server for disk, server in online.items() if nodes.node_of(disk) not in stopping}
     servers = {online[disk] for disk in online.keys() - left.keys()}
-    now = total((await count_danger(machine, online)).values())
+    now = await _danger(cluster, principal, online)
     # Only the last case has to read the stripes of the stopping nodes.
     if len(servers) == 1 and servers.isdisjoint(left.values()):
         count = sum(now.needed_servers[server] for server in servers)
     elif len(servers) <= now.servers:
         count = 0
     else:
-        count = max(0, total((await count_danger(machine, left)).values()).lost - now.lost)
+        count = max(0, (await _danger(cluster, principal, left)).lost - now.lost)
     for stripe, damaged in cluster.repair.damaged_stripes():
         sound = [disk for index, disk in enumerate(stripe.disks) if index not in damaged]
         count += _among(sound, left) < stripe.k <= min(_among(sound, online), _among(stripe.disks, left))

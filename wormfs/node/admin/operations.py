@@ -109,6 +109,8 @@ class Cluster:
     hand_over: Callable[[], None] = lambda: None
     """As `resign`, for a maintenance: the request under way still gets its reply."""
     maintenance_lock: trio.Lock = field(default_factory=trio.Lock)
+    viewer_walk_lock: trio.Lock = field(default_factory=trio.Lock)
+    """Held while stripes are read for somebody who may only view."""
     oidc: OidcStatus = field(default_factory=OidcStatus)
     """Kept up to date by node/oidc."""
     webhooks: Webhooks | None = None
