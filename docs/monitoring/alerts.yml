@@ -4,6 +4,12 @@
 groups:
   - name: wormfs
     rules:
+      # The nodes in maintenance, also while they are down. A maintenance lasts 7 days at most.
+      - record: wormfs:target_in_maintenance
+        expr: label_replace(
+            group by (job, instance) (last_over_time(wormfs_node_master[7d]) and on (job, name) wormfs_cluster_node_maintenance == 1),
+            "host", "$1", "instance", "(.*):[0-9]+")
+
       - alert: WormFSNoMaster
         expr: count by (job) (up{job=~"wormfs.*", job!~".*-mounts"}) unless on (job) wormfs_node_master == 1
         for: 1m
@@ -29,7 +35,7 @@ groups:
           description: "Too few disks are online or have free space. `wormfs status` says which."
 
       - alert: WormFSNoRedundancy
-        expr: max by (job) (wormfs_cluster_endangered_stripes) > 0
+        expr: max by (job) (wormfs_cluster_endangered_stripes) > 0 unless on (job) wormfs_repair_held == 1
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -46,6 +52,7 @@ groups:
 
       - alert: WormFSDiskOffline
         expr: max by (job, name, disk) (wormfs_cluster_disk_online) == 0 and on (job, name) wormfs_cluster_node_online == 1
+          unless on (job, name) wormfs_cluster_node_maintenance == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -53,7 +60,7 @@ groups:
           description: "`wormfs status` says why. Bring the disk back, or `wormfs disk remove` it after the repair."
 
       - alert: WormFSEtcdMemberDown
-        expr: max by (job, member) (wormfs_etcd_member_healthy) == 0
+        expr: max by (job, member) (wormfs_etcd_member_healthy) == 0 unless on (job, member) wormfs_etcd_member_maintenance == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -77,7 +84,7 @@ groups:
           description: "`wormfs status` says why. Repair needs enough disks with free space."
 
       - alert: WormFSJobStuck
-        expr: max by (job, kind) (wormfs_jobs_stuck) > 0
+        expr: max by (job, kind) (wormfs_jobs_stuck) > 0 unless on (job) wormfs_repair_held == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -245,8 +252,10 @@ groups:
           summary: "Built-in alerts of {{ $labels.job }} do not reach a receiver"
           description: "`wormfs alerts test` says why."
 
+      # Neither a node in maintenance, nor a mount on its host.
       - alert: WormFSTargetDown
-        expr: up{job=~"wormfs.*"} == 0
+        expr: up{job=~"wormfs.*"} == 0 unless on (job, instance) (wormfs:target_in_maintenance
+          or label_replace(up{job=~"wormfs.*-mounts"}, "host", "$1", "instance", "(.*):[0-9]+") and on (host) wormfs:target_in_maintenance)
         for: 1m
         labels: {severity: warning}
         annotations:

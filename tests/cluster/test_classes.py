@@ -69,6 +69,17 @@ def test_a_full_class_spills_with_an_alert_and_takes_its_chunks_back(mixed: Clus
     mixed.fsck()
 
 
+def test_a_class_that_spills_for_a_maintenance_raises_no_alert(mixed: Cluster) -> None:
+    mixed.wormfs("policy set", "/", "1+2", "--class", "ssd")
+    away = mixed.master() % 3 + 1
+    mixed.wormfs("node maintenance on", f"node-{away}", "--wait", "60")
+    mixed.stop(away)
+    wait_until(lambda: "also goes to other disks" in mixed.wormfs("status"), "the class spills")
+    assert "ClassFull" not in alerts(mixed)
+    mixed.wormfs("node maintenance off", f"node-{away}")
+    assert "ClassFull" in alerts(mixed)
+
+
 def test_cold_files_move_through_a_failover_with_snapshots_and_encryption(mixed: Cluster) -> None:
     point, random = mixed.mount(), Random(2)
     (point / "work").mkdir()

@@ -71,6 +71,7 @@ def test_the_master_is_rebooted_without_a_repair(cluster) -> None:
     wait_until(is_only_the_maintenance_told, "one alert fires", 60)
     found = status(servers)
     assert (found["repair"]["rebuilt_stripes"], found["repair_held"]) == (0, True)
+    assert "\nwormfs_repair_held 1" in ask(servers, servers.master(), m.MONITORING_GET_METRICS).text
     assert found["repair"]["pending"][0]["starts_in_s"] > 3000
     servers.start(old)
     assert node(servers, "maintenance", "off", name, "--wait", "60") == (0, f"{name} is not in maintenance\n")

@@ -52,6 +52,71 @@ tests:
         eval_time: 1m
         exp_samples: [{labels: '{alertname="WormFSNodeOffline", name="c"}', value: 1}]
 
+  - name: a planned reboot is silent, until its maintenance expires
+    interval: 1m
+    input_series:
+      - {series: 'up{job="wormfs", instance="a:7490"}', values: 1x20}
+      - {series: 'up{job="wormfs", instance="c:7490"}', values: 1 0x19}
+      - {series: 'up{job="wormfs-mounts", instance="c:7491"}', values: 1 0x19}
+      - {series: 'wormfs_node_master{job="wormfs", instance="a:7490", name="one"}', values: 1x20}
+      - {series: 'wormfs_node_master{job="wormfs", instance="c:7490", name="three"}', values: 0 stale}
+      - {series: 'wormfs_cluster_node_maintenance{job="wormfs", instance="a:7490", name="one"}', values: 0x20}
+      - {series: 'wormfs_cluster_node_maintenance{job="wormfs", instance="a:7490", name="three"}', values: 1x15 0x4}
+      - {series: 'wormfs_cluster_node_online{job="wormfs", instance="a:7490", name="three"}', values: 1x3 0x16}
+      - {series: 'wormfs_cluster_disk_online{job="wormfs", instance="a:7490", name="three", disk="3"}', values: 1 0x19}
+      - {series: 'wormfs_etcd_member_healthy{job="wormfs", instance="a:7490", member="c:2379"}', values: 1 0x19}
+      - {series: 'wormfs_etcd_member_maintenance{job="wormfs", instance="a:7490", member="c:2379"}', values: 1x15 0x4}
+      - {series: 'wormfs_cluster_endangered_stripes{job="wormfs", instance="a:7490"}', values: 0 9x19}
+      - {series: 'wormfs_jobs_stuck{job="wormfs", instance="a:7490", kind="drain"}', values: 0 1x19}
+      - {series: 'wormfs_repair_held{job="wormfs", instance="a:7490"}', values: 0 1x14 0x4}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS[15m])', eval_time: 15m, exp_samples: []}
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="WormFSNodeOffline"}', value: 1}
+          - {labels: '{alertname="WormFSEtcdMemberDown"}', value: 1}
+          - {labels: '{alertname="WormFSNoRedundancy"}', value: 1}
+          - {labels: '{alertname="WormFSJobStuck"}', value: 1}
+          - {labels: '{alertname="WormFSTargetDown"}', value: 2}
+
+  - name: a maintenance hides no fault of another server, or of another cluster
+    interval: 1m
+    input_series:
+      - {series: 'up{job="wormfs", instance="b:7490"}', values: 1 0x9}
+      - {series: 'up{job="wormfs", instance="c:7490"}', values: 1 0x9}
+      - {series: 'up{job="wormfs-x", instance="x:7490"}', values: 1 0x9}
+      - {series: 'up{job="wormfs-mounts", instance="b:7491"}', values: 1 0x9}
+      - {series: 'wormfs_node_master{job="wormfs", instance="a:7490", name="one"}', values: 1x10}
+      - {series: 'wormfs_node_master{job="wormfs", instance="b:7490", name="two"}', values: 0 stale}
+      - {series: 'wormfs_node_master{job="wormfs", instance="c:7490", name="three"}', values: 0 stale}
+      - {series: 'wormfs_node_master{job="wormfs-x", instance="x:7490", name="three"}', values: 0 stale}
+      - {series: 'wormfs_node_master{job="wormfs-x", instance="y:7490", name="four"}', values: 1x10}
+      - {series: 'wormfs_cluster_node_maintenance{job="wormfs", name="two"}', values: 0x10}
+      - {series: 'wormfs_cluster_node_maintenance{job="wormfs", name="three"}', values: 1x10}
+      - {series: 'wormfs_cluster_node_online{job="wormfs", name="one"}', values: 1x10}
+      - {series: 'wormfs_cluster_node_online{job="wormfs", name="two"}', values: 0x10}
+      - {series: 'wormfs_cluster_disk_online{job="wormfs", name="one", disk="1"}', values: 0x10}
+      - {series: 'wormfs_etcd_member_healthy{job="wormfs", member="b:2379"}', values: 0x10}
+      - {series: 'wormfs_etcd_member_maintenance{job="wormfs", member="b:2379"}', values: 0x10}
+      - {series: 'wormfs_etcd_member_maintenance{job="wormfs", member="c:2379"}', values: 1x10}
+      - {series: 'wormfs_cluster_endangered_stripes{job="wormfs"}', values: 9x10}
+      - {series: 'wormfs_repair_held{job="wormfs"}', values: 0x10}
+      - {series: 'wormfs_cluster_unreadable_stripes{job="wormfs-x"}', values: 9x10}
+      - {series: 'wormfs_repair_held{job="wormfs-x"}', values: 1x10}
+    promql_expr_test:
+      - expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})'
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{alertname="WormFSNodeOffline"}', value: 1}
+          - {labels: '{alertname="WormFSDiskOffline"}', value: 1}
+          - {labels: '{alertname="WormFSEtcdMemberDown"}', value: 1}
+          - {labels: '{alertname="WormFSNoRedundancy"}', value: 1}
+          - {labels: '{alertname="WormFSDataUnreadable"}', value: 1}
+          - {labels: '{alertname="WormFSTargetDown", instance="b:7490"}', value: 1}
+          - {labels: '{alertname="WormFSTargetDown", instance="b:7491"}', value: 1}
+          - {labels: '{alertname="WormFSTargetDown", instance="x:7490"}', value: 1}
+
   - name: an export is down until its server listens
     interval: 15s
     input_series:

@@ -11,6 +11,7 @@ from wormfs.node.monitoring.conditions import of_status
 from wormfs.node.monitoring.forecast import DAY_S, HOUR_S, add_forecast, growth_bytes_s, hourly, sample_of
 from wormfs.node.monitoring.ledger import NS, RESOLVED_MAX, Judge, due, merged, note_told
 from wormfs.rpc.v1.cluster_pb2 import DISK_STATE_ONLINE, StatusReply
+from wormfs.rpc.v1.job_pb2 import JOB_STATE_RUNNING, Job
 from wormfs.rpc.v1.monitoring_pb2 import Alert, Ledger, Silence, SpaceSample
 from wormfs.settings.alerts import AlertsConfig
 
@@ -171,6 +172,19 @@ def test_the_forecast(before_gib: int, ago_s: int, line: str, alerts: list[str])
     status = _status(30)
     add_forecast(status, sample_of(_status(before_gib), START_S - ago_s), START_S)
     assert line in status_text(status) if line else "growth" not in status_text(status)
+    assert [each.name for each in of_status(status, AlertsConfig(), START_S)] == alerts
+
+
+@pytest.mark.parametrize(
+    ("is_held", "left_s", "alerts"),
+    [(True, HOUR_S, []), (True, 6 * DAY_S, ["SpaceRunsOut"]), (False, HOUR_S, ["SpaceRunsOut", "JobStuck"])],
+)
+def test_a_maintenance_explains_less_room_and_stuck_jobs(is_held, left_s, alerts) -> None:
+    status = _status(30)
+    status.repair_held = is_held
+    status.maintenance.add(node="b", until_ns=(START_S + left_s) * NS)
+    status.jobs.add(job=Job(number=1, state=JOB_STATE_RUNNING, problem="disk 2 is offline"))
+    add_forecast(status, sample_of(_status(36), START_S - DAY_S), START_S)
     assert [each.name for each in of_status(status, AlertsConfig(), START_S)] == alerts
 
 

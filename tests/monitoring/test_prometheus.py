@@ -200,7 +200,7 @@ def test_each_rule_has_a_fault_here() -> None:
         + WEBHOOKS
         + CLASSES
     ).split()
-    assert {rule["alert"].removeprefix("WormFS") for rule in rules} == set(tested)
+    assert {rule["alert"].removeprefix("WormFS") for rule in rules if "alert" in rule} == set(tested)
 
 
 @pytest.mark.timeout(1200)

@@ -96,6 +96,12 @@ def members_of(status: pb.StatusReply, nodes: Sequence[pb.NodeInfo]) -> set[str]
     return {address for address, own in member_nodes(status).items() if own and own <= numbers}
 
 
+def members_in_maintenance(status: pb.StatusReply) -> set[str]:
+    """The addresses of the etcd members whose nodes surely are in maintenance."""
+    names = {each.node for each in status.maintenance}
+    return members_of(status, [node for node in status.map.nodes if node.name in names])
+
+
 def _of_metadata(status: pb.StatusReply, stopping: Sequence[pb.NodeInfo]) -> Iterator[str]:
     names = {node.name for node in stopping}
     if status.master in names and not successors(status, names):

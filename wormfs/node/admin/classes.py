@@ -39,7 +39,9 @@ def add_classes(cluster: Cluster, reply: pb.StatusReply, used: Sequence[Policy])
             if all(each.is_cold for each in spilling):
                 text = f"the class {name} {why}: cold files stay where they are"
             remedy = f"add disks of this class, or {'delete files' if is_full else 'bring them back'}"
-            yield Problem(Grade.DEGRADED, text, remedy, "ClassFull", name)
+            is_away = any(disk.disk_class == name and not disk.online for disk in views)
+            is_planned = is_away and not is_full and cluster.repair.is_held
+            yield Problem(Grade.DEGRADED, text, remedy, "" if is_planned else "ClassFull", name)
         elif elsewhere[name]:
             text = f"{human_bytes(elsewhere[name])} of chunks for the class {name} are on other disks"
             yield Problem(Grade.NOTE, f"{text}: they return while it is less than 90 percent full")

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from wormfs.client.stopping import members_of
+from wormfs.client.stopping import members_in_maintenance
 from wormfs.core.events import NodeMaintenanceSet
 from wormfs.core.maintenance import in_maintenance
 from wormfs.core.wording import human_time
@@ -27,6 +27,14 @@ def maintenance_statuses(cluster: Cluster) -> list[MaintenanceStatus]:
     ]
 
 
+def explains_replicas(reply: cluster_pb2.StatusReply) -> bool:
+    """Whether all would be well with the replicas if those in maintenance were up to date."""
+    names = {each.node for each in reply.maintenance}
+    others = [each for each in reply.replicas if each.name not in names]
+    are_well = all(each.online and not each.lags for each in others)
+    return are_well and reply.replicas_holding + len(reply.replicas) - len(others) >= reply.replicas_needed
+
+
 def with_maintenance(
     cluster: Cluster, reply: cluster_pb2.StatusReply, problems: Sequence[Problem]
 ) -> list[Problem]:
@@ -36,10 +44,11 @@ def with_maintenance(
         return list(problems)
     reply.maintenance.extend(maintenance_statuses(cluster))
     reply.repair_held = cluster.repair.is_held
-    nodes = [node for node in reply.map.nodes if node.name in windows]
     planned = {("NodeOffline", name) for name in windows}
     planned |= {("DiskOffline", f"disk {disk}") for each in windows.values() for disk in each.disks}
-    planned |= {("EtcdMemberDown", address) for address in members_of(reply, nodes)}
+    planned |= {("EtcdMemberDown", address) for address in members_in_maintenance(reply)}
+    if explains_replicas(reply):
+        planned.add(("ReplicaBehind", ""))
     found = [
         replace(each, alert="", remedy="") if (each.alert, each.subject) in planned else each
         for each in problems

@@ -83,7 +83,7 @@ def _space(status: StatusReply, config: AlertsConfig) -> Iterator[Alert]:
 def _jobs(status: StatusReply, now_s: float) -> Iterator[Alert]:
     """The texts leave out what the jobs say themselves: that may have names of files."""
     for job in (each.job for each in status.jobs):
-        if job.state == job_pb2.JOB_STATE_RUNNING and job.problem:
+        if job.state == job_pb2.JOB_STATE_RUNNING and job.problem and not status.repair_held:
             text, remedy = f"job {job.number} ({kind_of(job)}) cannot go on", "`wormfs status` says why"
             yield Alert(
                 name="JobStuck", subject=f"job {job.number}", severity=WARNING, text=text, remedy=remedy

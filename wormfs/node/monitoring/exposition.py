@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from wormfs.client.stopping import members_in_maintenance
 from wormfs.core.placement.free_space import space_of
 from wormfs.master.service import MasterService
 from wormfs.metrics.page import MetricsPage
@@ -179,6 +180,7 @@ def _add_repair(page: MetricsPage, status: StatusReply) -> None:
     page.gauge("cluster_missing_chunks", "Chunks on disks that are offline.", status.missing_chunk_count)
     page.gauge("cluster_endangered_stripes", "Stripes without redundancy left.", stripes_at_risk(status))
     page.gauge("cluster_unreadable_stripes", "Stripes with too few chunks online.", status.stripes_lost)
+    page.gauge("repair_held", "1 if a maintenance explains all offline disks.", status.repair_held)
     page.gauge("repair_waiting_stripes", "Stripes to be rebuilt now.", repair.waiting_stripes)
     page.gauge("repair_waiting_bytes", "Bytes to be rebuilt now.", repair.waiting_bytes)
     page.gauge("repair_stuck_stripes", "Stripes that cannot be repaired now.", repair.stuck_stripes)
@@ -218,5 +220,8 @@ def _add_metadata(page: MetricsPage, status: StatusReply) -> None:
     if status.engine == "etcd":
         page.gauge("etcd_log_bytes", "Size of the log entries that etcd keeps.", status.log_bytes)
         page.gauge("etcd_members_needed", "Members that must answer.", status.log_members.needed)
+    planned = members_in_maintenance(status)
     for member in (*status.log_members.members, *status.log_members.joining):
         page.gauge("etcd_member_healthy", "1 if the member works.", not member.problem, member=member.address)
+        is_planned = member.address in planned
+        page.gauge("etcd_member_maintenance", "1 if its node is in one.", is_planned, member=member.address)

@@ -64,4 +64,8 @@ def add_forecast(status: cluster_pb2.StatusReply, history: Iterable[SpaceSample]
     bytes_s = growth_bytes_s([*history, *sample_of(status, now_s)]) * policy.k / max(1, policy.k + policy.m)
     status.growth_bytes_per_day = round(bytes_s * DAY_S)
     if 0 < status.room_bytes < bytes_s * HORIZON_S:
-        status.full_in_s = max(1, round(status.room_bytes / bytes_s))
+        full_in_s = max(1, round(status.room_bytes / bytes_s))
+        # The room of the disks that are away comes back when their maintenance ends.
+        back_in_s = max((each.until_ns // 10**9 - now_s for each in status.maintenance), default=0)
+        if not status.repair_held or full_in_s <= back_in_s:
+            status.full_in_s = full_in_s
