@@ -26,7 +26,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=[
             "wormfs fsck",
             "wormfs fsck --verify-data --json",
-            "wormfs fsck --collect-unknown   # after a restore: gives up what is newer than the backup",
+            "wormfs fsck --collect-unknown   # after a restore or a recovery: gives up what is newer",
         ],
     )
     add_cluster_options(parser)
@@ -34,7 +34,7 @@ def add_parsers(subparsers: Subparsers) -> None:
     parser.add_argument(
         "--collect-unknown",
         action="store_true",
-        help="delete the chunks that no file has: after a restore, those written since the backup",
+        help="delete the chunks that no file has: after a restore or a recovery, the newer ones",
     )
     parser.add_argument(
         "--json", action="store_true", help="for programs; the fields are in docs/reference/api.md"

@@ -132,7 +132,9 @@ class Fsck:
                 yield reply
             is_restored = self._machine.cluster.restored.stripe_id > 0
             if self._moved and is_restored and (count := (await self._adopt(self._moved, listed)).adopted):
-                yield self._problem("adopted", f"{counted(count, 'chunk')} that moved after the backup")
+                yield self._problem(
+                    "adopted", f"{counted(count, 'chunk')} that moved {self._after_restore()}"
+                )
             async for reply in self._compare(listed):
                 yield reply
             async for reply in self._leftovers():
@@ -372,9 +374,13 @@ class Fsck:
             or stripe_id >= self._machine.content.next_stripe_id
         )
 
+    def _after_restore(self) -> str:
+        """The state does not record whether it came from a backup, or from a replica that was left."""
+        sequence = self._machine.cluster.restored.sequence
+        return f"after event {sequence}, the last one that a restore or a recovery has kept"
+
     async def _unknown(self) -> AsyncIterator[cluster_pb2.FsckReply]:
         """One line for each file that has chunks which this metadata does not know."""
-        restored = self._machine.cluster.restored
         last = -1
         while files := self._scratch.run(
             "SELECT file, count(*), count(DISTINCT stripe_id), group_concat(DISTINCT disk), max(stripe_id) "
@@ -396,8 +402,8 @@ class Fsck:
                     continue
                 else:
                     why = (
-                        f"were written after event {restored.sequence}, the last one in the backup that was "
-                        "restored; they stay until `wormfs fsck --collect-unknown`"
+                        f"were written {self._after_restore()}; "
+                        "they stay until `wormfs fsck --collect-unknown`"
                     )
                 yield self._problem("unknown-chunks", f"{self._called(file)}: {which} {why}")
             await trio.lowlevel.checkpoint()

@@ -205,3 +205,14 @@ async def test_garbage_of_a_backup_that_is_collected_during_fsck_is_not_unknown(
                     world.machine.garbage.collected(disk, [stripe_id])
             kinds += [reply.kind] if reply.problem else []
         assert kinds == ["missing-chunk"]
+
+
+async def test_fsck_speaks_of_no_backup_because_a_recovery_has_none(tmp_path: Path) -> None:
+    async with one_node(tmp_path, (ROOMY,) * 5) as world:
+        _, paths = await moved_after_a_backup(world)
+        last = world.machine.cluster.restored.sequence
+        after = f"after event {last}, the last one that a restore or a recovery has kept"
+        paths[0].write_bytes(paths[0].read_bytes()[:-8] + bytes(8))
+        said = {each.kind: each.problem for each in await world.problems()}
+        assert said["adopted"] == f"1 chunk that moved {after}"
+        assert f"were written {after};" in said["unknown-chunks"]
