@@ -50,7 +50,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         type=positive_int((1 << 32) - 1),
         nargs="*",
         metavar="NUMBER",
-        help="(all offline disks but those in a maintenance)",
+        help="(all offline disks but hosted ones and those in a maintenance)",
     )
     add_yes(accept, "go on without the question for the cluster's name")
     add_json(listed, accept)
@@ -130,7 +130,9 @@ def _accept(arguments: argparse.Namespace) -> int:
     counts = call_master(target, methods.LOSS_COUNT_LOSS, pb.LossRequest(disks=arguments.disks))
     if not counts.disks or not (arguments.disks or counts.lost_stripes):
         del counts.disks[:]
-        return report(arguments, to_plain(counts), "no further file is lost: nothing was changed")
+        spared = ["hosted disks, and those in a maintenance, are taken only if you name their numbers"]
+        text = "no further file is lost: nothing was changed"
+        return report(arguments, to_plain(counts), text, *(() if arguments.disks else spared))
     if not arguments.yes:
         _ask(counts)
     request = pb.LossRequest(disks=[disk.number for disk in counts.disks])
@@ -140,7 +142,7 @@ def _accept(arguments: argparse.Namespace) -> int:
         to_plain(counts),
         f"the loss of {counted(counts.lost_stripes, 'stripe')} is accepted, and these disks are removed: "
         + ", ".join(map(str, request.disks)),
-        "if one turns up, `wormfs disk add` takes it back with its chunks",
+        "if one turns up, `wormfs disk add` takes it back with its chunks, unless it is a hosted disk",
     )
 
 

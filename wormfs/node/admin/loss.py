@@ -31,7 +31,8 @@ async def count_loss(cluster: Cluster, _: Principal, request: pb.LossRequest) ->
         return await _count(cluster, _named(cluster, request))
     planned = in_maintenance(cluster.machine.cluster.maintenance, cluster.machine.now_ns())
     expected = {disk for window in planned.values() for disk in window.disks}
-    return await _count(cluster, cluster.nodes.offline().keys() - expected)
+    # Hosts are often switched off, and a hosted disk that was removed cannot return.
+    return await _count(cluster, cluster.nodes.offline().keys() - expected - cluster.nodes.hosted.keys())
 
 
 @stream_operation(m.LOSS_LIST_LOST_FILES, Permission.ADMINISTER)

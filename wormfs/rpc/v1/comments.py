@@ -1350,7 +1350,7 @@ COMMENTS = {
     'WorkerStatus.last_error_ago_s': 'since that error',
     'WorkerStatus.skipped_items': 'files, stripes or jobs that failed, and are tried again later',
     'LossRequest': 'Disks that are thought to be lost for good.',
-    'LossRequest.disks': 'offline or removed ones, at most 4,096. None: CountLoss takes all offline disks but those in a maintenance',
+    'LossRequest.disks': 'offline or removed ones, at most 4,096. None: CountLoss takes all offline disks but hosted ones and those in a maintenance',
     'LossCounts': 'The stripes that cannot be read without some disks.',
     'LossCounts.disks': 'those of the request that were still in the cluster',
     'LossCounts.lost_stripes': 'that need these disks',
