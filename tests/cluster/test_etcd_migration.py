@@ -70,6 +70,7 @@ def test_an_embedded_cluster_moves_to_etcd(cluster: ClusterFactory) -> None:
     assert (mount / "folder" / "small").read_bytes() == b"small"
     assert (mount / "folder" / "link").stat().st_nlink == 2
     (mount / "later").write_bytes(b"after the move")
+    assert (mount / "later").stat().st_ino < 1 << 32
     os.kill(made.pid(made.master()), signal.SIGKILL)
     (mount / "more").write_bytes(b"after a failover")
     made.up()

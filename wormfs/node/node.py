@@ -15,7 +15,7 @@ from wormfs.audit.trail import NO_TRAIL, FileTrail, Trail
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import ConfigError, DataLossError, WrongClusterError
 from wormfs.discovery.search import note_found
-from wormfs.metadata.log.pointers import is_replica, refuse_outdated
+from wormfs.metadata.log.pointers import is_replica, mark_led_alone, refuse_outdated
 from wormfs.metadata.log.salvage import RepairNeedsSpaceError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.warming import choose_cache_bytes
@@ -333,6 +333,7 @@ class _Node:
                 f"{owner.path} is a disk of cluster {owner.cluster_id}, "
                 f"the metadata here is of cluster {machine.cluster.id}"
             )
+        mark_led_alone(paths, machine.keeper.log.log_id, machine.epoch)
         return machine
 
 

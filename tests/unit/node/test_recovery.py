@@ -116,6 +116,7 @@ async def test_a_replica_that_may_be_behind_gives_out_no_number_again(
         with closing(formed([disk.path], 1)) as machine:
             session, last = machine.sessions.open("mount"), machine.sequence
             tail = machine.keeper.state.head.tail
+            pointers.mark_led_alone([disk.path], machine.keeper.log.log_id, machine.epoch - 1)  # before etcd
         config = NodeConfig(disks=(disk.path,), home=None, cluster=ClusterConfig(name="c"))
         async with EtcdClient(EtcdOptions(members.endpoints)) as client:
             for _ in range(2):
@@ -138,3 +139,22 @@ async def test_a_replica_that_may_be_behind_gives_out_no_number_again(
                     await migration.seed_from(config, [other], client)
             with closing(Replica.open([other.path])) as replica:
                 assert replica.keeper.state.head.restored == (0, 0)
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("is_replica", [False, True])
+async def test_a_move_from_the_embedded_engine_skips_no_numbers(
+    tmp_path: Path, members: EtcdMembers, is_replica: bool
+) -> None:
+    """32-bit programs refuse high inode numbers. Once etcd has begun, other nodes may have gone on."""
+    with closing(Disk.open(tmp_path / "disk")) as disk:
+        with closing(formed([disk.path], 1)) as machine:
+            pointers.mark_led_alone([disk.path], machine.keeper.log.log_id, machine.epoch)
+        if is_replica:
+            pointers.mark_replica(disk.path)
+        config = NodeConfig(disks=(disk.path,), home=None, cluster=ClusterConfig(name="c"))
+        async with EtcdClient(EtcdOptions(members.endpoints)) as client:
+            for _ in range(2):
+                await migration.seed_from(config, [disk], client)
+        with closing(Replica.open([disk.path])) as replica:
+            assert replica.keeper.state.inodes.next_number // NUMBERS_STEP == is_replica

@@ -27,6 +27,8 @@ NAME = "fast-disks.json"
 GENERATION_NAME = "generation.json"
 REPLICA_NAME = "replica-of-etcd"
 """This empty file says that the node's metadata is a replica: no master without etcd may lead it."""
+ALONE_NAME = "led-alone.json"
+"""Names the last epoch in which this node led the log without etcd. No other node has entries of it."""
 logger = logging.getLogger(__name__)
 
 
@@ -42,7 +44,7 @@ class Pointer:
 
 def is_own(name: str) -> bool:
     """Whether this module writes a file of this name, be it a temporary one."""
-    return NAME in name or GENERATION_NAME in name or REPLICA_NAME in name
+    return any(each in name for each in (NAME, GENERATION_NAME, REPLICA_NAME, ALONE_NAME))
 
 
 def mark_replica(disk: Path) -> None:
@@ -60,6 +62,18 @@ def unmark_replica(disks: Iterable[Path]) -> None:
 def is_replica(disks: Iterable[Path]) -> bool:
     """Whether one of these data disks has REPLICA_NAME."""
     return any(os.path.exists(disk / "metadata" / REPLICA_NAME) for disk in disks)
+
+
+def mark_led_alone(disks: Iterable[Path], log_id: str, epoch: int) -> None:
+    """Write ALONE_NAME to those of these data disks that have metadata or a pointer."""
+    for disk in disks:
+        with suppress(OSError):  # without it, a migration only skips numbers
+            _store(disk / "metadata" / ALONE_NAME, {"log_id": log_id, "epoch": epoch})
+
+
+def was_led_alone(disks: Iterable[Path], log_id: str, epoch: int) -> bool:
+    """Whether this node led that epoch without etcd. False also if an older release did."""
+    return any(_load(disk / "metadata" / ALONE_NAME) == {"log_id": log_id, "epoch": epoch} for disk in disks)
 
 
 def _load(path: Path) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import trio
 from wormfs.core.errors import ConfigError, DiskError, UnavailableError, WormError
 from wormfs.etcd.client import EtcdClient
 from wormfs.metadata.etcd_seed import is_just_restored, refuse_log, seed, skip_lost_numbers
+from wormfs.metadata.log import pointers
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.space import NodeFolders
@@ -26,8 +27,8 @@ from wormfs.store.mounting import refuse_unmounted
 async def migrate_metadata(config: NodeConfig) -> int:
     """Start etcd's log behind the metadata on this node's disks; returns the sequence of its last entry.
 
-    A managed member is started, and left running for the node. Nobody can tell here whether the metadata is
-    the newest, so its numbers advance. Raises DiskError (the node runs: its disks are in use), ExistsError
+    A managed member is started, and left running for the node. The numbers of a replica advance, since it
+    may be behind. Raises DiskError (the node runs: its disks are in use), ExistsError
     (etcd has a log of that name), InvalidError (no metadata here), UnavailableError (etcd does not answer).
     """
     with disks_of(config) as disks:
@@ -55,16 +56,26 @@ async def start_member(config: NodeConfig) -> None:
 
 async def seed_from(config: NodeConfig, disks: list[Disk], client: EtcdClient) -> int:
     """Start etcd's log behind the metadata on these disks; returns its last entry. Raises as `seed`."""
-    replica = await open_stopped(config, [disk.path for disk in disks])
+    paths = [disk.path for disk in disks]
+    replica = await open_stopped(config, paths)
     try:
         keys = EtcdKeys(config.cluster.name)
-        if not is_just_restored(replica):
+        if not (is_just_restored(replica) or _has_every_entry(replica, paths)):
             await refuse_log(client, keys)
             await skip_lost_numbers(replica)
         await seed(client, keys, replica)
         return replica.sequence
     finally:
         replica.close()
+
+
+def _has_every_entry(replica: Replica, disks: Sequence[Path]) -> bool:
+    """True for the embedded engine's metadata. A replica of an etcd that is lost may be behind."""
+    return (
+        pointers.was_led_alone(disks, replica.log.log_id, replica.keeper.state.cluster.epoch)
+        and not pointers.is_replica(disks)
+        and replica.promised_sequence <= replica.sequence
+    )
 
 
 async def open_stopped(config: NodeConfig, disks: Sequence[Path]) -> Replica:
