@@ -348,7 +348,7 @@ dedup_after: 10m
 # Read on the master. After `wormfs metadata backup`, the chunks that this backup needs are kept for so long, or until the next
 # backup, although their files are removed or written anew. A disk with less than 1/8 or 1 GiB free keeps none. 0s: none are kept.
 backup_keep: 2d
-# Read on the master. The trash drops entries early when disks have less than so many percent free, or less than 128 MiB. 0 to 12.
+# Read on the master. The trash gives way when writers need disks that have less than so many percent free, or 128 MiB. 0 to 12.
 trash_free_percent: 12
 # Read on the master. So often it adds the newest changes to the catalog: the copy of the metadata on the data disks, from
 # which `wormfs rescue` takes names and small files. 0: no catalog is written; one that exists stays, and grows old.

@@ -4,8 +4,9 @@ A dropped entry only makes its inode an orphan. The collector then frees it, onc
 """
 
 import logging
-from collections import deque
-from collections.abc import Callable, Iterable
+from collections import Counter, deque
+from collections.abc import Callable, Mapping
+from contextlib import aclosing
 from functools import partial
 from math import inf
 
@@ -13,15 +14,16 @@ import trio
 
 from wormfs.core.limits import TRASH_ENTRIES_MAX, TRASH_FREE_PERCENT
 from wormfs.core.model.trash import ShareTrash
-from wormfs.core.placement.topology import Topology
 from wormfs.core.state import Decision, StateView
-from wormfs.core.trash.keeping import decide_expire, decide_give_way, totals
-from wormfs.core.trash.shortage import DiskSpace, lowest_disk
+from wormfs.core.trash.keeping import decide_drop_oldest, decide_expire, decide_give_way, totals
+from wormfs.core.trash.shortage import INLINE, lacking_bytes, with_freed
 from wormfs.core.wording import counted, human_bytes
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.master.space_waits import WAIT_S
+from wormfs.master.trash.space_search import SpaceSearch
 from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1.replication_pb2 import ReplicaSpace
 from wormfs.system.worker import Worker
 
 log = logging.getLogger(__name__)
@@ -31,8 +33,11 @@ EXPIRE_S = 10.0
 """So often entries expire. A busy trash then adds few log entries, and those are full."""
 FREEING_S, URGENT_FREEING_S = 30.0, 3.0
 """Dropped bytes count as free for so long: chunks go seconds later. The second holds while a writer waits."""
-METADATA_PART = 16
-"""While the metadata is low, each round drops one part in so many of all entries."""
+METADATA_PART, METADATA_ROUND_MAX = 16, 4096
+"""While the metadata is low, each round drops one part in so many of the entries, but no more than that."""
+SLIGHT_ENTRIES, SLIGHT_INLINE_BYTES = 16_384, 4 << 20
+"""Either is too little of the metadata to be dropped before writers are stopped. The metadata is low on
+every server whose disks are full of chunks."""
 
 
 class TrashKeeper:
@@ -43,15 +48,17 @@ class TrashKeeper:
         machine: Machine,
         nodes: Nodes,
         master: MasterService,
-        low_followers: Callable[[], Iterable[str]] = tuple,
+        low_followers: Callable[[], Mapping[str, ReplicaSpace]] = dict,
     ) -> None:
-        """`low_followers`: the names of the other nodes whose metadata is low on space."""
+        """`low_followers`: by name, the other nodes whose metadata is low on space."""
         self._machine = machine
         self._nodes = nodes
         self._master = master
         self._low_followers = low_followers
         self._worker = Worker("trash", "drops deleted files after their time, or for space", log)
-        self._freeing: deque[tuple[float, int]] = deque()  # when bytes were dropped, and how many
+        self._freeing: deque[tuple[float, Counter[int]]] = deque()  # when bytes were dropped, and where
+        self._search = SpaceSearch(machine)
+        self._in_vain = -inf, 0  # when the last search for a writer ended, and the first entry after it
         self._gave_way_s = self._hurried_s = self._expire_s = -inf
         self._told = ""
         self.free_percent = TRASH_FREE_PERCENT
@@ -70,44 +77,66 @@ class TrashKeeper:
     @property
     def shortage(self) -> str:
         """Why the trash gives way now; empty: it need not."""
-        return self._metadata_shortage() or self._disk_shortage()[0]
+        disks = sorted(self._lacking(Counter()).keys() - {INLINE})
+        if self._is_refusing() or self._surplus_entries() > 0 or self._surplus_inline_bytes() > 0:
+            return self._low_metadata()
+        return f"disk {disks[0]} is low on space" if disks else ""
 
-    def _metadata_shortage(self) -> str:
-        if self._machine.keeper.space.warning:
+    def _low_metadata(self) -> str:
+        """A follower that something else has filled stops no writer, as long as the others have space."""
+        keeper = self._machine.keeper
+        if keeper.space.warning:
             return "the master's metadata is low on space"
-        return next((f"the metadata on {name} is low on space" for name in self._low_followers()), "")
-
-    def _disk_shortage(self) -> tuple[str, int]:
-        """With the bytes of files that must go. They lie on all disks, so the lowest one gains its part."""
-        nodes, known = self._nodes, self._nodes.map_with_figures()
-        servers = Topology.of(known)
-        disks = [
-            DiskSpace(
-                each.number,
-                None if each.number in nodes.hosted else (servers.server_of(each.node), each.disk_class),
-                each.total_bytes,
-                each.free_bytes,
-                self.free_percent,
-            )
-            for each in known.disks
-            if nodes.is_online(each.number) and each.number not in nodes.drained
+        low = [
+            name for name, each in self._low_followers().items() if not each.is_short or self._is_refusing()
         ]
-        lowest = lowest_disk(disks, max([each.m for each in self._machine.cluster.policies.values()]))
-        if lowest is None:
-            return "", 0
-        return f"disk {lowest.number} is low on space", lowest.lacking_bytes * len(disks)
+        return f"the metadata on {low[0]} is low on space" if low else ""
+
+    def _is_refusing(self) -> bool:
+        """Whether writers are stopped for the metadata's disks. Dropping entries frees nothing in etcd."""
+        return bool(self._machine.keeper.space.shortage or self._machine.keeper.replicas_full())
+
+    def _surplus_entries(self) -> int:
+        return self._totals().entries - SLIGHT_ENTRIES if self._low_metadata() else 0
+
+    def _surplus_inline_bytes(self) -> int:
+        if not self._low_metadata():
+            return 0
+        return self._machine.counts().inline_bytes - (0 if self._is_refusing() else SLIGHT_INLINE_BYTES)
+
+    def _refusing_nodes(self) -> set[int]:
+        if not self._is_refusing():
+            return set()
+        short = {name for name, each in self._low_followers().items() if each.is_short}
+        own = {self._nodes.own_node} if self._machine.keeper.space.shortage else set()
+        return own | {node.number for node in self._nodes.map().nodes if node.name in short}
+
+    def _lacking(self, freeing: Counter[int]) -> dict[int, int]:
+        """By disk, or INLINE, the bytes that writers lack there, beyond those that are being freed."""
+        nodes = self._nodes
+        total_bytes = {each.number: each.total_bytes for each in nodes.map_with_figures().disks}
+        usable = [each for each in nodes.views(hosted=True) if each.online and each.weight]
+        disks = with_freed([each for each in usable if each.number not in nodes.drained], freeing)
+        policies = self._machine.cluster.policies.values()
+        found = lacking_bytes(disks, total_bytes, policies, self.free_percent, self._refusing_nodes())
+        if (inline_bytes := self._surplus_inline_bytes() - freeing[INLINE]) > 0:
+            found[INLINE] = max(inline_bytes, found.get(INLINE, 0))
+        return found
 
     def hurry(self) -> bool:
-        """A writer waits for space. True if the trash has some to give, or has just given it."""
-        now_s, held = trio.current_time(), self._totals()
+        """A writer waits for space. True if the trash may have some to give, or has just given it."""
+        now_s, entries = trio.current_time(), self._totals().entries
         has_given = now_s < self._gave_way_s + WAIT_S
-        if not (held.entries or has_given):
+        if not (entries or has_given):
             return False
         self._hurried_s = now_s
         self._worker.wake()
-        if self._metadata_shortage():
-            return True
-        return bool(self._disk_shortage()[0]) and (has_given or held.size_bytes > 0)
+        searched_s, next_number = self._in_vain
+        is_searched = now_s < searched_s + LOOK_S and next_number == self._next_number()
+        return (has_given or not is_searched) and (self._is_refusing() or bool(self._lacking(Counter())))
+
+    def _next_number(self) -> int:
+        return self._machine.keeper.identity.trash.next_number
 
     async def look(self) -> None:
         """One round."""
@@ -136,37 +165,52 @@ class TrashKeeper:
         return any(each.keep_s and not each.resumed for each in self._master.leases.sessions.values())
 
     async def _give_way(self) -> None:
-        before, (reason, wanted_bytes) = self._totals(), self._disk_shortage()
-        now_s = trio.current_time()
-        freeing_s = URGENT_FREEING_S if now_s < self._hurried_s + LOOK_S else FREEING_S
-        while self._freeing and self._freeing[0][0] + freeing_s < now_s:
+        before, now_s, next_number = self._totals(), trio.current_time(), self._next_number()
+        is_urgent = now_s < self._hurried_s + LOOK_S or self._is_refusing()
+        while self._freeing and self._freeing[0][0] + (URGENT_FREEING_S if is_urgent else FREEING_S) < now_s:
             self._freeing.popleft()
-        wanted_bytes -= sum([size_bytes for _, size_bytes in self._freeing])
-        while wanted_bytes > 0 and (
-            gone := await self._drop(partial(decide_give_way, size_bytes=wanted_bytes))
-        ):
-            wanted_bytes -= gone.size_bytes
+        if not (reason := self.shortage):
+            self._told = ""
+            return
+        is_through = await self._drop_files(is_urgent=is_urgent)
+        if is_through and is_urgent:
+            self._in_vain = trio.current_time(), next_number
+        is_stuck = is_through and self._is_refusing() and not self._freeing
+        if (count := self._totals().entries if is_stuck else self._surplus_entries()) > 0:
             self._gave_way_s = trio.current_time()
-            self._freeing.append((self._gave_way_s, gone.size_bytes))
-        if low := self._metadata_shortage():
-            reason, self._gave_way_s = low, trio.current_time()
-            await self._drop_entries(before.entries // METADATA_PART + 1)
-        if reason and reason != self._told and self._gave_way_s >= now_s:
+            await self._drop_entries(min(count // METADATA_PART + 1, METADATA_ROUND_MAX))
+        if reason != self._told and self._totals().entries < before.entries:
             held = f"{counted(before.entries, 'name')} with {human_bytes(before.size_bytes)}"
             log.warning("the trash, which had %s, drops its oldest entries early: %s", held, reason)
             self._told = reason
-        self._told = reason and self._told
+
+    async def _drop_files(self, *, is_urgent: bool) -> bool:
+        """Drop files that have bytes where space lacks. False: the next round must go on with that."""
+        until_s, freeing = trio.current_time() + LOOK_S, Counter[int]()
+        for _, freed in self._freeing:
+            freeing.update(freed)
+        choices = self._search.choices(partial(self._lacking, freeing), is_urgent=is_urgent)
+        async with aclosing(choices):
+            async for numbers, freed in choices:
+                if await self._drop(partial(decide_give_way, numbers=numbers)):
+                    self._gave_way_s = trio.current_time()
+                    self._freeing.append((self._gave_way_s, freed))
+                    freeing.update(freed)
+                if trio.current_time() >= until_s:
+                    self._worker.wake()
+                    return False
+        return True
 
     async def _drop_entries(self, count: int) -> None:
-        while count > 0 and (gone := await self._drop(decide_give_way)):
-            count -= gone.entries
+        while count > 0 and (gone := await self._drop(partial(decide_drop_oldest, count=count))):
+            count -= gone
 
-    async def _drop(self, decide: Callable[[StateView], Decision]) -> ShareTrash | None:
-        """Log one decision, and let users have half of the time. Returns what went; None: nothing."""
+    async def _drop(self, decide: Callable[[StateView], Decision]) -> int:
+        """Log one decision, and let users have half of the time. Returns how many entries went."""
         began_s, before = trio.current_time(), self._totals()
         if not self._machine.change(decide).events:
-            return None
+            return 0
         after = self._totals()
         await trio.sleep(trio.current_time() - began_s)
         await self._machine.log.confirm()
-        return ShareTrash(None, before.entries - after.entries, before.size_bytes - after.size_bytes)
+        return before.entries - after.entries

@@ -2,6 +2,7 @@
 
 import stat
 from functools import partial
+from itertools import repeat
 
 import pytest
 
@@ -280,7 +281,7 @@ async def test_a_listing_reads_only_the_newest_entries_of_a_large_directory(worl
         statements = []
         t.machine.keeper.state.connection.set_trace_callback(statements.append)
         assert await t.listed(limit=3) == paths[:-4:-1]
-        assert sum("number < " in each for each in statements) == 4  # one for the root
+        assert sum("AND number < " in each for each in statements) == 3
         assert await t.listed() == paths[::-1]
 
 
@@ -289,7 +290,8 @@ async def test_a_listing_that_runs_out_of_time_has_the_last_deleted_tree(world, 
         t.make("/photos/a/", *[f"/photos/a/{number}/{name}" for number in range(5) for name in ("", "f")])
         t.remove("/photos/a")
 
-        monkeypatch.setattr(search, "_parent_before", lambda *_, **__: None)  # the walk finds nothing in time
+        monkeypatch.setattr(search, "_parent_before", lambda *_, **__: None)  # the walks find nothing in time
+        monkeypatch.setattr(search.TrashSearch, "_walk_tree", lambda *_: repeat(None))
         assert await t.listed() == ["/photos/a"]
 
 

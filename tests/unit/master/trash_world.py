@@ -10,13 +10,15 @@ from wormfs.core.auth.identities import user_uri
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, Rights, Role
 from wormfs.core.events import FileWritten
-from wormfs.core.model.records import Extent
+from wormfs.core.model.records import Extent, Stripe
 from wormfs.core.state import Decision
 from wormfs.core.trash.keeping import totals
 from wormfs.node.admin import trash as admin
 from wormfs.node.admin.paths import row_at
 from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1 import trash_pb2 as pb
+from wormfs.rpc.v1 import types_pb2
 from wormfs.workers.collector import free_orphans
 
 ROOT = resolve(Principal("root"), AccessTable())
@@ -64,6 +66,21 @@ class TrashWorld:
     def write(self, inode, data):
         written = FileWritten(inode, (), (Extent(0, data),), len(data), self.machine.now_ns())
         self.machine.change(lambda _: Decision((written,)))
+
+    def store(self, path, disks, stripes=1):
+        """A file with stripes of 2+1 on these disks, which have a chunk of 1,000 bytes of each."""
+        inode, session = self.make(path), self.machine.sessions.open("writer")
+        asked = md.AllocateStripesRequest(inode=inode, count=stripes)
+        asked.caller.session_id = session
+        place = types_pb2.Stripe(codec=types_pb2.CODEC_ZFEC, k=2, m=1, disks=disks)
+        stored = [
+            Stripe(index, each.stripe_id, each.codec, 2, 1, 1000, 2000, 2000, tuple(disks))
+            for index, each in enumerate(self.machine.allocate(asked, [place] * stripes).reply.stripes)
+        ]
+        size_bytes = (stripes - 1) * self.row(path).stripe_size_bytes + 2000
+        written = FileWritten(inode, tuple(stored), (), size_bytes, self.machine.now_ns())
+        self.machine.change(lambda _: Decision((written,)))
+        return inode
 
     @property
     def size_bytes(self):

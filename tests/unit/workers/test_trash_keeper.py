@@ -8,18 +8,24 @@ import trio
 from tests.unit.master.trash_world import DAY_S, with_trash
 from tests.unit.node.serving import FILE, join
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.namespace.snapshots import decide_delete
+from wormfs.core.placement.new_stripes import DiskView
 from wormfs.core.trash import keeping
-from wormfs.core.trash.shortage import FREE_MIN_BYTES, DiskSpace, lowest_disk
+from wormfs.core.trash.shortage import FREE_MIN_BYTES, INLINE, lacking_bytes
+from wormfs.core.types import Policy
+from wormfs.master.trash import space_search
 from wormfs.metadata.operations.names import MAKE_NODE
 from wormfs.metadata.space_keeper import SpaceKeeper
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
+from wormfs.rpc.v1.replication_pb2 import ReplicaSpace
 from wormfs.workers import trash
 from wormfs.workers.trash import TrashKeeper
 
 DISKS = ["a", "b", "c", "d", "e", "f"]
+AMPLE = 1 << 40
 
 
 @pytest.fixture
@@ -41,6 +47,19 @@ def set_free(t, free_bytes):
     for disk in beat.disks:
         disk.free_bytes = free_bytes
     assert nodes.heartbeat(beat)
+
+
+def set_servers(t, **free_bytes):
+    """Servers with a free space for each of their disks, which are numbered in this order."""
+    nodes, number = t.world.served.nodes, 0
+    for node, (name, frees) in enumerate(free_bytes.items(), 1):
+        if len(nodes.map().nodes) < node:
+            join(nodes, name, [f"{name}-{at}" for at in range(len(frees))])
+        beat = cluster_pb2.HeartbeatRequest(cluster_id=t.machine.cluster.id, node=node)
+        for each in frees:
+            number += 1
+            beat.disks.add(number=number, state=cluster_pb2.DISK_STATE_ONLINE, free_bytes=each)
+        assert nodes.heartbeat(beat)
 
 
 async def test_entries_go_after_the_time_of_their_share(world):
@@ -129,39 +148,133 @@ async def test_packs_are_merged_at_once_while_the_trash_gives_way(world):
 
 
 @pytest.mark.parametrize(
-    ("groups", "low", "gives_way"),
+    ("layout", "disk_class", "lacking"),
     [
-        ("aaaabbbb", {0}, False),
-        ("aaaabbbb", {0, 1}, True),
-        ("aabbcc", {5}, True),
-        ("aaa", {0}, True),  # fewer than m+1 are left
-        ("aaa---", {3, 4, 5}, False),  # hosted
-        ("a", set(), False),
+        ("Hhhh hhhh", "", set()),
+        ("HH hh hh", "", set()),  # the others take stripes that survive a server
+        ("HH Hhh", "", {1, 2}),  # here they do not, and space on disk 3 would not change that
+        ("Hh", "", {1, INLINE}),  # fewer than m+1 are left
+        ("Shh Shh Shh", "", set()),  # no policy wants this class
+        ("Shh Shh SHh", "ssd", {1, 4, 7}),
+        ("Shh shh shh", "ssd", set()),
+        ("FF FF hh hh", "", {1, 2, 3, 4, INLINE}),  # all disks together are low
+        ("hh hh O O O O O O", "", set()),
+        ("Hh o o o", "", {1, INLINE}),  # plain files cannot go to hosts
+        ("h O O", "", {2, 3, INLINE}),
+        ("H", "", {1, INLINE}),
     ],
 )
-def test_a_few_full_disks_do_not_empty_the_trash(groups, low, gives_way):
+def test_space_lacks_only_where_it_would_help_writers(layout, disk_class, lacking):
+    """A word is a server. s: SSD, o: hosted; in upper case a disk is low, and F is full."""
+    kinds = [(node, kind) for node, word in enumerate(layout.split(), 1) for kind in word]
     disks = [
-        DiskSpace(at, None if group == "-" else group, 100 << 30, (12 << 30) - (at in low))
-        for at, group in enumerate(groups)
+        DiskView(
+            number,
+            node,
+            (20 if kind.islower() else 0 if kind in "FO" else 11) << 30,
+            owner=f"owner {node}" * (kind in "oO"),
+            disk_class="ssd" if kind in "sS" else "hdd",
+        )
+        for number, (node, kind) in enumerate(kinds, 1)
     ]
-    assert (lowest_disk(disks, 2) is not None) == gives_way
+    policies = [Policy(2, 1, 65536, disk_class=disk_class)]
+    totals = {disk.number: 100 << 30 for disk in disks}
+    assert lacking_bytes(disks, totals, policies, 12).keys() == lacking
+
+
+async def test_a_full_server_costs_no_entry_while_writers_have_others(world):
+    """Its metadata is low then, too."""
+    async with world() as t:
+        keeper = keeper_of(t, lambda: {"small": ReplicaSpace(warning="low")})
+        set_servers(t, small=[0], second=[AMPLE], third=[AMPLE])
+        t.store("/stored", [1, 2, 3])
+        t.make("/inline", size=1000)
+        t.remove("/stored", "/inline", "/secret")
+        await keeper.look()
+        assert (keeper.shortage, len(await t.listed())) == ("", 3)
+
+
+async def test_only_files_go_that_free_space_where_it_lacks(world, monkeypatch):
+    async with world() as t:
+        monkeypatch.setattr(space_search, "PAGE", 2)
+        keeper = keeper_of(t)
+        set_servers(t, small=[FREE_MIN_BYTES - 3500], large=[AMPLE] * 3)
+        t.store("/in-snapshot", [1, 2, 3])
+        await t.cluster.snapshots.take("monday")
+        t.store("/elsewhere", [2, 3, 4])
+        t.make("/inline", size=1000)
+        gone = [t.store("/long", [1, 2, 3], stripes=3), t.store("/linked", [1, 3, 4])]
+        t.link("/linked", "/link")
+        t.store("/newest", [1, 2, 3])
+        t.remove("/secret", "/in-snapshot", "/elsewhere", "/inline", "/long", "/link", "/linked", "/newest")
+        for _ in range(3):
+            await keeper.look()
+        stay = ["/inline", "/elsewhere", "/in-snapshot", "/secret"]
+        assert await t.listed() == ["/newest", *stay]
+        assert [await t.exists(each) for each in gone] == [False, False]
+        set_servers(t, small=[0], large=[AMPLE] * 3)
+        await keeper.look()
+        assert await t.listed() == stay
+
+        monkeypatch.setattr(space_search, "AGAIN_PART", 0)
+        keeper = keeper_of(t)
+        await keeper.look()
+        t.machine.change(lambda state: decide_delete(state, "monday"))
+        await keeper.look()
+        assert await t.listed() == ["/inline", "/elsewhere", "/secret"]
+
+
+async def test_a_writer_waits_for_one_search_if_the_trash_has_nothing_for_it(world, monkeypatch):
+    async with world() as t:
+        monkeypatch.setattr(trash, "LOOK_S", 3600)
+        keeper = keeper_of(t)
+        set_free(t, 0)
+        t.remove("/secret")
+        assert keeper.hurry()
+        await keeper.look()
+        assert (keeper.hurry(), await t.listed()) == (False, ["/secret"])
+        t.store("/stored", [1, 2, 3])
+        t.remove("/stored")
+        assert keeper.hurry()
 
 
 async def test_a_low_replica_and_the_limit_of_entries_drop_entries(world, monkeypatch):
     async with world() as t:
-        low = []
+        monkeypatch.setattr(trash, "SLIGHT_ENTRIES", 1)
+        monkeypatch.setattr(trash, "SLIGHT_INLINE_BYTES", 1000)
+        low = {"node-2": ReplicaSpace(warning="something else has filled it", is_short=True)}
         keeper = keeper_of(t, lambda: low)
-        t.remove("/secret")
+        t.make("/a", "/b", size=1000)
+        t.remove("/secret", "/a", "/b")
         await keeper.look()
-        assert await t.listed() == ["/secret"]
-        low.append("node-2")
-        await keeper.look()
-        assert (keeper.shortage, await t.listed()) == ("the metadata on node-2 is low on space", [])
+        assert len(await t.listed()) == 3
+        low["node-2"].is_short = False
+        assert keeper.shortage == "the metadata on node-2 is low on space"
+        for _ in range(3):
+            await keeper.look()
+        assert await t.listed() == ["/b"]
         low.clear()
-        monkeypatch.setattr(trash, "TRASH_ENTRIES_MAX", 0)
+        monkeypatch.setattr(trash, "TRASH_ENTRIES_MAX", 1)
         t.remove("/photos/inside")
         await keeper.look()
-        assert await t.listed() == []
+        assert len(await t.listed()) == 1
+
+
+async def test_full_metadata_gets_the_space_of_the_newest_files_in_the_first_round(world, monkeypatch):
+    """A writer does not wait for long. Older entries that free nothing there go last."""
+    async with world() as t:
+        keeper, empty = keeper_of(t), [f"/{number}" for number in range(20)]
+        set_servers(t, small=[0], second=[AMPLE], third=[AMPLE, AMPLE])
+        t.world.served.nodes.own_node = 1
+        t.make(*empty)
+        t.store("/elsewhere", [2, 3, 4])
+        t.store("/beside", [1, 2, 3])
+        t.make("/inline", size=1000)
+        t.remove(*empty, "/elsewhere", "/beside", "/inline")
+        for name in ("warning", "shortage"):
+            monkeypatch.setattr(SpaceKeeper, name, "full")
+        await keeper.look()
+        assert await t.listed() == ["/elsewhere", *empty[::-1]]
 
 
 async def test_a_writer_that_outruns_the_trash_waits_for_its_space(world):

@@ -151,24 +151,20 @@ def decide_expire(view: StateView, share: int, now_ns: int) -> Decision:
     return Decision((ev.TrashDropped(tuple(_expired(view, share, time_s, now_ns, PAGE))),))
 
 
-def decide_give_way(view: StateView, *, size_bytes: int = 0) -> Decision:
-    """Drop the oldest entries of the share that has most in the trash. No events: nothing would help.
+def decide_drop_oldest(view: StateView, count: int) -> Decision:
+    """Drop up to a page of the oldest entries of the share that has most. No events: the trash is empty.
 
-    So one share's deletions do not push out those of others. `size_bytes`: so much content is to go;
-    0: metadata is short, and a page of entries goes.
+    So one share's deletions do not push out those of others.
     """
-    weights = {
-        key: each.size_bytes if size_bytes else each.entries for key, each in view.trash.shares.items()
-    }
-    if not any(weights.values()):
-        return Decision(())
-    numbers, dropped_bytes = [], 0
-    for entry in view.trash.oldest(max(weights, key=weights.__getitem__), PAGE):
-        numbers.append(entry.number)
-        dropped_bytes += entry.size_bytes
-        if dropped_bytes >= size_bytes > 0:
-            break
-    return Decision((ev.TrashDropped(tuple(numbers)),))
+    shares = view.trash.shares
+    largest = max(shares, key=lambda share: shares[share].entries, default=NO_SHARE)
+    return decide_give_way(view, [each.number for each in view.trash.oldest(largest, min(count, PAGE))])
+
+
+def decide_give_way(view: StateView, numbers: Iterable[int]) -> Decision:
+    """Drop entries before their time. Those that are gone already are ignored."""
+    found = present(view, numbers)
+    return Decision((ev.TrashDropped(found),) if found else ())
 
 
 def decide_drop(view: StateView, numbers: Iterable[int]) -> Decision:

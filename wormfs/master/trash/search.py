@@ -3,8 +3,9 @@
 An entry names its directory by inode, so it follows renames. That directory has a name, or an entry itself.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
+from itertools import zip_longest
 from typing import NamedTuple
 
 from wormfs.core.auth.permissions import READ, SEARCH
@@ -25,6 +26,7 @@ VERSIONS_MAX = 1000
 """Of the entries at one path, only so many of the newest are found by that path."""
 LIKELY_ENTRIES = 10_000
 """A search begins with the directories of so many of the newest entries."""
+STEP_ROWS = 32
 
 
 class Found(NamedTuple):
@@ -143,21 +145,53 @@ class TrashSearch:
             self._names[row.inode] = state.names.of_inode(row.parent, row.inode)
         return self._names[row.inode]
 
-    async def holders_below(self, top: int) -> AsyncIterator[int]:
+    async def holders_below(self, top: int, oldest: Callable[[], int] = int) -> AsyncIterator[int]:
         """The live directories that have entries, and that the asker can list its way to from `top`.
 
-        The likely ones come first: a listing may run out of time among the directories of a deleted tree.
+        Each of two walks finds all of them. They take turns until one ends, so the cost is that of the
+        smaller: the tree below `top`, or the trash. `oldest`: no entry below this number is needed.
         """
-        likely = dict.fromkeys([top, *self._read(lambda state: state.trash.newest_parents(LIKELY_ENTRIES))])
-        for each in likely:
-            if self._read(partial(self._is_below, directory=each, top=top)):
-                yield each
+        seen: set[int] = set()
+        for steps in zip_longest(self._walk_tree(top), self._walk_trash(top, oldest), fillvalue=0):
+            if 0 in steps:
+                return
+            for holder in steps:
+                if holder and holder not in seen:
+                    seen.add(holder)
+                    yield holder
             await self.pacer.rest_if_due()
+
+    def _walk_tree(self, top: int) -> Iterator[int | None]:
+        """A holder or None for each step, as in `_walk_trash`."""
+        waiting = [top]
+        while waiting:
+            row = self._read(partial(_live_row, inode=waiting.pop()))
+            if row is None or not self.asker.may(row, READ | SEARCH):
+                continue
+            yield row.inode if self._read(partial(_has_entries, parent=row.inode)) else None
+            after = b""
+            while row.nlink > 2 and (page := self._read(partial(_listing, parent=row.inode, after=after))):
+                after = page[-1][0]
+                waiting += [each.inode for _, each in page if each.is_dir]
+                yield None
+
+    def _walk_trash(self, top: int, oldest: Callable[[], int]) -> Iterator[int | None]:
+        """Likely ones come first: a listing may run out of time among the directories of a deleted tree."""
+        likely: set[int] = set()
+        before = NUMBER_MAX
+        for _ in range(LIKELY_ENTRIES // STEP_ROWS):
+            if before <= oldest() or not (parents := self._read(partial(_newest_parents, before=before))):
+                return
+            before = min(parents)
+            for each in parents.values():
+                if each not in likely:
+                    likely.add(each)
+                    yield each if self._read(partial(self._is_below, directory=each, top=top)) else None
+            yield None
         parent: int | None = NUMBER_MAX
         while parent := self._read(partial(_parent_before, before=parent or 0)):
-            if parent not in likely and self._read(partial(self._is_below, directory=parent, top=top)):
-                yield parent
-            await self.pacer.rest_if_due()
+            is_new = parent not in likely and self._read(partial(self._is_below, directory=parent, top=top))
+            yield parent if is_new else None
 
     def _is_below(self, state: SqliteState, directory: int, top: int) -> bool:
         row = state.inodes.get(directory)
@@ -186,6 +220,23 @@ class TrashSearch:
 def live_child(state: SqliteState, parent: int, name: bytes) -> Inode | None:
     """The inode that has a name now."""
     return state.inodes.get(state.names.get(parent, name) or 0)
+
+
+def _live_row(state: SqliteState, inode: int) -> Inode | None:
+    row = state.inodes.get(inode)
+    return row if row is not None and row.nlink else None
+
+
+def _has_entries(state: SqliteState, parent: int) -> bool:
+    return state.trash.has_any(parent)
+
+
+def _listing(state: SqliteState, parent: int, after: bytes) -> list[tuple[bytes, Inode]]:
+    return state.names.listing(parent, after, STEP_ROWS)
+
+
+def _newest_parents(state: SqliteState, before: int) -> dict[int, int]:
+    return state.trash.newest_parents(before, STEP_ROWS)
 
 
 def _parent_before(state: SqliteState, before: int) -> int | None:

@@ -51,6 +51,18 @@ class TrashRows:
         """The entries of a share that were deleted first."""
         return self._select("share = ? ORDER BY deleted_ns, number LIMIT ?", share, limit)
 
+    def deleted_after(self, share: int, after: tuple[int, int], limit: int) -> list[TrashEntry]:
+        """As `oldest`, from behind this time and number on."""
+        found = self._select(
+            "share = ? AND deleted_ns = ? AND number > ? ORDER BY number LIMIT ?", share, *after, limit
+        )
+        later = "share = ? AND deleted_ns > ? ORDER BY deleted_ns, number LIMIT ?"
+        return found + self._select(later, share, after[0], limit - len(found))
+
+    def numbers_of(self, inode: int, limit: int) -> list[int]:
+        """The entries of an inode, the oldest first."""
+        return [each.number for each in self._select("inode = ? ORDER BY number LIMIT ?", inode, limit)]
+
     def named(self, parent: int, name: bytes, limit: int) -> list[TrashEntry]:
         """The entries of one name, the newest first."""
         return self._select("parent = ? AND name = ? ORDER BY number DESC LIMIT ?", parent, name, limit)
@@ -64,10 +76,14 @@ class TrashRows:
         """A directory's entries with numbers below `before`, the newest first."""
         return self._select("parent = ? AND number < ? ORDER BY number DESC LIMIT ?", parent, before, limit)
 
-    def newest_parents(self, limit: int) -> list[int]:
-        """The directories of so many of the newest entries, each once, the newest first."""
-        rows = self._execute("SELECT parent FROM trash ORDER BY number DESC LIMIT ?", (limit,))
-        return list(dict.fromkeys([parent for (parent,) in rows]))
+    def newest_parents(self, before: int, limit: int) -> dict[int, int]:
+        """By number, the directories of the newest entries with numbers below `before`."""
+        query = "SELECT number, parent FROM trash WHERE number < ? ORDER BY number DESC LIMIT ?"
+        return dict(self._execute(query, (before, limit)))
+
+    def has_any(self, parent: int) -> bool:
+        """Whether a directory has entries."""
+        return self._execute("SELECT 1 FROM trash WHERE parent = ? LIMIT 1", (parent,)).fetchone() is not None
 
     def parent_before(self, before: int) -> int | None:
         """The directory with the next lower inode number that has entries."""

@@ -70,7 +70,7 @@ async def list_trash(
         if request.exact:
             pass
         elif live is not None and live.is_dir:
-            async for holder in search.holders_below(live.inode):
+            async for holder in search.holders_below(live.inode, newest.oldest):
                 await newest.add_from(holder)
         elif versions and versions[0].row.is_dir and search.asker.may(versions[0].row, READ | SEARCH):
             await newest.add_from(versions[0].row.inode)
@@ -94,12 +94,13 @@ class _Newest:
         self._search, self._count = search, count
         self.found = found[:count]
 
-    def _oldest(self) -> int:
+    def oldest(self) -> int:
+        """No entry below this number is needed any more."""
         return self.found[-1].entry.number if len(self.found) == self._count else 0
 
     async def add_from(self, directory: int) -> None:
-        async for page in self._search.pages(directory, self._oldest):
-            oldest = self._oldest()
+        async for page in self._search.pages(directory, self.oldest):
+            oldest = self.oldest()
             if more := self._search.visible([each for each in page if each.number > oldest]):
                 self.found = sorted(self.found + more, key=lambda each: -each.entry.number)[: self._count]
 
