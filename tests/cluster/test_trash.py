@@ -172,6 +172,23 @@ def test_no_writer_lacks_space_because_of_the_trash(short_folder, request, size_
 
 
 @pytest.mark.unsampled
+def test_small_files_wait_for_the_trash_when_the_disks_are_suddenly_full(short_folder):
+    with with_trash(short_folder(), 400) as cluster:
+        top, content = cluster.mount(), os.urandom(200_000)
+        (top / "old").mkdir()
+        for number in range(700):
+            (top / "old" / str(number)).write_bytes(content)
+        top = cluster.remount(top)
+        shutil.rmtree(top / "old")
+        for number in (1, 2, 3):
+            take_bytes(cluster.disk(1, number), leave_bytes=40 << 20)
+        for number in range(120):
+            with (top / str(number)).open("wb", buffering=0) as file:
+                file.write(content[: (5000, 60_000, None)[number % 3]])
+                os.fsync(file.fileno())
+
+
+@pytest.mark.unsampled
 def test_no_writer_lacks_space_because_its_packs_also_hold_files_of_the_trash(short_folder):
     with with_trash(short_folder(), 300) as cluster:
         top, content = cluster.mount(), os.urandom(100_000)

@@ -62,15 +62,18 @@ def opens_are_known(leases: LeaseTable) -> bool:
     )
 
 
-async def free_orphans(machine: Machine, master: MasterService) -> None:
+async def free_orphans(
+    machine: Machine, master: MasterService, meanwhile: Callable[[], None] = lambda: None
+) -> None:
     """Free every inode without a name that no client uses. Does nothing until all open files are known.
 
+    `meanwhile`: is called once a second if this takes longer, as it does after the trash has given way.
     Raises UnavailableError, NoSpaceError, NotMasterError.
     """
     leases = master.leases
     if not opens_are_known(leases):
         return
-    after = 0
+    after, due_s = 0, trio.current_time() + INTERVAL_S
     while page := machine.garbage.orphans(after, ORPHANS):
         after = page[-1]
         closed = [inode for inode in page if not leases.is_open(inode)]
@@ -89,6 +92,9 @@ async def free_orphans(machine: Machine, master: MasterService) -> None:
                     # A long file is cut in steps. An open in between must not keep the shortened file.
                     while not machine.garbage.free_orphan(inode):
                         await trio.lowlevel.checkpoint()
+            if trio.current_time() >= due_s:
+                meanwhile()
+                due_s = trio.current_time() + INTERVAL_S
             await trio.lowlevel.checkpoint()
         await trio.lowlevel.checkpoint()
 
@@ -155,13 +161,16 @@ class Collector:
 
     async def _round(self, nursery: trio.Nursery) -> None:
         try:
-            await free_orphans(self._machine, self._master)
+            await free_orphans(self._machine, self._master, partial(self._begin_deleting, nursery))
             drop_garbage_of_forgotten_disks(self._machine)
         finally:  # deleting chunks may be what gives the metadata space again
-            for disk in self._machine.garbage.disks():
-                if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
-                    self._busy.add(disk)
-                    nursery.start_soon(self._collect_if_due, disk)
+            self._begin_deleting(nursery)
+
+    def _begin_deleting(self, nursery: trio.Nursery) -> None:
+        for disk in self._machine.garbage.disks():
+            if disk not in self._busy and self._nodes.is_online(disk) and not self._is_held(disk):
+                self._busy.add(disk)
+                nursery.start_soon(self._collect_if_due, disk)
 
     async def _collect_if_due(self, disk: int) -> None:
         try:

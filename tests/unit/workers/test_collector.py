@@ -131,3 +131,26 @@ async def test_a_master_that_was_deposed_while_it_slept_deletes_nothing(
             nursery.cancel_scope.cancel()
         assert [len((await world.store.list(disk)).chunks) for disk in (1, 2, 3)] == [1, 1, 1]
         assert world.machine.garbage.disks() == [1, 2, 3]
+
+
+async def test_chunks_are_deleted_while_many_orphans_are_still_being_freed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The trash drops thousands of files at once, while a writer waits for their space."""
+    for name, value in (("FREED_TOGETHER", 1), ("INTERVAL_S", 0), ("DELAY_S", 0)):
+        monkeypatch.setattr(collector, name, value)
+    async with one_node(tmp_path) as world, trio.open_nursery() as nursery:
+        for name in (b"a", b"b", b"c", b"d", b"e"):
+            await world.write_file(bytes(2 * CHUNK_BYTES), [1, 2, 3], name)
+            world.machine.execute(filesystem_pb2.UnlinkRequest(parent=1, name=name))
+        left: list[list[int]] = []
+
+        def is_held(_disk: int) -> bool:
+            left.append(world.machine.garbage.orphans())
+            return False
+
+        parts = world.machine, world.nodes, world.links, world.master
+        nursery.start_soon(collector.Collector(*parts, copies=(), is_held=is_held).run)
+        await until(lambda: left and not world.machine.garbage.disks(), "all chunks are deleted")
+        assert left[0]
+        nursery.cancel_scope.cancel()
