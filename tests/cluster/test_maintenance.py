@@ -161,7 +161,9 @@ def test_the_package_and_the_pod_restart_a_master_in_a_maintenance(cluster, tmp_
     (successor,) = re.findall(
         r"end_maintenance\(\) \{\n(.*)", (PACKAGING / "container/wormfs-container").read_text()
     )
-    (postinst,) = re.findall(r"wormfs node maintenance off.*", (PACKAGING / "deb/postinst").read_text())
+    (postinst,) = re.findall(
+        r"wormfs node maintenance off.*--wait.*", (PACKAGING / "deb/postinst").read_text()
+    )
     preinst = f"sh {PACKAGING}/deb/preinst upgrade"
     for before, after in ((preinst, postinst), (pre_stop, successor)):
         old = servers.master()
