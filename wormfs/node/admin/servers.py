@@ -68,8 +68,7 @@ async def remove_node(
     done = job_pb2.JobReport(job=job_message(Job(0, JobKind.REMOVE, JobState.DONE, found=(name,))))
     node = next((each for each in known.nodes if each.name == name), None)
     if node is None:
-        was_known = cluster.machine.read(lambda state: state.enrollment.certificate(identity_of(name)))
-        if not (was_known or is_revoked(cluster.machine.cluster.access, name)):
+        if not _has_left(cluster, name, is_replaced=bool(request.successor)):
             raise NotFoundError(
                 f"there is no node {name}; there are {', '.join(n.name for n in known.nodes)}"
             )
@@ -88,6 +87,17 @@ async def remove_node(
     cluster.nodes.touch()  # the workers for removals and for etcd's members begin at once
     await cluster.machine.log.wait_durable(cluster.machine.sequence)
     return job_pb2.JobReport(job=job_message(job))
+
+
+def _has_left(cluster: Cluster, name: str, *, is_replaced: bool) -> bool:
+    """Whether a name that no node has is that of an earlier one. A typo can give a present identity."""
+    identity, nodes = identity_of(name), cluster.nodes
+    if not is_replaced and any(
+        identity in (identity_of(node.name), nodes.identities.get(node.number)) for node in nodes.trusted()
+    ):
+        return False
+    was_known = cluster.machine.read(lambda state: state.enrollment.certificate(identity))
+    return was_known is not None or is_revoked(cluster.machine.cluster.access, name)
 
 
 def _check_leaving(cluster: Cluster, node: cluster_pb2.NodeInfo, disks: list[int], lost_count: int) -> None:

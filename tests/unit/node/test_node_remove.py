@@ -1,0 +1,32 @@
+"""Whose identity `wormfs node remove` revokes if no node has the name."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.unit.master.test_share_gate import ADMIN, shared
+from tests.unit.node.serving import join
+from wormfs.core.auth.tokens import Certificate
+from wormfs.core.errors import NotFoundError
+from wormfs.core.events import CertificateIssued
+from wormfs.core.state import Decision
+from wormfs.node.admin import servers
+from wormfs.node.membership.keeper import is_revoked
+from wormfs.rpc.v1.servers_pb2 import RemoveNodeRequest
+
+
+async def test_a_name_that_only_resembles_a_node_revokes_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(servers, "_COUNT_PATIENCE_S", 0)
+    async with shared(tmp_path) as world:
+        machine, nodes, names = world.served.machine, world.served.nodes, ("s2", "box", "gone")
+        issued = tuple(CertificateIssued(Certificate(f"node/{each}", "", 1, 2)) for each in names)
+        machine.change(lambda _: Decision(issued))
+        join(nodes, "s2", ["a"])
+        nodes.identities[join(nodes, "box-b", ["b"])] = "node/box"
+        for name in ("s2,", "box"):
+            with pytest.raises(NotFoundError, match=f"there is no node {name};"):
+                await servers.remove_node(world.cluster, ADMIN, RemoveNodeRequest(name=name))
+        await servers.remove_node(world.cluster, ADMIN, RemoveNodeRequest(name="gone"))
+        assert [each for each in names if is_revoked(machine.cluster.access, each)] == ["gone"]
