@@ -61,7 +61,8 @@ class KeptSettings:
 
     def keep(self, found: ClusterMap) -> None:
         """Keep the chosen settings, and the servers of a map. Only the serving process may do this."""
-        servers = ClusterMap(cluster_id=found.cluster_id, version=1)  # any real map replaces it
+        # Any real map has a higher version, and replaces it.
+        servers = ClusterMap(cluster_id=found.cluster_id, version=1, generation=found.generation)
         for node in trusted_nodes(found):
             servers.nodes.add(
                 number=node.number,

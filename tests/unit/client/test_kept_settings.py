@@ -50,3 +50,8 @@ def test_another_identity_folder_counts_only_if_the_old_one_is_gone(descriptor, 
     monkeypatch.setattr("fuse_client.kept_settings.find_identity", lambda _: not was_moved)
     changed = replace(GOOD, identity=Path("/other"))
     assert KeptSettings(descriptor, 100).choose(lambda: changed) == (changed if was_moved else GOOD)
+
+
+def test_the_next_process_refuses_a_master_from_before_a_recovery_too(descriptor):
+    KeptSettings(descriptor, 100).keep(ClusterMap(cluster_id="id", generation=3))
+    assert KeptSettings(descriptor, 100).servers.generation == 3
