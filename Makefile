@@ -31,6 +31,7 @@ help:
 	@echo 'make bench-long  a million files, and an hour of changes with snapshots, on modelled spinning disks (root)'
 	@echo 'make bench-costs  processor time, syncs, inodes and failover on three servers, beside MooseFS (root)'
 	@echo 'make bench-library  reads through the Python library, beside a mount (root)'
+	@echo 'make bench-trash    rm -rf with the trash on and off (root)'
 	@echo 'make bench-page  how soon the web page of 30 nodes can be used (root)'
 	@echo 'make bench-stay  200 upgrades and 200 kills of a mount under PostgreSQL, a build and fsx (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
@@ -103,7 +104,7 @@ sim-year: setup
 sim: setup
 	@$(python) -m wormfs.sim $(SIM)
 
-.PHONY: storm storm-sick bench-heal bench-stay bench-costs bench-library
+.PHONY: storm storm-sick bench-heal bench-stay bench-costs bench-library bench-trash
 storm: setup
 	@$(python) -m tests.storm $(STORM)
 
@@ -132,6 +133,9 @@ bench-costs: setup
 
 bench-library: setup
 	@$(python) -m benches.peers.library
+
+bench-trash: setup
+	@$(python) -m benches.peers.trash $(BENCH)
 
 bench-heal: setup
 	@$(python) -m benches.heal $(BENCH)
