@@ -64,6 +64,8 @@ def while_healthy(tab: Tab, mount: Path) -> None:
         fcntl.flock(file, fcntl.LOCK_SH)
         tab.button("node.yaml").click()
         tab.shows("whole file")
+        rename = "(row, path) => { row.textContent = row.textContent.replace(path, '/mnt/wormfs') }"
+        tab.page.get_by_text("whole file").evaluate(rename, str(mount))  # the test's is a temporary one
         shoot(tab, "preview")
     tab.page.emulate_media(color_scheme="dark")
     tab.go("performance")
