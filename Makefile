@@ -172,6 +172,7 @@ test-deb: deb
 .PHONY: test-life
 test-life: deb
 	@$(python) -m tests.life
+	@$(python) -m tests.life.upgrades
 
 test-release: setup
 	@packaging/install_releases.sh

@@ -1,7 +1,4 @@
-"""Upgrades of the package by dpkg, and the stop of a pod, on servers with systemd.
-
-Run `make deb`, then `python -m tests.life.upgrades` as root.
-"""
+"""Upgrades of the package by dpkg, and the stop of a pod, on servers with systemd: part of `make test-life`."""
 
 import json
 import shlex
