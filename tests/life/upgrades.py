@@ -1,4 +1,4 @@
-"""Upgrades of the package by dpkg, and the stop of a pod, on servers with systemd: part of `make test-life`."""
+"""Upgrades of the package by dpkg, and the stop of a pod, on servers with systemd. See `make test-life`."""
 
 import json
 import shlex
