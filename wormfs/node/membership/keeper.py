@@ -94,8 +94,9 @@ class MemberKeeper:
         self._failed: dict[str, _Failure] = {}  # by node
         self._turn = ("", -inf)  # the node that may restart as a replica, and until when
         self._worker = Worker("members", "keeps etcd at 3 or 5 members", log, progress=lambda: self.activity)
-        self.activity = _MOVING if state.now.is_moving else ""
-        """What is being changed or waited for; empty if nothing is."""
+        self._doing = ""  # as of the last round
+        # The nodes that may not have finished their move to a new address.
+        self._moving = {each.server for each in self._members if state.now.former_endpoints}
         self._seen_version = 0
         nodes.listen(self._worker.wake, by_host=lambda: None)
 
@@ -106,6 +107,15 @@ class MemberKeeper:
             self._worker.wake()
         activity = self.activity or ("the master looks at the servers" if is_stale else "")
         return pb.LayoutReply(layout=self._layout(), activity=activity, problem=self.problem)
+
+    @property
+    def activity(self) -> str:
+        """What is being changed or waited for; empty if nothing is. A move cannot end without all members."""
+        if self._doing or not self._moving:
+            return self._doing
+        servers = {each.server for each in self._members if each.server}
+        online = {each.name for each in self._nodes.trusted() if each.online}
+        return _MOVING if servers <= online and servers & self._moving else ""
 
     @property
     def problem(self) -> str:
@@ -180,11 +190,9 @@ class MemberKeeper:
         await self._tell_all(states)
         if self._machine.cluster.has(Feature.MEMBERSHIP):
             before = list(self._members)
-            self.activity = await self._step(states)
+            self._doing = await self._step(states)
             if self._members != before:
                 await self._tell_all(None)
-        else:
-            self.activity = ""
         self._seen_version = stamp
 
     async def _member_states(self) -> list[MemberState]:
@@ -213,6 +221,8 @@ class MemberKeeper:
                 if node.online:
                     nursery.start_soon(tell, node)
         self._reports = reports
+        self._moving -= reports.keys()
+        self._moving |= {name for name, each in reports.items() if each.is_moving and each.has_member_data}
         if states:
             self._members = [self._member_of(state) for state in states]
 
@@ -283,21 +293,17 @@ class MemberKeeper:
         for state, member in zip(states, self._members, strict=True):
             if member.is_automatic and not member.votes:
                 return await self._promote(state, member.server)
-        if self._in_etcd and (awaited := self._awaited(states)):
-            return awaited
+        if self._in_etcd and (name := self._awaited_replica(states)):
+            return f"{name} begins its replica of the metadata"
         return "" if step is None and self._in_etcd else "etcd's members are being prepared"
 
-    def _awaited(self, states: Sequence[MemberState]) -> str:
-        """What other servers still have to do by themselves; empty if nothing."""
-        # A new master has no report of a node that has not registered with it yet.
+    def _awaited_replica(self, states: Sequence[MemberState]) -> str:
+        """A node that should have a replica, and has none yet. It may be unknown to a new master."""
         well = [self._member_of(each) for each in states if each.votes and not each.problem]
         uncounted = [
             each.server for each in well if each.is_automatic and each.server not in self._replicas()
         ]
-        if name := next(filter(None, (self._turn[0], *self._without_replica(states), *uncounted)), ""):
-            return f"{name} begins its replica of the metadata"
-        is_moving = any(each.is_moving and each.has_member_data for each in self._reports.values())
-        return _MOVING if is_moving and len(well) == len(states) else ""
+        return next(filter(None, (self._turn[0], *self._without_replica(states), *uncounted)), "")
 
     def _spare(self, shunned: Collection[int]) -> list[Candidate]:
         online = {node.name: node.number for node in self._nodes.trusted() if node.online}
@@ -347,11 +353,11 @@ class MemberKeeper:
 
     async def _add(self, name: str) -> str:
         assert self._state.etcd is not None
-        endpoint, self.activity = self._reports[name].endpoint, f"{name} gets an etcd member"
+        endpoint, self._doing = self._reports[name].endpoint, f"{name} gets an etcd member"
         await changes.add_learner(self._state.etcd, endpoint)
         self._members.append(Member(name, endpoint, votes=False))
         log.info("%s gets an etcd member, at %s", name, endpoint)
-        return self.activity
+        return self._doing
 
     async def _promote(self, state: MemberState, name: str) -> str:
         assert self._state.etcd is not None
@@ -363,14 +369,14 @@ class MemberKeeper:
 
     async def _remove(self, state: MemberState, member: Member, seat: Seat) -> str:
         assert self._state.etcd is not None
-        self.activity = f"the etcd member of {member.server or member.endpoint} is removed"
+        self._doing = f"the etcd member of {member.server or member.endpoint} is removed"
         await changes.remove_member(self._state.etcd, f"{state.member.id:x}")
         self._members.remove(member)
         if seat.is_void and not seat.votes and (report := self._reports.get(member.server)):
             ports = f"{member.endpoint} and the next port must be open between the servers"
             self._failed[member.server] = _Failure(trio.current_time(), report.start, report.problem or ports)
-        log.warning("%s", self.activity)
-        return self.activity
+        log.warning("%s", self._doing)
+        return self._doing
 
     # --- the move to etcd ---------------------------------------------------------------------
 
