@@ -244,7 +244,7 @@ def test_five_servers_have_five_members_and_the_master_can_be_removed(servers, m
     for disk in leaving.disks:
         shutil.rmtree(disk)
         disk.mkdir()
-    leaving.begin("join", token)
+    leaving.begin("join", asked.run("token create", "--role", "node").strip())  # it may have used the first
     assert len(_wait_healthy(asked)["nodes"]) == 5
 
 
