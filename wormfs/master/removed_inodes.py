@@ -31,12 +31,14 @@ class RemovedInodes:
         *,
         epoch: int,
         share_of: Callable[[int], int],
+        held_operations: Callable[[int], Collection[int]] = lambda _: (),
     ) -> None:
         """`connections`: each session's current connection. `epoch`: the mastership's number.
 
-        `share_of`: the share of an inode; 0: none.
+        `share_of`: the share of an inode; 0: none. `held_operations`: see SpaceWaits.
         """
         self._share_of = share_of
+        self._held_operations = held_operations
         self._leases = leases
         self._connections = connections
         self._question = first_recall_of(epoch)
@@ -75,8 +77,11 @@ class RemovedInodes:
         connection = self._connections.get(session)
         if connection is None or session in self._leases.expired_sessions:
             return False
+        held = self._held_operations(session)
         try:
-            connection.push(metadata_pb2.AskUsed(question=self._question, inodes=inodes))
+            connection.push(
+                metadata_pb2.AskUsed(question=self._question, inodes=inodes, held_operations=held)
+            )
         except UnavailableError:
             return False
         self._silent[session] = inodes

@@ -102,13 +102,13 @@ class Requests:
                 try:
                     return await self._perform_in_turn(operation, session, connection, request, exclusive)
                 except WormError as error:
-                    if await self.space_waits.for_metadata(error):
+                    if await self.space_waits.for_metadata(error, request.caller):
                         return await handle(context, request, None)
                     raise
             try:
                 reply, owed = perform(operation, session, request, exclusive)
             except WormError as error:
-                if await self.space_waits.for_metadata(error):
+                if await self.space_waits.for_metadata(error, request.caller):
                     return await handle(context, request, None)
                 await self._wait_untold(session, request)
                 raise

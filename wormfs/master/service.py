@@ -145,6 +145,7 @@ class MasterService:
             connections,
             epoch=machine.epoch,
             share_of=lambda inode: machine.read(lambda state: share_with(state, inode)),
+            held_operations=lambda session: self.space_waits.held_operations(session),  # noqa: PLW0108 - made below
         )
         self.locks = LockService(machine, self.leases, self._admission, recalls)
         self.clients = ClientList(machine, self.leases, self._admission, self.locks)

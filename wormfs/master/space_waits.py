@@ -7,6 +7,7 @@ import trio
 
 from wormfs.core.errors import NoSpaceError
 from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1.types_pb2 import Caller
 
 T = TypeVar("T")
 WAIT_S = 15.0
@@ -19,6 +20,7 @@ class SpaceWaits:
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
+        self._held: list[Caller] = []
         self.hurry: Callable[[], bool] = lambda: False
         """Has the trash give way at once. True if space is on its way."""
 
@@ -33,13 +35,21 @@ class SpaceWaits:
                     raise
             await trio.sleep(_PAUSE_S)
 
-    async def for_metadata(self, error: Exception) -> bool:
+    def held_operations(self, session: int) -> list[int]:
+        """Those of a session that wait in `for_metadata` now."""
+        return [each.operation for each in self._held if each.session_id == session]
+
+    async def for_metadata(self, error: Exception, caller: Caller) -> bool:
         """True if a request failed because the metadata was full, and the trash has made space since."""
         keeper, until_s = self._machine.keeper, trio.current_time() + WAIT_S
         if not isinstance(error, NoSpaceError) or not keeper.short_of_space:
             return False
-        while keeper.short_of_space:
-            if trio.current_time() >= until_s or not self.hurry():
-                return False
-            await trio.sleep(_PAUSE_S)
-        return True
+        self._held.append(caller)
+        try:
+            while keeper.short_of_space:
+                if trio.current_time() >= until_s or not self.hurry():
+                    return False
+                await trio.sleep(_PAUSE_S)
+            return True
+        finally:
+            self._held.remove(caller)

@@ -79,7 +79,8 @@ class SessionEvents:
 
     async def tell_used(self, question: metadata_pb2.AskUsed) -> None:
         """As SessionOwner."""
-        await self._session.wait_made()  # another mount may have removed such a file already
+        # Another mount may have removed such a file already.
+        await self._session.wait_made(question.held_operations)
         await trio.lowlevel.checkpoint()  # replies that came earlier must reach the kernel first
         used = set(await self._kernel.find_used(question.inodes))
         states = self._inodes.states  # some opens are not reported yet

@@ -8,7 +8,7 @@ connection to the same one, and then gives the old connection up (link_watch.py)
 
 import logging
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -124,7 +124,7 @@ class Session:
         self.connect_ahead = self._watch.connect_ahead
         self.clock = MasterClock()
         self._operations = Operations()
-        self._making: set[trio.Event] = set()  # one for each MakeNode without a reply
+        self._making: dict[int, trio.Event] = {}  # by operation: each MakeNode without a reply
         self._kept = KeptEntries()
         self.own = DelegatedCommands(self, self._operations, root)
         self.recalls = RecallOrder()
@@ -236,7 +236,7 @@ class Session:
         message, refused, ended = None, False, trio.Event()
         slot = 0
         if method is METADATA_MAKE_NODE:
-            self._making.add(ended)
+            self._making[operation] = ended
         try:
             caller: types_pb2.Caller = request.caller  # type: ignore[attr-defined]
             caller.operation = operation
@@ -262,12 +262,15 @@ class Session:
                 self.answered(operation)
             self.owner.command_ended(busy, request, message, refused=refused)
             self._operations.end(operation)
-            self._making.discard(ended)
+            self._making.pop(operation, None)
             ended.set()
 
-    async def wait_made(self) -> None:
-        """Wait for the replies to all MakeNode commands so far. Only these tell the new inodes' numbers."""
-        for ended in list(self._making):
+    async def wait_made(self, held: Container[int] = ()) -> None:
+        """Wait for the replies to all MakeNode commands so far. Only these tell the new inodes' numbers.
+
+        `held`: operations to leave out. They may be waiting for the space of the inodes in question.
+        """
+        for ended in [each for operation, each in self._making.items() if operation not in held]:
             await ended.wait()
 
     async def sync(self, inode: int = 0) -> None:

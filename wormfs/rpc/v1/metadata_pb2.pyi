@@ -238,12 +238,14 @@ class RecallDoneRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., recall_id: _Optional[int] = ..., kept: _Optional[_Iterable[int]] = ..., recall_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AskUsed(_message.Message):
-    __slots__ = ("question", "inodes")
+    __slots__ = ("question", "inodes", "held_operations")
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     INODES_FIELD_NUMBER: _ClassVar[int]
+    HELD_OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     question: int
     inodes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, question: _Optional[int] = ..., inodes: _Optional[_Iterable[int]] = ...) -> None: ...
+    held_operations: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, question: _Optional[int] = ..., inodes: _Optional[_Iterable[int]] = ..., held_operations: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TellUsedRequest(_message.Message):
     __slots__ = ("session_id", "question", "inodes")
