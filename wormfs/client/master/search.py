@@ -75,7 +75,7 @@ class MasterSearch:
 
         Only nodes of the cluster `cluster_id` are used; "" accepts any cluster. `relays`: whether another
         node may carry the connection. `generation`: nodes of an older one are not used. Servers that a
-        recovery has given up may find each other, and elect a master whose writes will be lost.
+        recovery has removed may find each other, and elect a master whose writes will be lost.
         """
         self._nursery = nursery
         self._limit_s = limit_s

@@ -84,10 +84,9 @@ class Crowding:
         if not (full := self.too_full(stripe, used_bytes)):
             return True
         usable = writable(self._disks, self._policies[stripe.policy])
-        with_free_space = FailureDomains.of([disk for disk in usable if disk.number not in full])
-        return (with_free_space.zone_k if self.wanted(stripe).zones else with_free_space.surviving_k)(
-            stripe.k, stripe.m
-        ) > 0
+        domains = FailureDomains.of([disk for disk in usable if disk.number not in full])
+        widest_k = domains.zone_k if self.wanted(stripe).zones else domains.surviving_k
+        return widest_k(stripe.k, stripe.m) > 0
 
     def is_wider_with(self, stripe: Stripe, absent: Collection[int]) -> bool:
         """Whether the stripe, if written anew, would get more data chunks once these offline disks return."""

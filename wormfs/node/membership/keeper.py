@@ -244,9 +244,12 @@ class MemberKeeper:
         ]
         return Member(beside[0] if len(beside) == 1 else "", endpoint, has_started, state.votes, False)
 
+    def _healthy_voters(self, states: Sequence[MemberState]) -> list[Member]:
+        return [self._member_of(each) for each in states if each.votes and not each.problem]
+
     def _without_replica(self, states: Sequence[MemberState]) -> list[str]:
         """The nodes whose member has a vote, and that have no replica yet."""
-        ready = [self._member_of(each) for each in states if each.votes and not each.problem]
+        ready = self._healthy_voters(states)
         reports = [self._reports[each.server] for each in ready if each.server in self._reports]
         return [each.name for each in reports if each.is_automatic and not each.has_replica]
 
@@ -299,10 +302,8 @@ class MemberKeeper:
 
     def _awaited_replica(self, states: Sequence[MemberState]) -> str:
         """A node that should have a replica, and has none yet. It may be unknown to a new master."""
-        well = [self._member_of(each) for each in states if each.votes and not each.problem]
-        uncounted = [
-            each.server for each in well if each.is_automatic and each.server not in self._replicas()
-        ]
+        voters, counted = self._healthy_voters(states), self._replicas()
+        uncounted = [each.server for each in voters if each.is_automatic and each.server not in counted]
         return next(filter(None, (self._turn[0], *self._without_replica(states), *uncounted)), "")
 
     def _spare(self, shunned: Collection[int]) -> list[Candidate]:
