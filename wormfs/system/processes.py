@@ -29,7 +29,8 @@ class Process:
     @property
     def running(self) -> bool:
         """Whether this very process is still there and no zombie."""
-        return find_process(self.pid) == self
+        found = find_process(self.pid)
+        return found is not None and found.start_ticks == self.start_ticks
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal, unless the process is gone. A pidfd keeps the id from being reused meanwhile.
@@ -101,6 +102,12 @@ def find_process(pid: int) -> Process | None:
     if fields is None or fields[0] in {"Z", "X"}:
         return None
     return Process(pid, int(fields[19]))
+
+
+def start_ticks_of(pid: int) -> int | None:
+    """The start time of the process that has this id now, also of a zombie."""
+    fields = _stat_fields(pid)
+    return int(fields[19]) if fields else None
 
 
 def parent_of(pid: int) -> int:
