@@ -164,7 +164,8 @@ async def _shut_out(cluster: Cluster, principal: Principal, name: str, number: i
     """Revoke a node's identity, unless another node has it, too: the nodes of one machine may share one."""
     trusted = cluster.nodes.trusted()
     others = [node for node in trusted if node.number != number]
-    reported = cluster.nodes.identities.get(number) if others != trusted else None  # a host can report any
+    is_trusted = any(node.number == number for node in trusted)  # a hosted node can report any identity
+    reported = cluster.nodes.identities.get(number) if is_trusted else None
     identity = reported or identity_of(name)
     if sharing := next((node.name for node in others if _may_use(cluster, node, identity)), ""):
         if _was_issued(cluster, identity):
