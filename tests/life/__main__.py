@@ -10,6 +10,8 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.life.machines import SYSTEMD, Hall, Machine
@@ -373,6 +375,16 @@ def begin(hall: Hall) -> Life:
     return Life(hall)
 
 
+@contextmanager
+def new_life() -> Iterator[Life]:
+    """Machines that have the package, until the block ends."""
+    if os.geteuid() or not Path(SYSTEMD).exists():
+        sys.exit("make test-life needs root, and systemd: apt-get install systemd")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the machines must go, too
+    with hall_in(Path(tempfile.mkdtemp(prefix="wormfs-life-", dir="/var/tmp"))) as hall:
+        yield begin(hall)
+
+
 def live(life: Life, events=EVENTS) -> None:
     for event in events:
         print(event.__name__.replace("_", " "), flush=True)
@@ -400,11 +412,7 @@ def _show_logs(life: Life) -> None:
 
 def main() -> None:
     argparse.ArgumentParser(description=__doc__).parse_args()
-    if os.geteuid() or not Path(SYSTEMD).exists():
-        sys.exit("make test-life needs root, and systemd: apt-get install systemd")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the machines must go, too
-    with hall_in(Path(tempfile.mkdtemp(prefix="wormfs-life-", dir="/var/tmp"))) as hall:
-        life = begin(hall)
+    with new_life() as life:
         try:
             live(life)
             life.end_witness(life.laptop)

@@ -4,12 +4,8 @@ Where the tutorial clicks on the page, this uses the command that does the same;
 """
 
 import re
-import signal
-import sys
-import tempfile
-from pathlib import Path
 
-from tests.life.__main__ import LIMIT_S, Life, begin, hall_in, manual
+from tests.life.__main__ import LIMIT_S, Life, manual, new_life
 from tests.support.clusters.harness import wait_until
 from tests.support.manual import blocks
 
@@ -64,9 +60,7 @@ def your_first_hour(life: Life) -> None:
 
 
 def main() -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the machines must go, too
-    with hall_in(Path(tempfile.mkdtemp(prefix="wormfs-tutorials-", dir="/var/tmp"))) as hall:
-        life = begin(hall)
+    with new_life() as life:
         for tutorial in (one_server, your_first_hour):
             print(tutorial.__name__.replace("_", " "), flush=True)
             tutorial(life)

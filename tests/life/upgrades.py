@@ -3,14 +3,10 @@
 import json
 import shlex
 import shutil
-import signal
-import sys
-import tempfile
-from pathlib import Path
 
 import yaml
 
-from tests.life.__main__ import LIMIT_S, ROOT, Life, begin, hall_in
+from tests.life.__main__ import LIMIT_S, ROOT, Life, new_life
 from tests.life.machines import Machine
 from tests.support.clusters.harness import wait_until
 
@@ -144,9 +140,7 @@ EVENTS = (
 
 
 def main() -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # the machines must go, too
-    with hall_in(Path(tempfile.mkdtemp(prefix="wormfs-upgrades-", dir="/var/tmp"))) as hall:
-        life = begin(hall)
+    with new_life() as life:
         for event in EVENTS:
             print(event.__name__.replace("_", " "), flush=True)
             event(life)
