@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Sequence
+from functools import partial
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import find_spec
@@ -30,6 +31,13 @@ class _AliasLoader(SourceFileLoader):
         return SourceFileLoader(fullname, self.path).get_code(fullname)
 
 
+def _old_member(owner: type, new: str) -> object:
+    """`new` is a member of the class, a path to a part's member, or a function that takes the object."""
+    if ":" in new:
+        return property(lambda self: partial(resolve_name(new), self))
+    return property(attrgetter(new)) if "." in new else vars(owner)[new]
+
+
 class _OldNamesLoader(SourceFileLoader):
     """Loads a module, and adds its old names."""
 
@@ -41,7 +49,7 @@ class _OldNamesLoader(SourceFileLoader):
             class_name, _, member = old.rpartition(".")
             if class_name:
                 owner = getattr(module, class_name)
-                setattr(owner, member, property(attrgetter(new)) if "." in new else vars(owner)[new])
+                setattr(owner, member, _old_member(owner, new))
 
     def _find(self, name: str) -> object:
         new = NAMES[self.name].get(name)

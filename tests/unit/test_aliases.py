@@ -10,6 +10,8 @@ import pytest
 from tests.unit.client.masters import masters
 from wormfs import aliases
 from wormfs.alias_finder import current_name
+from wormfs.core.types import Policy
+from wormfs.metadata.machine.machine import Machine
 
 
 @pytest.mark.process  # the first import of mDNS runs ldconfig
@@ -26,8 +28,8 @@ def test_old_names_are_the_current_objects():
         module = import_module(name)
         for old, new in renamed.items():
             home, _, current = new.rpartition(":")
-            if "." in current:
-                continue  # it needs an object: see the next test
+            if "." in current or (home and "." in old):
+                continue  # it needs an object: see the next tests
             current = ".".join([*old.split(".")[:-1], current])
             assert attrgetter(old)(module) is attrgetter(current)(import_module(home or name))
 
@@ -38,6 +40,20 @@ async def test_a_session_keeps_the_members_that_its_link_has_now(tmp_path):
     async with masters(tmp_path) as made, made.mount("one") as one:
         for new in moved:
             assert getattr(one.fs.session, new.removeprefix("link.")) == attrgetter(new)(one.fs.session)
+
+
+async def test_a_keeper_keeps_the_methods_that_became_functions_or_moved_to_its_parts(tmp_path):
+    machine = Machine.open([tmp_path], copies=1)
+    try:
+        machine.cluster.form("id", "name", Policy(1, 0, 1 << 20))
+        keeper = machine.keeper
+        assert keeper.copies_wanted == 1
+        assert await keeper.count_totals(limit_s=1.0) is True
+        assert not list(tmp_path.rglob(f"*{machine.sequence}.snapshot"))
+        await keeper.checkpoint()
+        assert list(tmp_path.rglob(f"*{machine.sequence}.snapshot"))
+    finally:
+        machine.close()
 
 
 def test_a_function_that_moved_to_the_wire_layer_keeps_its_old_name():

@@ -140,13 +140,17 @@ class NodeParts:
     def tend_replica(
         self, nursery: trio.Nursery, keeper: Callable[[], StateKeeper], member: ManagedMember | None = None
     ) -> None:
-        """Scrub this node's metadata, keep space for it, and keep from its log who changed which files."""
+        """Scrub this node's metadata, keep space for it, and keep its history."""
         self.own_files.add_replica(keeper, member)
+        self.keep_past(nursery, keeper)
+        nursery.start_soon(reserve_for_metadata, keeper, self.disks)
+
+    def keep_past(self, nursery: trio.Nursery, keeper: Callable[[], StateKeeper]) -> None:
+        """Keep who changed which files, from the log of this node's replica."""
         folder, keep_bytes = self.config.history_folder, self.config.audit.keep_changes_bytes
         if folder is not None and keep_bytes:
             self.past = PastKeeper(keeper, folder, keep_bytes)
             nursery.start_soon(self.past.run)
-        nursery.start_soon(reserve_for_metadata, keeper, self.disks)
 
     async def start_store(self, nursery: trio.Nursery, cluster_id: str) -> None:
         """Serve the disks, which have their numbers now, for cluster `cluster_id`.

@@ -43,6 +43,11 @@ class ChunkBuffer:
         """
         return self._memory[HEADROOM_BYTES - head_bytes : HEADROOM_BYTES + length_bytes]
 
+    def shorten(self, length_bytes: int) -> None:
+        """Make `data` shorter than it is."""
+        self.data = self.data[:length_bytes]
+        self.length_bytes = len(self.data)
+
     def release(self) -> None:
         """Give the memory back to the pool; a second call does nothing."""
         pool, self._pool = self._pool, None

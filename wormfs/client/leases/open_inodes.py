@@ -220,13 +220,17 @@ class OpenInodes:
         if unused and self.states.get(state.inode) is state:
             self._let_go(state)
 
+    def give_back_placements(self, inode: int) -> None:
+        """Drop unused placements: the file's policy may change before its next write."""
+        self._writer.stripes.done_with(inode)
+
     def _let_go(self, state: InodeState) -> None:
         inode = state.inode
         if self._maps.trusted(state):
             self.page_changes.put(inode, state.attributes.change)
         else:
             self.page_changes.pop(inode, None)
-        self._writer.stripes.done_with(inode)
+        self.give_back_placements(inode)
         self._writer.let_go(state)
         self._reader.drop(inode)
         del self.states[inode]

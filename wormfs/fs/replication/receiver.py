@@ -8,7 +8,7 @@ import json
 import os
 import posixpath
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import partial
@@ -31,18 +31,19 @@ from wormfs.core.model.snapshot_inodes import LIST_NAME, is_snapshot_list
 from wormfs.core.namespace.snapshots import check_snapshot_name
 from wormfs.fs import errors
 from wormfs.fs.namespace import is_directory
+from wormfs.fs.replication import retention
 from wormfs.fs.replication.changes import (
     REPLY_TIMEOUT_S,
     changes_between,
     has_old_content,
     visible_attributes,
 )
-from wormfs.fs.replication.retention import adopt, check_adoptable, lock_to_take, set_aside
 from wormfs.fs.replication.stream import OWN_XATTR, StreamReader, order_of, token_of
 from wormfs.fs.replication.writer import TreeWriter
 from wormfs.fs.tree import Tree
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
+from wormfs.rpc.v1.retention_pb2 import Retained, RetentionLock
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
 
 RECEIPT_S = 2.0
@@ -153,6 +154,77 @@ def _makes_file(record: StreamRecord) -> bool:
     return begin.change.HasField("new") and not begin.link and not stat.S_ISDIR(begin.change.new.mode)
 
 
+async def write_all(
+    target: Target,
+    path: bytes,
+    reader: StreamReader,
+    receipt: Receipt,
+    read_so_far: Callable[[int], None],
+    adopt: Callable[[Sequence[Retained]], None] = lambda _: None,
+    set_aside: Callable[[bytes], None] | None = None,
+) -> None:
+    """Apply a stream to the directory at `path`. `read_so_far` gets the bytes read. Raises WormError.
+
+    `adopt` gets the rules and locks, and may block. `set_aside`: as for TreeWriter.
+    """
+    async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
+        top = (await filesystem.resolve(path)).attributes.inode
+        base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
+        base_inode = (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
+        writer = TreeWriter(filesystem, top, base_inode, set_aside)
+        start = done = (receipt.change, receipt.offset_bytes)
+
+        async def save() -> None:
+            await writer.sync()
+            saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
+            await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), beyond_limits=True)
+            await filesystem.fsync_directory(top)
+            receipt.change, receipt.offset_bytes = done
+
+        await save()
+        await writer.remove_superseded()
+        saved_s = trio.current_time()
+        while True:
+            try:
+                record = await trio.to_thread.run_sync(reader.read, abandon_on_cancel=True)
+            except WormError:
+                with suppress(WormError):  # the stream's error says more
+                    await save()
+                raise
+            if record.end:
+                return await save()
+            if record.HasField("retention"):
+                await save()  # no change of a sealed file could be repeated
+                await trio.to_thread.run_sync(adopt, record.retention.retained)
+                continue
+            after = order_of(record.after)
+            # The record that makes a file moves the place no further: it repeats until bytes follow.
+            if after > start or (after == start and _makes_file(record)):
+                await writer.follow(record)
+                done = after
+            read_so_far(reader.read_bytes)
+            if trio.current_time() > saved_s + RECEIPT_S:
+                await save()
+                saved_s = trio.current_time()
+
+
+def finish(
+    gateway: GrpcConnection,
+    tree: Tree,
+    path: bytes,
+    receipt: Receipt,
+    lock: RetentionLock | None = None,
+    *,
+    confirmed: bool = False,
+) -> None:
+    """Take the snapshot that keeps what was received."""
+    request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name, lock=lock, confirmed=confirmed)
+    gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
+    value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
+    note = filesystem_pb2.SetXattrRequest(inode=tree.resolve(path).inode, name=OWN_XATTR, value=value)
+    gateway.call(methods.FILESYSTEM_SET_XATTR, note)
+
+
 class SnapshotReceiver:
     """Receives one stream. Blocks, and raises WormError."""
 
@@ -163,7 +235,7 @@ class SnapshotReceiver:
         self._confirmed = confirmed
         self._reader = StreamReader(source)
         self.head = self._reader.read().head
-        check_adoptable(gateway, self.head, confirmed=confirmed)
+        retention.check_adoptable(gateway, self.head, confirmed=confirmed)
 
     def receive(
         self, target: Target, path: bytes, receipt: Receipt, read_so_far: Callable[[int], None]
@@ -172,60 +244,15 @@ class SnapshotReceiver:
 
         `read_so_far` gets the bytes read.
         """
+        gateway = self._gateway
         try:
-            trio.run(self._write_all, target, self._tree.locate(path).path, receipt, read_so_far)
+            real = self._tree.locate(path).path
+            adopt = partial(retention.adopt, gateway, real, confirmed=self._confirmed)
+            set_aside = partial(retention.set_aside, gateway, real)
+            trio.run(write_all, target, real, self._reader, receipt, read_so_far, adopt, set_aside)
         except WormError as error:
             remedy = f"go on with `snapshot send --resume {receipt.token}`"
             raise type(error)(f"{error.message}; {remedy}") from error
-        request = snapshots_pb2.CreateSnapshotRequest(
-            name=receipt.name, lock=lock_to_take(self.head), confirmed=self._confirmed
+        finish(
+            gateway, self._tree, path, receipt, retention.lock_to_take(self.head), confirmed=self._confirmed
         )
-        self._gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
-        value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
-        inode = self._tree.resolve(path).inode
-        note = filesystem_pb2.SetXattrRequest(inode=inode, name=OWN_XATTR, value=value)
-        self._gateway.call(methods.FILESYSTEM_SET_XATTR, note)
-
-    async def _write_all(
-        self, target: Target, path: bytes, receipt: Receipt, read_so_far: Callable[[int], None]
-    ) -> None:
-        reader, take_locks = self._reader, partial(adopt, self._gateway, path, confirmed=self._confirmed)
-        async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
-            top = (await filesystem.resolve(path)).attributes.inode
-            base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
-            base_inode = (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
-            writer = TreeWriter(filesystem, top, base_inode, partial(set_aside, self._gateway, path))
-            start = done = (receipt.change, receipt.offset_bytes)
-
-            async def save() -> None:
-                await writer.sync()
-                saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
-                await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), beyond_limits=True)
-                await filesystem.fsync_directory(top)
-                receipt.change, receipt.offset_bytes = done
-
-            await save()
-            await writer.remove_superseded()
-            saved_s = trio.current_time()
-            while True:
-                try:
-                    record = await trio.to_thread.run_sync(reader.read, abandon_on_cancel=True)
-                except WormError:
-                    with suppress(WormError):  # the stream's error says more
-                        await save()
-                    raise
-                if record.end:
-                    return await save()
-                if record.HasField("retention"):
-                    await save()  # no change of a sealed file could be repeated
-                    await trio.to_thread.run_sync(take_locks, record.retention.retained)
-                    continue
-                after = order_of(record.after)
-                # The record that makes a file moves the place no further: it repeats until bytes follow.
-                if after > start or (after == start and _makes_file(record)):
-                    await writer.follow(record)
-                    done = after
-                read_so_far(reader.read_bytes)
-                if trio.current_time() > saved_s + RECEIPT_S:
-                    await save()
-                    saved_s = trio.current_time()
