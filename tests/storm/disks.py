@@ -55,6 +55,13 @@ class LoopDisk:
         finally:
             os.close(descriptor)
 
+    def turn_read_only(self) -> None:
+        """As after an error of the drive: ext4 refuses all changes, and still answers reads."""
+        tool("mount", "-o", "remount,errors=remount-ro", self.path)
+        device = self.path.stat().st_dev
+        name = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}").resolve().name
+        Path(f"/sys/fs/ext4/{name}/trigger_fs_error").write_text("a test", encoding="ascii")
+
     @contextmanager
     def frozen(self) -> Iterator[None]:
         """Every call that would change the file system waits, also a write into the page cache."""

@@ -28,15 +28,18 @@ def places_of(config: NodeConfig, fast: FastDisks) -> NodeFolders:
 
 
 async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequence[Disk]) -> None:
-    """Tell each disk how much of its file system the metadata need, and the keeper which disks are slow."""
+    """Tell each disk how much space the metadata need there, and the keeper which disks to avoid."""
 
     def reserve() -> None:
         spaces = keeper().space.budget.spaces
         keeper().spare_disks.set_disks([disk.path for disk in disks])
+        keeper().spare_disks.offline = [disk.path for disk in disks if not disk.online]
         for disk in disks:
             disk.holds_up_metadata = partial(hangs, disk)
             space = spaces.get(disk.status().device)
             disk.metadata_bytes = space.needed_bytes if space is not None else 0
+            if disk.is_dead:
+                keeper().disk_failed(disk.path)
         keeper().avoid([disk.path for disk in disks if disk.is_slow])
 
     def hangs(disk: Disk) -> bool:

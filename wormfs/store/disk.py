@@ -89,7 +89,7 @@ class Disk:
 
     `online` is False after a failure. Then `problem` has the reason, and nothing reads or writes there. A
     folder that vanished (unmounted, moved) may return, and so may a disk that did not answer. After an I/O
-    error the disk stays offline until the node starts again.
+    error the disk stays offline until it is added again, or the node restarts.
     """
 
     def __init__(self, path: Path, identity: DiskIdentity, lock: int, reserve_bytes: int | None) -> None:
@@ -296,6 +296,11 @@ class Disk:
             return f"only {self.free_inodes} inodes are free"
         return ""
 
+    @property
+    def is_dead(self) -> bool:
+        """Whether it is offline, and does not return by itself."""
+        return not self.online and not self.may_return
+
     def require_online(self) -> None:
         """Raise DiskError when the disk is offline."""
         if not self.online:
@@ -338,7 +343,8 @@ class Disk:
 
         A failure takes the disk offline; a folder that is back brings it online again. Never raises.
         """
-        if not self.online and not self.may_return:
+        if self.is_dead:
+            self.close()  # so that it can be unmounted
             return
         try:
             self._check_identity()

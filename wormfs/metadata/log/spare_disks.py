@@ -33,6 +33,7 @@ class SpareDisks:
         self._disks = list(disks)
         self._failed: set[Path] = set()
         self.slow: Collection[Path] = ()
+        self.offline: Collection[Path] = ()  # if one is unmounted, a copy would land in the folder beneath
 
     def note_failed(self, disk: Path) -> None:
         """Put no copy on this disk any more."""
@@ -78,7 +79,8 @@ class SpareDisks:
     def unused(self) -> list[Path]:
         """Working disks without a copy."""
         used = self._log.used_disks()
-        spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
+        unfit = {*used, *self._failed, *self.offline}
+        spares = [disk for disk in self._disks if disk not in unfit]
         return [disk for disk in spares if disk not in self.slow or not used]
 
     def with_space(self, needed_bytes: int) -> list[Path]:
