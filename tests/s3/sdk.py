@@ -40,7 +40,7 @@ def connect(s3, endpoint=None, *, key=None, token=None, style="path", service="s
 @contextmanager
 def refused(code):
     with pytest.raises(ClientError) as caught:
-        yield
+        yield caught
     assert caught.value.response["Error"]["Code"] == code, caught.value
 
 

@@ -203,8 +203,9 @@ def test_any_write_voids_the_md5_even_with_the_old_mtime(boto, bucket, root, siz
 def test_a_quota_counts_an_upload_once_and_a_copy_again(s3, boto, bucket):
     s3.cluster.wormfs("quota set", "--share", bucket, "--bytes", "100MiB")
     Upload(boto, bucket, "first").send(*[randbytes(10 * MIB)] * 6).complete()
-    with refused("QuotaExceeded"):
+    with refused("QuotaExceeded") as caught:
         boto.copy_object(Bucket=bucket, Key="second", CopySource=f"{bucket}/first")
+    assert caught.value.response["Error"]["Message"].startswith("the quota of 100.0 MiB has no space")
     boto.copy_object(Bucket=bucket, Key="first", CopySource=f"{bucket}/first", MetadataDirective="REPLACE")
     assert boto.head_object(Bucket=bucket, Key="first")["ContentLength"] == 60 * MIB
     assert keys(boto, bucket) == ["first"]

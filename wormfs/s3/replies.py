@@ -73,6 +73,8 @@ def failure_of(error: errors.WormError) -> Failure:
         code, _, message = error.message.partition(": ")
     else:
         code, message = next(_CODES[kind] for kind in type(error).__mro__ if kind in _CODES), error.message
+        if error.reason and error.path is None:  # an inode's number means nothing to an S3 client
+            message = error.reason
     is_missing = code.startswith("NoSuch") or code.endswith("NotFoundError")
     return Failure(404 if is_missing else _STATUSES.get(code, 400), code, message)
 
