@@ -213,7 +213,7 @@ def _users(share: pb.Share) -> str:
     users = ", ".join(map(_user, share.users))
     if share.is_public:
         return f"PUBLIC over S3, by its bucket policy or ACL; {users or 'machines that may use all files'}"
-    return users or "only for machines that may use all files"
+    return users or "no grants yet"
 
 
 def _user(user: pb.ShareUser) -> str:

@@ -73,6 +73,8 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
         say("saved", saved)
     if reply.savings.snapshots_bytes:
         say("snapshots", snapshots_text(reply.savings.snapshots_bytes))
+    if reply.trash_bytes:
+        say("trash", human_bytes(reply.trash_bytes))
     if reply.growth_bytes_per_day:
         say("growth", _growth_text(reply))
     files = counted(reply.inode_count, "file or directory", "files and directories")
@@ -175,8 +177,6 @@ def _repair_text(reply: cluster_pb2.StatusReply) -> str:
     if 0 < reply.inline.bound_bytes < 4 * reply.inline.waiting_bytes:
         waiting, bound = human_bytes(reply.inline.waiting_bytes), human_bytes(reply.inline.bound_bytes)
         done.append(f"{waiting} of inline data to be drained (bound: {bound})")
-    if reply.trash_bytes:
-        done.append(f"{human_bytes(reply.trash_bytes)} in the trash")
     if reply.garbage_chunk_count:
         done.append(f"{counted(reply.garbage_chunk_count, 'chunk')} to be deleted")
     return ", ".join(done)

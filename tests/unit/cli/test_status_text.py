@@ -139,3 +139,11 @@ def test_a_disk_is_called_drained_only_when_it_is_empty() -> None:
         reply.jobs.add(job=job_pb2.Job(kind=job_pb2.JOB_KIND_DRAIN, state=state, disks=[disk]))
     rows = status_text(reply).splitlines()[-4:]
     assert [row.split()[2] for row in rows] == ["draining", "drained", "online", "online"]
+
+
+def test_the_trash_has_a_line_of_its_own_and_is_no_repair() -> None:
+    reply = status()
+    reply.trash_bytes = 16 << 20
+    lines = [line.split() for line in status_text(reply).splitlines()]
+    assert ["trash", "16.0", "MiB"] in lines
+    assert not [line for line in lines if line[:1] == ["repair"]]
