@@ -167,7 +167,7 @@ def add_backup_parsers(actions: Subparsers) -> None:
             "wormfs metadata restore /backup/wormfs-2026-01-31 --yes   # in a cluster of `wormfs init`",
             "wormfs metadata start-etcd     # or, with your own configuration: where `managed: true`",
             "wormfs metadata restore /backup/wormfs-2026-01-31         # ... and then on one node",
-            "systemctl start wormfs-node    # on this node, then on the others",
+            "systemctl enable --now wormfs-node   # on this node, then on the others",
             "wormfs fsck                    # what is missing since",
         ],
     )
