@@ -105,8 +105,11 @@ def find_process(pid: int) -> Process | None:
 
 
 def start_ticks_of(pid: int) -> int | None:
-    """The start time of the process that has this id now, also of a zombie."""
-    fields = _stat_fields(pid)
+    """The start time of the process that has this id now, also of a zombie. None if it is not known."""
+    try:
+        fields = _stat_fields(pid)
+    except OSError:  # no descriptor is free, or /proc hides other users' processes
+        return None
     return int(fields[19]) if fields else None
 
 

@@ -14,6 +14,7 @@ import logging
 import os
 import re
 import shutil
+import signal
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -53,6 +54,11 @@ class EtcdProcess(Process):
     """A process that is, or was, an etcd member."""
 
     __slots__ = ()
+
+    def send(self, number: signal.Signals) -> None:
+        """Signal it, unless it is gone. A node without a free descriptor goes on all the same."""
+        with suppress(OSError):
+            super().send(number)
 
     async def wait(self) -> str:
         """Wait until the process ends; returns how, in words.
