@@ -14,13 +14,24 @@ from tests.cluster.test_moved_disks import disk, online, with_metadata
 from tests.monitoring.watched import prepared
 from tests.storm.disks import LoopDisk
 from tests.support.clusters.harness import wait_until
+from wormfs.core.errors import DiskError
 from wormfs.core.types import Policy
+from wormfs.dev.layout import DevSize
 from wormfs.metadata import upkeep
 from wormfs.metadata.machine.machine import Machine
+from wormfs.node.chunks.disks import LOOK_S
 from wormfs.node.space import reserve_for_metadata
 from wormfs.store.disk import Disk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+def on_loop_device(path, stack, image):
+    path.mkdir(exist_ok=True)
+    loop = LoopDisk(image, path, 2 << 30)
+    loop.make()
+    stack.callback(subprocess.run, ["umount", "--lazy", path], capture_output=True, check=False)
+    return loop
 
 
 def unmounts(path):
@@ -30,12 +41,8 @@ def unmounts(path):
 @pytest.mark.parametrize("role", ["replica", pytest.param("master", marks=pytest.mark.unsampled)])
 def test_the_dead_disk_with_the_metadata_is_replaced(short_folder, tmp_path, role):
     with ExitStack() as stack, prepared(short_folder(), ON_ETCD) as three:
-        loops = {}
-        for path in [three.disk(node, number) for node in (1, 2, 3) for number in (1, 2)]:
-            path.mkdir(exist_ok=True)
-            loops[path] = LoopDisk(tmp_path / f"{len(loops)}.img", path, 2 << 30)
-            loops[path].make()
-            stack.callback(subprocess.run, ["umount", "--lazy", path], capture_output=True, check=False)
+        paths = [three.disk(node, number) for node in (1, 2, 3) for number in (1, 2)]
+        loops = {path: on_loop_device(path, stack, tmp_path / f"{at}.img") for at, path in enumerate(paths)}
         three.up()
         content = put(three, tmp_path, "before")
         assert get(three, tmp_path, "before") == content
@@ -77,3 +84,16 @@ async def test_no_copy_of_the_metadata_is_begun_on_a_disk_while_it_is_offline(tm
         assert await copies_after_a_round() == 1
         second.check(probe=False)
         assert await copies_after_a_round() == 2
+
+
+@pytest.mark.unsampled
+def test_a_node_keeps_the_lock_on_its_only_disk(short_folder, tmp_path):
+    """Commands that need a stopped node look for that lock."""
+    with ExitStack() as stack, prepared(short_folder(), DevSize(2, 1, 1, 0, "embedded")) as two:
+        loop = on_loop_device(two.disk(2), stack, tmp_path / "image")
+        two.up()
+        loop.turn_read_only()
+        wait_until(lambda: len(online(two)) == 1, "the disk is offline", 60)
+        time.sleep(2 * LOOK_S)
+        with pytest.raises(DiskError, match="in use by another process"):
+            Disk.open(loop.path)

@@ -306,8 +306,10 @@ class Replica:
             if self._care is not None:
                 self._care.cancel()
                 await self._resting.wait()
+            offline = self.keeper.spare_disks.offline
             try:
                 self.log, self.keeper = await trio.to_thread.run_sync(reopen)
+                self.keeper.spare_disks.offline = offline
             except OSError as error:
                 raise DiskError(f"{failing}: {error.strerror}") from error
             except UnavailableError as error:  # waiting does not help: this replica is closed

@@ -136,7 +136,7 @@ class OwnReplica:
         if self.replica.has_lost_its_disk:
             fast = self.parts.fast_disks
             fast.note_failures(self.replica.keeper)
-            paths = [disk.path for disk in self.parts.disks]
+            paths = [disk.path for disk in self.parts.disks if not disk.is_dead]
             await self.replica.begin_again([each for each in paths if not fast.has_failed(each)])
 
     async def name(self) -> None:

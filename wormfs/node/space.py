@@ -38,7 +38,7 @@ async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequenc
             disk.holds_up_metadata = partial(hangs, disk)
             space = spaces.get(disk.status().device)
             disk.metadata_bytes = space.needed_bytes if space is not None else 0
-            if disk.is_dead:
+            if disk.is_dead and set(keeper().log.copy_disks()) - {disk.path}:  # else see watch_lone_copy
                 keeper().disk_failed(disk.path)
         keeper().avoid([disk.path for disk in disks if disk.is_slow])
 

@@ -344,7 +344,6 @@ class Disk:
         A failure takes the disk offline; a folder that is back brings it online again. Never raises.
         """
         if self.is_dead:
-            self.close()  # so that it can be unmounted
             return
         try:
             self._check_identity()

@@ -79,13 +79,13 @@ class SpareDisks:
     def unused(self) -> list[Path]:
         """Working disks without a copy."""
         used = self._log.used_disks()
-        unfit = {*used, *self._failed, *self.offline}
-        spares = [disk for disk in self._disks if disk not in unfit]
+        spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
         return [disk for disk in spares if disk not in self.slow or not used]
 
     def with_space(self, needed_bytes: int) -> list[Path]:
         """Working disks without a copy that have so much space."""
-        return [disk for disk in self.unused() if self._space_bytes(disk) >= needed_bytes]
+        online = [disk for disk in self.unused() if disk not in self.offline]
+        return [disk for disk in online if self._space_bytes(disk) >= needed_bytes]
 
     def _space_bytes(self, disk: Path) -> int:
         with suppress(DiskHangError):

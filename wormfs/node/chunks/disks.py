@@ -220,7 +220,7 @@ class NodeDisks:
             )
 
     async def watch(self, store: Callable[[], ChunkStore | None]) -> None:
-        """Record the disks, and open those that are mounted later, until cancelled.
+        """Record the disks, open those that are mounted later, and close dead ones, until cancelled.
 
         The node's role registers a new disk, which gives the disk its number. Then `store` serves it.
         """
@@ -236,6 +236,9 @@ class NodeDisks:
                     if disk.number and disk.online:
                         await trio.to_thread.run_sync(self._home.note, disk, abandon_on_cancel=True)
                         self._noted.add(disk.uuid)
+                    # So that it can be unmounted. The lock on another disk still shows that the node runs.
+                    if disk.is_dead and any(each.online for each in self.disks):
+                        await trio.to_thread.run_sync(disk.close, abandon_on_cancel=True)
                     self.serve(disk)
 
         def pause_s() -> float:
