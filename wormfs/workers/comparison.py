@@ -25,10 +25,10 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1.cluster_pb2 import FsckRequest
+from wormfs.system.scratch import ScratchError
 from wormfs.system.worker import Worker
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.moved_chunks import MovedChunks
-from wormfs.workers.scratch import ScratchError
 
 log = logging.getLogger(__name__)
 

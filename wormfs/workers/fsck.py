@@ -33,9 +33,9 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.chunk_ids import id_from, key_from
 from wormfs.rpc.methods import CHUNKS_DELETE_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_LIST_CHUNKS
 from wormfs.rpc.v1 import chunk_pb2, cluster_pb2
+from wormfs.system.scratch import Scratch, ScratchError
 from wormfs.workers.moved_chunks import MovedChunks
 from wormfs.workers.name_walk import paths_of, shown, unnamed
-from wormfs.workers.scratch import Scratch, ScratchError
 from wormfs.workers.walk import Page, StripeWalk, Task, work_through
 
 log = logging.getLogger(__name__)

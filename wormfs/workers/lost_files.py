@@ -24,7 +24,7 @@ from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.state.scans import kept_versions, names_after, stripes_page
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1.loss_pb2 import LostFile
-from wormfs.workers.scratch import Scratch
+from wormfs.system.scratch import Scratch
 
 RANGES_MAX = 100
 PAGE = 200

@@ -35,11 +35,11 @@ from wormfs.rpc.v1 import chunk_pb2
 from wormfs.rpc.v1.cluster_pb2 import FsckReply, FsckRequest
 from wormfs.rpc.v1.replication_pb2 import ScrubMetadataRequest
 from wormfs.store.buffer_pool import BufferPool
+from wormfs.system.scratch import ScratchError
 from wormfs.system.worker import item
 from wormfs.workers.fsck import Fsck
 from wormfs.workers.name_walk import NameWalk, paths_of, shown, unnamed
 from wormfs.workers.repair import Repair
-from wormfs.workers.scratch import ScratchError
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
 from wormfs.workers.walk import PAGE, Page, StripeWalk
