@@ -91,7 +91,7 @@ def test_a_copy_that_does_not_fit_is_removed(server, encrypted):
     server.wormfs("quota", "set", root, "--bytes", "5MiB")
     with pytest.raises(WormError, match=r"file: .*quota"):
         controller.create_volume(pb.CreateVolumeRequest(**claim("large", volume=source, encrypted=encrypted)))
-    assert "large" not in server.wormfs("ls", root) + server.wormfs("snapshot", "list")
+    assert "large" not in server.wormfs("ls", root) + server.wormfs("snapshot", "list", "--all")
 
 
 def test_what_the_driver_did_not_make_is_left_alone(server, controller):
@@ -111,7 +111,7 @@ def test_what_the_driver_did_not_make_is_left_alone(server, controller):
     assert {"/photos", "/kubernetes/empty", "/kubernetes/alike/files"} <= {
         *server.wormfs("share", "list").split()
     }
-    assert "nightly" in server.wormfs("snapshot", "list")
+    assert "nightly" in server.wormfs("snapshot", "list", "--all")
     second = run("csi", "controller", "--socket", controller.socket, "--cluster", server.local)
     assert (second.returncode, second.stderr) == (
         2,
@@ -216,7 +216,7 @@ def test_a_crash_after_any_change_shows_no_half_volume_and_leaks_nothing(server,
             assert volumes.find("child") is None or is_whole()
             controller.create_volume(create)
             assert is_whole()
-            assert "child" not in str(volumes.ask(m.SNAPSHOTS_LIST_SNAPSHOTS))
+            assert "child" not in str(volumes.snapshots(""))
             has_crashed |= crashes_after(changes, controller.delete_volume, delete)
             assert volumes.find("child") is None or is_whole()
             controller.delete_volume(delete)
@@ -225,3 +225,59 @@ def test_a_crash_after_any_change_shows_no_half_volume_and_leaks_nothing(server,
             if not has_crashed:
                 break
     assert changes > 10
+
+
+def test_a_claim_at_its_limit_of_snapshots_blocks_no_other(server, controller):
+    controller.call("CreateVolume", **claim("greedy", snapshots="2"))
+    controller.call("CreateVolume", **claim("modest"))
+    taken = [controller.call("CreateSnapshot", name=name, source_volume_id="greedy") for name in ("g1", "g2")]
+    with refused("RESOURCE_EXHAUSTED", "its limit is 2"):
+        controller.call("CreateSnapshot", name="g3", source_volume_id="greedy")
+    taken.append(controller.call("CreateSnapshot", name="m1", source_volume_id="modest"))
+    assert server.wormfs("ls", "/kubernetes/modest/files/.snapshots").count("csi:") == 1
+    for each in taken:
+        controller.call("DeleteSnapshot", snapshot_id=each.snapshot.snapshot_id)
+    for name in ("greedy", "modest"):
+        controller.call("DeleteVolume", volume_id=name)
+
+
+def test_a_deleted_volume_comes_back_under_its_name_after_any_crash(server, crashes_after):
+    target = Target((server.local,), 60)
+    controller = Controller(target, b"/again")
+    controller.create_volume(pb.CreateVolumeRequest(**claim("again")))
+    with open_tree(target) as tree, open_volumes(target, b"/again") as volumes:
+        tree.write_file(tree.resolve("/again/again/files").inode, b"file", [b"content"])
+        for changes in itertools.count(1):
+            request = pb.CreateSnapshotRequest(name=f"s{changes}", source_volume_id="again")
+            taken = pb.SnapshotId(snapshot_id=controller.create_snapshot(request).snapshot.snapshot_id)
+            has_crashed = crashes_after(changes, controller.delete_volume, pb.VolumeId(volume_id="again"))
+            controller.delete_volume(pb.VolumeId(volume_id="again"))
+            (kept,) = tree.page(tree.resolve("/again/.deleted").inode, b"").names
+            assert not tree.page(tree.resolve(b"/again/.deleted/" + kept).inode, b"").names
+            controller.create_volume(pb.CreateVolumeRequest(**claim("again", snapshot=taken.snapshot_id)))
+            assert b"".join(tree.read_file(tree.resolve("/again/again/files/file").inode, 99)) == b"content"
+            has_crashed |= crashes_after(changes, controller.delete_snapshot, taken)
+            controller.delete_snapshot(taken)
+            assert not tree.page(tree.resolve("/again/.deleted").inode, b"").names
+            assert "removed-" not in str(volumes.ask(m.CLUSTER_LIST_SHARES))
+            if not has_crashed:
+                break
+    assert changes > 5
+
+
+def test_a_snapshot_of_the_whole_cluster_from_before_the_upgrade_still_works(server, monkeypatch):
+    target = Target((server.local,), 60)
+    controller = Controller(target, b"/older")
+    controller.create_volume(pb.CreateVolumeRequest(**claim("older")))
+    with open_tree(target) as tree:
+        tree.write_file(tree.resolve("/older/older/files").inode, b"file", [b"content"])
+        with monkeypatch.context() as before:
+            before.setattr(Volumes, "_has", lambda *_: False)
+            taken = controller.create_snapshot(pb.CreateSnapshotRequest(name="o", source_volume_id="older"))
+        assert b"csi:o@older" in tree.page(tree.resolve("/.snapshots").inode, b"").names
+        controller.delete_volume(pb.VolumeId(volume_id="older"))
+        assert list(controller.list_snapshots(pb.ListSnapshotsRequest()).entries) == [taken]
+        controller.create_volume(pb.CreateVolumeRequest(**claim("newer", snapshot="csi:o@older")))
+        assert b"".join(tree.read_file(tree.resolve("/older/newer/files/file").inode, 99)) == b"content"
+        controller.delete_snapshot(pb.SnapshotId(snapshot_id="csi:o@older"))
+        assert b"csi:o@older" not in tree.page(tree.resolve("/.snapshots").inode, b"").names

@@ -207,7 +207,7 @@ def test_a_snapshot_outlives_its_volume_and_its_copy_can_be_cloned(server, contr
     new = f"/kubernetes/{third}/files/new"
     assert "1+2" in server.wormfs("policy", "get", new)
     assert json.loads(server.wormfs("usage", "--json", new))["total"]["disk_bytes"] < MIB
-    assert "csi" not in server.wormfs("snapshot", "list")
+    assert "csi" not in server.wormfs("snapshot", "list", "--all")
     assert any(mark in content for content in server.written().values()) == (encrypted == "false")
 
 
@@ -299,5 +299,5 @@ def test_calls_are_finished_after_a_kill_in_their_middle(server, controller, one
         )
         one.end_pods("copy")
         kill_during(controller, [controller], lambda: not find_share(), "DeleteVolume", volume_id="copy")
-        assert "copy" not in server.wormfs("ls", "/kubernetes") + server.wormfs("snapshot", "list")
+        assert "copy" not in server.wormfs("ls", "/kubernetes") + server.wormfs("snapshot", "list", "--all")
     one.end_pods("origin")

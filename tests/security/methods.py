@@ -60,7 +60,8 @@ FOR_OTHERS = {
     "Buckets": "CreateBucket DeleteBucket EncryptBucket GetBucket GetEventSource ListBuckets ReadEvents",
     "S3Gateways": "AddS3Counts NoteS3Refusal",
     "S3Keys": "CreateOwnS3Key CreateS3Key FindS3Key ListOwnS3Keys ListS3Keys RevokeOwnS3Key RevokeS3Key",
-    "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetSchedule",
+    "Snapshots": "Clone CreateSnapshot DeleteSnapshot Diff DiffFile ListSnapshots Restore SetLimit "
+    "SetSchedule",
     "Trash": "EmptyTrash GetTrashStatus SetTrash",
     "Quotas": "ListQuotas SetQuota",
     "Retention": "Adopt ChangeLock GetRetention ListRules ListSealed SetRule",

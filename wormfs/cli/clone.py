@@ -69,7 +69,7 @@ def run_copy(
     with Progress("copying", unit="paths") as progress:
         for report in gateway.stream(method, request, timeout_s=REPLY_TIMEOUT_S):
             if report.before != last.before and not is_quiet:
-                print(f"the snapshot {report.before} keeps all files as they were before", flush=True)
+                print(f"the snapshot {report.before} keeps the files as they were before", flush=True)
             last = report
             progress.update(report.compared)
             problems += report.problems

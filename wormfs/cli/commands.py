@@ -51,7 +51,7 @@ GROUPS = (
     CommandGroup(
         "snapshots and the trash",
         {
-            "snapshot": ("snapshot", "keep all files as they are now; compare, restore and back up"),
+            "snapshot": ("snapshot", "keep files as they are now; compare, restore and back up"),
             "undelete": ("undelete", "bring back a deleted file or tree, from the trash or a snapshot"),
             "trash": ("trash", "list and empty the trash; set how long it keeps deleted files"),
             "clone": ("clone", "make a writable copy of a tree that shares its data"),

@@ -8,8 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from wormfs.cli.connection import target_of
-from wormfs.client.calls import Target, master_map
+from wormfs.client.calls import Target, master_map, share_path
 from wormfs.core.errors import ConfigError, InvalidError
+from wormfs.core.features import Feature, check_enabled
 from wormfs.settings.client import load_client_config
 from wormfs.system.mounts import kernel_mounts, read_record
 
@@ -65,6 +66,40 @@ def share_places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tupl
     if len(shares) > 1:
         raise InvalidError(f"{', '.join(given)}: these paths do not all begin at the same share")
     return _target_for(arguments, given, found), next(iter(shares), ""), [each.path for each in found]
+
+
+def add_snapshot_share(parser: argparse.ArgumentParser, text: str) -> None:
+    """Add `--share` for `snapshot_target` and `snapshot_place`."""
+    parser.add_argument("--share", default="", type=argument_text, metavar="NAME", help=text)
+
+
+def argument_text(argument: str) -> str:
+    """Protobuf refuses an argument that is no UTF-8; the master says why such a name is wrong."""
+    return os.fsencode(argument).decode(errors="replace")
+
+
+def snapshot_target(arguments: argparse.Namespace) -> Target:
+    """The cluster of a command with `--share`. Raises NotSupportedError if its master may ignore that."""
+    return _with_share_snapshots(target_of(arguments), arguments.share)
+
+
+def snapshot_place(arguments: argparse.Namespace, given: str) -> tuple[Target, str, str]:
+    """As `share_places_of` for one path, which may also lead to the share through a mount of all files."""
+    found = without_mount(given, in_share=True)
+    if not (arguments.share and found.cluster and not found.share):
+        target, share, (path,) = share_places_of(arguments, [given])
+        return _with_share_snapshots(target, share), share, path
+    target = _with_share_snapshots(_target_for(arguments, [given], [found]), arguments.share)
+    top, whole = Path(os.fsdecode(share_path(target, arguments.share))), Path(found.path)
+    if not whole.is_relative_to(top):
+        raise InvalidError(f"{given} is not in the share {arguments.share}, which is at {top}")
+    return target, arguments.share, str("/" / whole.relative_to(top))
+
+
+def _with_share_snapshots(target: Target, share: str) -> Target:
+    if share:
+        check_enabled(Feature.SHARE_SNAPSHOTS, master_map(target).features)
+    return target
 
 
 def _with_newer_servers(source: str) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.habits import for_each, types_yes
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
-from wormfs.cli.paths import places_of
+from wormfs.cli.paths import add_snapshot_share, argument_text, places_of, snapshot_target
 from wormfs.cli.retention_text import lock_text, period_text, rule_text
 from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import InvalidError
@@ -54,6 +54,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         what = parser.add_mutually_exclusive_group(required=True)
         what.add_argument("path", nargs="?", metavar="PATH", help="from the cluster's root or below a mount")
         what.add_argument("--snapshot", metavar="NAME", help="a snapshot")
+        add_snapshot_share(parser, "the share that the snapshot belongs to")
         parser.add_argument("-r", "--recursive", action="store_true", help="each file that is below PATH now")
     for parser in (parsers["set"], parsers["extend"]):
         when = parser.add_mutually_exclusive_group(required=True)
@@ -138,19 +139,22 @@ def _confirms(arguments: argparse.Namespace, mode: int | None, what: str) -> boo
 
 
 def _change(arguments: argparse.Namespace) -> int:
-    target, path = _place(arguments)
+    if arguments.share and not arguments.snapshot:
+        raise InvalidError("--share goes with --snapshot: give a PATH from the cluster's root")
+    target, path = (snapshot_target(arguments), b"") if arguments.share else _place(arguments)
     now, mode = _retained(target, path) if path else pb.Retained(), _MODES.get(arguments.mode)
     if now.is_directory and mode and not arguments.recursive:
         return _set_rule(arguments, target, path)
     if arguments.quiet_period:
         raise InvalidError("--quiet-period is part of a rule: name a directory, without --recursive")
-    snapshot = os.fsencode(arguments.snapshot or "").decode(errors="replace")
+    snapshot = argument_text(arguments.snapshot or "")
     what = printable(path) if path else f"the snapshot {escaped(snapshot)}"
     extends = arguments.lock_action == pb.LOCK_ACTION_EXTEND
     request = pb.ChangeLockRequest(
         action=arguments.lock_action,
         path=path,
         snapshot=snapshot,
+        share=arguments.share,
         mode=mode,
         until_ns=arguments.until,
         period_s=arguments.period,

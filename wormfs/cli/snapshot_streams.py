@@ -7,18 +7,20 @@ from contextlib import ExitStack
 
 import trio
 
-from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options
 from wormfs.cli.habits import add_json, report
 from wormfs.cli.output import printable
 from wormfs.cli.parsing import Subparsers, command
-from wormfs.cli.paths import places_of
+from wormfs.cli.paths import add_snapshot_share, snapshot_place
 from wormfs.cli.progress import Progress
-from wormfs.client.calls import master_map
+from wormfs.client.calls import master_map, share_path
 from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import InvalidError, NotFoundError
-from wormfs.fs.replication.receiver import SnapshotReceiver, prepare, receipt_of, snapshot_names
+from wormfs.fs.replication.receiver import Owner, SnapshotReceiver, prepare, receipt_of, snapshot_names
 from wormfs.fs.replication.sender import SnapshotSender, spool_changes, stream_head
 from wormfs.fs.tree import clean_path, open_tree
+
+SHARE_HELP = "paths begin at this share, and its own snapshots come before those of the cluster"
 
 
 def add_parser(actions: Subparsers) -> None:
@@ -45,6 +47,7 @@ def add_parser(actions: Subparsers) -> None:
     parser.add_argument(
         "--without-retention", action="store_true", help="leave out retention rules, locks and legal holds"
     )
+    add_snapshot_share(parser, SHARE_HELP)
     add_cluster_options(parser)
     parser = command(
         actions,
@@ -64,6 +67,7 @@ def add_parser(actions: Subparsers) -> None:
     )
     parser.add_argument("--token", action="store_true", help="only print where an interrupted receive stands")
     parser.add_argument("--yes", action="store_true", help="confirm the stream's locks in compliance mode")
+    add_snapshot_share(parser, "PATH begins at this share, and the snapshot here belongs to it")
     add_cluster_options(parser)
     add_json(parser)
 
@@ -71,10 +75,12 @@ def add_parser(actions: Subparsers) -> None:
 def _send(arguments: argparse.Namespace) -> int:
     if sys.stdout.isatty():
         raise InvalidError("the stream is binary: pipe it to `wormfs snapshot receive`, or into a file")
-    target, (path,) = places_of(arguments, [arguments.path])
+    target, share, path = snapshot_place(arguments, arguments.path)
     with open_gateway(target) as gateway, ExitStack() as stack:
         cluster_id = master_map(target).cluster_id
-        head = stream_head(gateway, clean_path(path), arguments.name, arguments.since, arguments.resume)
+        head = stream_head(
+            gateway, clean_path(path), arguments.name, arguments.since, arguments.resume, share
+        )
         head.cluster_id = cluster_id
         with Progress("comparing", unit="paths") as progress:
             changes = stack.enter_context(
@@ -86,21 +92,26 @@ def _send(arguments: argparse.Namespace) -> int:
 
 
 def _receive(arguments: argparse.Namespace) -> int:
-    target, paths = places_of(arguments, [arguments.path]) if arguments.path else (target_of(arguments), [])
+    target, share, given = snapshot_place(arguments, arguments.path or "/")
+    owner = Owner(share, share_path(target, share))
+
+    def whole(below: bytes) -> bytes:
+        return clean_path(owner.top + clean_path(below))
+
     with open_gateway(target) as gateway, open_tree(target) as tree:
         if arguments.token:
-            last = receipt_of(tree, clean_path(paths[0] if paths else "/"))
-            if last is None or not last.is_cut_off(snapshot_names(gateway)):
+            last = receipt_of(tree, whole(os.fsencode(given)))
+            if last is None or not last.is_cut_off(snapshot_names(gateway, last.share)):
                 raise NotFoundError(f"no receive into {arguments.path or '/'} is interrupted")
             return report(arguments, {"token": last.token}, last.token)
         if sys.stdin.isatty():
             raise InvalidError("pipe the output of `wormfs snapshot send` into this command")
         receiver = SnapshotReceiver(gateway, tree, sys.stdin.buffer, confirmed=arguments.yes)
         head = receiver.head
-        path = clean_path(paths[0] if paths else head.path)
+        path = whole(os.fsencode(given) if arguments.path else head.path)
         with Progress("comparing", unit="paths") as progress:
             receipt = prepare(
-                gateway, tree, head, path, arguments.name or head.snapshot.name, progress.update
+                gateway, tree, head, path, arguments.name or head.snapshot.name, progress.update, owner
             )
         with Progress("receiving") as progress:
             receiver.receive(target, path, receipt, progress.update)

@@ -8,11 +8,11 @@ import trio
 
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import NotMasterError, UnavailableError, WrongClusterError
+from wormfs.core.errors import NotFoundError, NotMasterError, UnavailableError, WrongClusterError
 from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection, open_connection
-from wormfs.rpc.v1 import cluster_pb2
+from wormfs.rpc.v1 import cluster_pb2, shares_pb2
 from wormfs.system.retry import retry
 
 SEARCH_S = 5.0
@@ -57,6 +57,16 @@ def call_any_node(target: Target, method: Method[Request, Reply], request: Reque
     """
     ask = partial(_call_any_node, target, method, request)
     return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=SEARCH_S))
+
+
+def share_path(target: Target, name: str) -> bytes:
+    """Where a share is; the root for no name. Raises NotFoundError, and as `call_master`."""
+    if not name:
+        return b"/"
+    for share in call_master(target, methods.CLUSTER_LIST_SHARES, shares_pb2.ListSharesRequest()).shares:
+        if share.name == name:
+            return share.path
+    raise NotFoundError(f"there is no share {name!r}: `wormfs share list` shows all")
 
 
 def wait_for_master(target: Target, limit_s: float) -> None:

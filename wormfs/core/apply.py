@@ -527,8 +527,8 @@ def _long_file_inlined(_state: State, _event: ev.LongFileInlined, _at: At) -> No
 
 @_applies(ev.SnapshotTaken)
 def _snapshot_taken(state: State, event: ev.SnapshotTaken, at: At) -> None:
-    last_inode = state.inodes.next_number - 1
-    state.snapshots.put(Snapshot(event.number, event.name, event.period, at.time_ns, at.sequence, last_inode))
+    instant = at.time_ns, at.sequence, state.inodes.next_number - 1
+    state.snapshots.put(Snapshot(event.number, event.name, event.period, *instant, event.share, event.note))
 
 
 @_applies(ev.SnapshotDeleted)
@@ -545,12 +545,22 @@ def _snapshot_purged(state: State, event: ev.SnapshotPurged, _at: At) -> None:
 
 @_applies(ev.ScheduleSet)
 def _schedule_set(state: State, event: ev.ScheduleSet, _at: At) -> None:
-    state.snapshots.set_schedule(event.schedule)
+    state.snapshots.set_schedule(event.schedule, event.share)
+
+
+@_applies(ev.SnapshotLimitSet)
+def _snapshot_limit_set(state: State, event: ev.SnapshotLimitSet, _at: At) -> None:
+    state.snapshots.set_limit(event.share, event.limit)
 
 
 @_applies(ev.ShareMade)
 def _share_made(state: State, event: ev.ShareMade, _at: At) -> None:
     state.shares.put(Share(event.number, event.name, event.inode))
+
+
+@_applies(ev.ShareRenamed)
+def _share_renamed(state: State, event: ev.ShareRenamed, _at: At) -> None:
+    state.shares.put(state.shares.all[event.number]._replace(name=event.name))
 
 
 @_applies(ev.InodesMarked)
@@ -574,6 +584,7 @@ def _quota_set(state: State, event: ev.QuotaSet, _at: At) -> None:
 @_applies(ev.ShareRemoved)
 def _share_removed(state: State, event: ev.ShareRemoved, _at: At) -> None:
     state.shares.delete(event.number)
+    state.snapshots.remove_share(event.number)
     state.ledger.set_payer(event.number, "")
 
 

@@ -648,6 +648,8 @@ class SnapshotTaken(Event):
     number: int
     name: str
     period: str
+    share: int = 0
+    note: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -670,6 +672,15 @@ class ScheduleSet(Event):
     """Snapshots have another schedule: see core/namespace/snapshots.py."""
 
     schedule: str
+    share: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotLimitSet(Event):
+    """A share may have so many snapshots. 0: the default."""
+
+    share: int
+    limit: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -758,6 +769,14 @@ class ShareMade(Event):
     number: int
     name: str
     inode: int
+
+
+@dataclass(frozen=True, slots=True)
+class ShareRenamed(Event):
+    """A share has another name."""
+
+    number: int
+    name: str
 
 
 @dataclass(frozen=True, slots=True)

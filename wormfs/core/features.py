@@ -82,6 +82,7 @@ class Feature(StrEnum):
     STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"
     TRASH = "trash", (0, 6), Needs.FINALIZE, "the trash"
     LONG_DELEGATED = "long-delegated", (0, 6), Needs.FINALIZE, "long files that share flushes and packs"
+    SHARE_SNAPSHOTS = "share-snapshots", (0, 6), Needs.FINALIZE, "snapshots of one share"
 
 
 ALL_FEATURES = frozenset(Feature)

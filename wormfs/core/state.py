@@ -35,6 +35,7 @@ from wormfs.core.model.records import (
 )
 from wormfs.core.model.relocation import Relocation, RelocationView
 from wormfs.core.model.retention import RetentionTable, RetentionView
+from wormfs.core.model.snapshot_sets import SnapshotSet
 from wormfs.core.model.stripe_notes import StripeNotes, StripeNotesView
 from wormfs.core.model.totals import Totals
 from wormfs.core.model.trash import TrashTable, TrashView
@@ -396,13 +397,20 @@ class SpaceSettingTable(SpaceSettingsView, Protocol):
 class SnapshotsView(Protocol):
     """Snapshots, as `decide` may see them."""
 
+    def of(self, share: int) -> SnapshotSet:
+        """The snapshots that belong to a share, or with 0 to the whole cluster."""
+
     @property
     def by_name(self) -> Mapping[str, Snapshot]:
-        """All snapshots, the oldest first."""
+        """The snapshots of the whole cluster, the oldest first."""
 
     @property
     def by_slot(self) -> Mapping[int, Snapshot]:
         """The same by their slots (core/model/snapshot_inodes.py)."""
+
+    @property
+    def by_number(self) -> Mapping[int, Snapshot]:
+        """The snapshots of the cluster and of all shares."""
 
     @property
     def deleted(self) -> Sequence[Snapshot]:
@@ -422,8 +430,14 @@ class Snapshots(SnapshotsView, Protocol):
     def delete(self, number: int) -> None:
         """Hide a snapshot."""
 
-    def set_schedule(self, schedule: str) -> None:
-        """Replace the schedule."""
+    def set_schedule(self, schedule: str, share: int = 0) -> None:
+        """Replace a schedule."""
+
+    def set_limit(self, share: int, limit: int) -> None:
+        """Replace a share's limit."""
+
+    def remove_share(self, share: int) -> None:
+        """Forget the settings of a share that has no snapshots."""
 
 
 class UndoRecords(Protocol):

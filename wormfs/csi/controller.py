@@ -139,16 +139,15 @@ class Controller(Service):
             return pb.CapacityReply(available_capacity=volumes.free_bytes())
 
     def create_snapshot(self, request: pb.CreateSnapshotRequest) -> pb.SnapshotReply:
-        """Take a snapshot of the cluster. Its name says which volume it is for."""
+        """Take a snapshot of a volume's share. Its name says which volume it is for."""
         require(request, "name", "source_volume_id")
         parse_parameters(request.parameters, {})
         volume, prefix = request.source_volume_id, f"csi:{id_of(request.name)}@"
         with self._open(volume, prefix) as volumes:
-            listed = volumes.ask(m.SNAPSHOTS_LIST_SNAPSHOTS).snapshots
-            taken = next((each for each in listed if each.name.startswith(prefix)), None)
+            taken = next(iter(volumes.snapshots(prefix)), None)
             if taken is None:
                 volumes.get(volume)
-                taken = volumes.take_snapshot(prefix + volume)
+                taken = volumes.take_snapshot(prefix + volume, volume)
             elif taken.name != prefix + volume:
                 raise ExistsError(f"the snapshot {taken.name} has this name, and is of another volume")
             return _snapshot(taken, volumes.get(volume, taken.name))
@@ -157,8 +156,9 @@ class Controller(Service):
         """Delete a snapshot that this driver took. Volumes that were made from it stay whole."""
         require(request, "snapshot_id")
         with self._open(request.snapshot_id) as volumes:
-            if volumes.find(_volume_of(request.snapshot_id), request.snapshot_id):
+            if (volume := _volume_of(request.snapshot_id)) and volumes.find(volume, request.snapshot_id):
                 volumes.delete_snapshot(request.snapshot_id)
+            volumes.remove_retired()
         return pb.Empty()
 
     def list_snapshots(self, request: pb.ListSnapshotsRequest) -> pb.ListSnapshotsReply:
@@ -166,11 +166,14 @@ class Controller(Service):
         with self._open() as volumes:
             taken = {
                 each.name: each
-                for each in volumes.ask(m.SNAPSHOTS_LIST_SNAPSHOTS).snapshots
+                for each in volumes.snapshots(request.snapshot_id or "csi:")
                 if request.snapshot_id in ("", each.name)
+                and _volume_of(each.name)
                 and request.source_volume_id in ("", _volume_of(each.name))
             }
-            records, token = _page(request, taken, lambda name: volumes.find(_volume_of(name), name))
+            records, token = _page(
+                request, taken, lambda name: volumes.record_in(_volume_of(name), taken[name])
+            )
         entries = [_snapshot(taken[name], record) for name, record in records.items()]
         return pb.ListSnapshotsReply(entries=entries, next_token=token)
 

@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 from wormfs.core.auth.identities import proper_name
 from wormfs.core.errors import InvalidError
 from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.namespace.snapshots import SNAPSHOTS_MAX
 from wormfs.core.namespace.space_settings import CHOICES
 from wormfs.rpc.v1 import csi_pb2 as pb
 from wormfs.settings.kinds import (
@@ -37,6 +38,7 @@ VOLUME_PARAMETERS = {
     **{name: choice(*words) for name, words in CHOICES.items()},
     "encrypted": BOOLEAN,
     "files": integer(1, NUMBER_MAX),
+    "snapshots": integer(1, SNAPSHOTS_MAX),
 }
 _OF_KUBERNETES = "csi.storage.k8s.io/"
 _TEXT_MAX_BYTES = 4095

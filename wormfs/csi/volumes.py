@@ -4,6 +4,10 @@ A volume is the directory ROOT/ID, with the policy, the settings, and a record i
 share is ROOT/ID/files, so no pod can reach the record. The record is written first, and says that the volume
 is ready last. Whatever a crash leaves is therefore not ready, and the repeated call removes it.
 
+A snapshot of a volume belongs to its share, and has the record as its note. A deleted volume that still has
+snapshots keeps its empty share, under another name and in ROOT/.deleted. Before the feature share-snapshots,
+the driver took snapshots of the whole cluster; these have the volume's directory with its record.
+
 A *static* volume is any other share, by its name. The driver only grants it to nodes, and never changes it.
 """
 
@@ -16,7 +20,7 @@ from dataclasses import asdict, dataclass, fields, replace
 from functools import partial
 from typing import Any
 
-from wormfs.client.calls import Target, call_master
+from wormfs.client.calls import Target, call_master, share_path
 from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import (
     BusyError,
@@ -29,12 +33,13 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.features import Feature, check_enabled
+from wormfs.core.features import Feature, check_enabled, reported_features
 from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.core.namespace.space_settings import CHOICES
+from wormfs.core.shares.membership import RETIRED_PREFIX
 from wormfs.csi.requests import ID, VOLUME_PARAMETERS, parse_parameters
 from wormfs.fs.errors import shown
-from wormfs.fs.replication.changes import REPLY_TIMEOUT_S
+from wormfs.fs.replication.changes import REPLY_TIMEOUT_S, list_snapshots
 from wormfs.fs.replication.local import copy_from_snapshot
 from wormfs.fs.tree import Tree, open_tree
 from wormfs.rpc import methods as m
@@ -44,6 +49,7 @@ from wormfs.rpc.v1 import job_pb2, shares_pb2, snapshots_pb2, types_pb2
 log = logging.getLogger(__name__)
 
 _RECORD = b"trusted.wormfs.csi"
+_DELETED = b"/.deleted"
 _POLL_S = 0.1
 _STALLED_S = 30.0
 
@@ -67,6 +73,11 @@ class VolumeRecord:
     def is_encrypted(self) -> bool:
         """Whether the volume's share is."""
         return bool(self.settings.get("encrypted"))
+
+    @property
+    def note(self) -> str:
+        """What a copy of a snapshot must know of its volume."""
+        return json.dumps({"capacity_bytes": self.capacity_bytes, "encrypted": self.is_encrypted})
 
 
 class Volumes:
@@ -102,8 +113,32 @@ class Volumes:
 
     def find(self, volume: str, snapshot: str = "") -> VolumeRecord | None:
         """The record of a volume that is ready, or was so in a snapshot."""
-        record = self._read(volume, snapshot)
+        if snapshot:
+            return None if (taken := self.snapshot(snapshot)) is None else self.record_in(volume, taken)
+        record = self._read(volume)
         return record if record is not None and record.is_ready else None
+
+    def record_in(self, volume: str, taken: snapshots_pb2.Snapshot) -> VolumeRecord | None:
+        """As `find`. Of a share's snapshot only the capacity and the encryption are known."""
+        if not taken.share:
+            record = self._read(volume, taken.name)
+            return record if record is not None and record.is_ready else None
+        try:
+            note = json.loads(taken.note)
+            parameters = {"encrypted": "true"} if note["encrypted"] else {}
+            return VolumeRecord(int(note["capacity_bytes"]), parameters, is_ready=True)
+        except (ValueError, KeyError, TypeError):  # somebody else took it
+            return None
+
+    def snapshots(self, prefix: str) -> list[snapshots_pb2.Snapshot]:
+        """The snapshots of the cluster and of all shares whose names begin so."""
+        request = snapshots_pb2.ListSnapshotsRequest(all_shares=True, prefix=prefix)
+        listed = list_snapshots(partial(call_master, self._target), request).snapshots
+        return [each for each in listed if each.name.startswith(prefix)]  # an older master lists all
+
+    def snapshot(self, name: str) -> snapshots_pb2.Snapshot | None:
+        """The snapshot with a name that the driver has made up."""
+        return next((each for each in self.snapshots(name) if each.name == name), None)
 
     def get(self, volume: str, snapshot: str = "") -> VolumeRecord:
         """As `find`. Raises NotFoundError; InvalidError for a static volume."""
@@ -191,8 +226,13 @@ class Volumes:
         elif record.source_snapshot:
             self._copy(volume, record, record.source_snapshot)
         else:
-            self._copy(volume, record, self.take_snapshot(_snapshot_for_clone(volume)).name)
+            self._copy(
+                volume, record, self.take_snapshot(_snapshot_for_clone(volume), record.source_volume).name
+            )
             self.delete_snapshot(_snapshot_for_clone(volume))
+        if "snapshots" in settings:
+            check_enabled(Feature.SHARE_SNAPSHOTS, self.ask(m.CLUSTER_GET_CLUSTER_MAP).features)
+            self.ask(m.SNAPSHOTS_SET_LIMIT, share=volume, limit=settings["snapshots"])
         files_max = settings.get("files")
         self.ask(m.QUOTAS_SET_QUOTA, share=volume, bytes_max=record.capacity_bytes, files_max=files_max)
 
@@ -224,11 +264,14 @@ class Volumes:
 
     def _copy(self, volume: str, record: VolumeRecord, snapshot: str) -> None:
         source, files = record.source_volume, self._files(volume)
-        if self.get(source, snapshot).is_encrypted or record.is_encrypted:  # each share has its own key
+        is_encrypted = self.get(source, snapshot).is_encrypted
+        share = taken.share if (taken := self.snapshot(snapshot)) else ""
+        if is_encrypted or record.is_encrypted:  # each share has its own key
             self._make_empty(volume, record)
-            copy_from_snapshot(self._target, snapshot, self._files(source), files)
+            copy_from_snapshot(self._target, snapshot, b"/" if share else self._files(source), files, share)
         else:
-            self._clone(self._files(source, snapshot), files)
+            top = b"%s/%s/%s" % (share_path(self._target, share), LIST_NAME, snapshot.encode())
+            self._clone(top if share else self._files(source, snapshot), files)
             self._make_share(volume, record)
             self._repack(files)
 
@@ -285,22 +328,66 @@ class Volumes:
             if record.source_volume:
                 self.delete_snapshot(_snapshot_for_clone(volume))
             if volume in self.shares():
-                self.ask(m.CLUSTER_REMOVE_SHARE, name=volume)
+                self.ask(m.CLUSTER_REMOVE_SHARE, name=volume, keep_snapshots=True)
+            for share in self._retired():
+                if share.path == self._files(volume):
+                    self._set_aside(share)
             tree.run(tree.namespace.remove_tree, tree.entry(self._home(volume)))
+            self.remove_retired()
         tree.sync()
+
+    def _retired(self) -> list[shares_pb2.Share]:
+        return [
+            each for each in self.ask(m.CLUSTER_LIST_SHARES).shares if each.name.startswith(RETIRED_PREFIX)
+        ]
+
+    def _set_aside(self, share: shares_pb2.Share) -> None:
+        """Empty a share that stays for its snapshots, and move it out of its volume's directory."""
+        tree, deleted = self._tree, self._root.rstrip(b"/") + _DELETED
+        top = tree.resolve(share.path).inode
+        while names := tree.page(top, b"").names:
+            for name in names:
+                tree.run(tree.namespace.remove_tree, tree.entry(share.path + b"/" + name))
+        self._make_directory(deleted, 0o700)
+        place = tree.entry(share.path)
+        tree.run(
+            tree.backend.rename, place.parent, place.name, tree.resolve(deleted).inode, share.name.encode(), 0
+        )
+
+    def remove_retired(self) -> None:
+        """Remove what is left of deleted volumes that have no snapshot any more."""
+        tree, deleted = self._tree, self._root.rstrip(b"/") + _DELETED
+        shares = {each.path: each for each in self._retired()}
+        with suppress(NotFoundError):
+            above, after = tree.resolve(deleted).inode, b""
+            while names := tree.page(above, after).names:
+                for after in names:
+                    with suppress(NotFoundError, NotEmptyError, BusyError):  # another call may be faster
+                        if share := shares.get(path := deleted + b"/" + after):
+                            if share.snapshot_count or tree.page(tree.resolve(path).inode, b"").names:
+                                continue
+                            self.ask(m.CLUSTER_REMOVE_SHARE, name=share.name)
+                        tree.run(tree.backend.rmdir, above, after)
+
+    def _has(self, feature: Feature) -> bool:
+        return feature in reported_features(self.ask(m.CLUSTER_GET_CLUSTER_MAP).features)
 
     def sync(self) -> None:
         """Make durable what an interrupted call has changed."""
         self._tree.sync()
 
-    def take_snapshot(self, name: str) -> snapshots_pb2.Snapshot:
-        """Take a snapshot of the cluster."""
-        return self.ask(m.SNAPSHOTS_CREATE_SNAPSHOT, name=name)
+    def take_snapshot(self, name: str, volume: str = "") -> snapshots_pb2.Snapshot:
+        """Take a snapshot of a volume; of the whole cluster while an upgrade is not finalized."""
+        if not volume or not self._has(Feature.SHARE_SNAPSHOTS):
+            return self.ask(m.SNAPSHOTS_CREATE_SNAPSHOT, name=name)
+        note = self.get(volume).note
+        return self.ask(m.SNAPSHOTS_CREATE_SNAPSHOT, name=name, share=self.share(volume).name, note=note)
 
     def delete_snapshot(self, name: str) -> None:
-        """Delete a snapshot of the cluster, if there is one."""
+        """Delete a snapshot, if there is one."""
         with suppress(NotFoundError):
-            self.ask(m.SNAPSHOTS_DELETE_SNAPSHOT, name=name)
+            if taken := self.snapshot(name):
+                self.ask(m.SNAPSHOTS_DELETE_SNAPSHOT, name=name, share=taken.share)
 
 
 def _snapshot_for_clone(volume: str) -> str:

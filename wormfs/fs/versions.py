@@ -50,7 +50,7 @@ async def _versions_at(files: Namespace, path: bytes) -> list[SnapshotVersion]:
                 for snapshot, top in page:
                     if (kept := await _below(files, top, names[depth:])) is not None:
                         whole = posixpath.join(above, LIST_NAME, snapshot, *names[depth:])
-                        found[snapshot] = SnapshotVersion(top.birth_ns, snapshot, whole, kept)
+                        found[snapshot, top.birth_ns] = SnapshotVersion(top.birth_ns, snapshot, whole, kept)
         below = await _below(files, directory, names[depth : depth + 1])
         if below is None or not is_directory(below):
             break

@@ -365,16 +365,20 @@ class Exclusive:
         while sessions := [each for each in sessions if each in holders]:
             await self._recalls.wait_answered([self._recall(each, ()) for each in sessions])
 
-    async def wait_delegated_commands(self) -> None:
+    async def wait_delegated_commands(self, share: int = 0) -> None:
         """Return when the state has every change that mounts have answered so far. They keep their leases.
 
-        Raises NotMasterError.
+        `share`: mounts that may not use the one with this number are left alone. Raises NotMasterError.
         """
+
+        def holders() -> list[int]:
+            grants = {each: self._admission.notes[each].grants for each in self._leases.exclusive.sessions}
+            return [each for each, own in grants.items() if not share or own is None or share in own]
+
         # The answer to an older recall may be on its way already, ahead of further commands.
-        older = map(self._leases.exclusive_recall, self._leases.exclusive.sessions)
+        older = map(self._leases.exclusive_recall, holders())
         await self._recalls.wait_answered([recall.recall_id for recall in older if recall is not None])
-        owed = [self._recall(holder, _NO_INODES) for holder in self._leases.exclusive.sessions]
-        await self._recalls.wait_answered(owed)
+        await self._recalls.wait_answered([self._recall(holder, _NO_INODES) for holder in holders()])
 
     async def wait_queued(self, session: int) -> None:
         """Return when a session's delegated commands so far are performed. Raises NotMasterError."""

@@ -22,6 +22,7 @@ from wormfs.core.errors import (
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.placement.policies import policy_for
+from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Touch
 from wormfs.core.trash.keeping import totals
 from wormfs.master.admission import SessionAdmission
@@ -205,12 +206,21 @@ class MasterService:
         await self.admit()
         await self._exclusive.wait_delegated_commands()
 
-    async def admit_to_content(self) -> None:
-        """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far."""
-        await self.admit_to_delegated()
+    async def admit_to_content(self, share: int = 0) -> None:
+        """As `admit`, and wait until the state has all changes and bytes that mounts have answered so far.
+
+        `share`: only in the one with this number. The users of other shares then flush nothing.
+        """
+        await self.admit()
+        await self._exclusive.wait_delegated_commands(share)
         now_s = trio.current_time()
         owed: set[int] = set()
-        for inode in list(self.leases.writers):
+        written = list(self.leases.writers)
+        if share:
+            written = self._machine.read(
+                lambda state: [each for each in written if share_with(state, each) == share]
+            )
+        for inode in written:
             if (recall := self.leases.recall_writer(inode, now_s, (0, 0))) is not None:
                 self.recalls.push(recall)
             owed |= self.leases.owed_to(0, [inode])

@@ -6,7 +6,7 @@ from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import AccessTable, ApiKey, CapabilityKey, Rights, Role, ShareGrant
 from wormfs.core.errors import InvalidError
 from wormfs.core.features import Feature
-from wormfs.rpc.v1 import access_pb2, cluster_pb2, people_pb2, s3_keys_pb2
+from wormfs.rpc.v1 import access_pb2, cluster_pb2, people_pb2, retention_pb2, s3_keys_pb2, snapshots_pb2
 
 
 def _user_message(user: User) -> access_pb2.MappedUser:
@@ -87,12 +87,25 @@ def bucket_rights_record(message: s3_keys_pb2.BucketRights) -> BucketRights:
     return BucketRights(message.manages_all, frozenset(message.granted), message.account, message.creates)
 
 
+_OF_SNAPSHOTS = (
+    retention_pb2.ChangeLockRequest,
+    snapshots_pb2.CreateSnapshotRequest,
+    snapshots_pb2.DeleteSnapshotRequest,
+    snapshots_pb2.DiffRequest,
+    snapshots_pb2.ListSnapshotsRequest,
+    snapshots_pb2.RestoreRequest,
+    snapshots_pb2.SetScheduleRequest,
+)
+
+
 def feature_for(request: object) -> Feature | None:
     """The feature of fields that a master of release 0.5.0 would ignore.
 
-    It would make a key without limits, or a policy without its class. So the sender checks, too, that the
-    feature is enabled.
+    It would make a key without limits, or delete the cluster's snapshot in place of a share's. So the sender
+    checks, too, that the feature is enabled.
     """
+    if isinstance(request, _OF_SNAPSHOTS):
+        return Feature.SHARE_SNAPSHOTS if request.share or getattr(request, "note", "") else None
     if isinstance(request, cluster_pb2.SetPolicyRequest):
         return Feature.TOPOLOGY if request.policy.disk_class or request.policy.cold.ListFields() else None
     is_new = isinstance(request, s3_keys_pb2.CreateS3KeyRequest) and (

@@ -62,7 +62,7 @@ def page_around(row: Inode, offset_bytes: int) -> Span:
 
 def plan_kept(state: SqliteState, row: Inode, page: Span) -> list[DrainPart]:
     """As `plan_file` with `relocates`, for what only snapshots keep of a file."""
-    if state.snapshots.deleted:  # its rows are being handed to older snapshots
+    if state.relocation.is_purging(row.inode):
         return [DrainPart(row, Way.LATER, ())]
     kept = state.relocation.kept_inline(real_inode(row.inode), page.offset_bytes, page.end_bytes)
     return [

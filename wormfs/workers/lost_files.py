@@ -16,8 +16,8 @@ from wormfs.core.layout.slices import segments_of
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.records import Inode, Snapshot
-from wormfs.core.model.snapshot_inodes import Shown, real_inode, slot_of
-from wormfs.core.namespace.snapshots import TEMPORARY
+from wormfs.core.model.snapshot_inodes import number_in, real_inode
+from wormfs.core.namespace.snapshots import TEMPORARY, full_name
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.retention.rules import is_sealed
 from wormfs.metadata.keeper import StateKeeper
@@ -153,7 +153,10 @@ class LostFiles:
         if (path := self._paths.get(key)) is None:
             names: list[bytes] = []
             while directory != ROOT_INODE and len(names) < _DEPTH_MAX:
-                directory, name = next(iter(self._names(directory, snapshot)), (ROOT_INODE, b"..."))
+                found = self._names(directory, snapshot)
+                if not found and snapshot is not None and snapshot.share:  # it ends at the share's top
+                    found = self._names(directory, snapshot := None)
+                directory, name = next(iter(found), (ROOT_INODE, b"..."))
                 names.append(b"/" + name)
             self._paths.put(key, path := b"".join(reversed(names)))
         return path
@@ -161,7 +164,7 @@ class LostFiles:
     # Versions
 
     async def _describe(self, inode: int) -> list[LostFile]:
-        snapshots = self._read(lambda state: list(state.snapshots.by_name.values()))
+        snapshots = self._read(lambda state: sorted(state.snapshots.showing(state.kept.share_of(inode))))
         changed = [number for number, _ in self._read(partial(kept_versions, inode=inode))]
         versions: dict[int, _Version] = {}
         found: dict[tuple[bytes, bytes], LostFile] = {}
@@ -186,7 +189,7 @@ class LostFiles:
                     found[key].is_current = not found[key].is_in_trash
                     found[key].is_retained = bool(row and is_sealed(row))
                 else:
-                    found[key].snapshots.append(snapshot.name)
+                    found[key].snapshots.append(self._read(partial(full_name, snapshot=snapshot)))
         return list(found.values())
 
     async def _lost_part(self, inode: int, snapshot: Snapshot | None) -> LostFile:
@@ -219,7 +222,7 @@ class LostFiles:
 
 
 def _shown(inode: int, snapshot: Snapshot | None) -> int:
-    return inode if snapshot is None else Shown(inode, slot_of(snapshot.number)).number
+    return inode if snapshot is None else number_in(snapshot.number, inode)
 
 
 def _all_parents(state: SqliteState, directory: int) -> set[int]:

@@ -12,8 +12,8 @@ from functools import partial
 from wormfs.core.errors import UnavailableError
 from wormfs.core.events import InlineChecksumsAdded
 from wormfs.core.state import Decision
+from wormfs.master.pacer import Pacer
 from wormfs.master.service import MasterService
-from wormfs.master.snapshots.comparing import Pacer
 from wormfs.metadata.inline_checks import TABLES, StateDamageError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.old_inline import START, Place

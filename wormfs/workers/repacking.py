@@ -81,6 +81,11 @@ class _Target(NamedTuple):
     disks: frozenset[int]  # of each of them, and of the new pack; none: it is placed as any stripe is
 
 
+def _is_purging(state: SqliteState, stripe_id: int) -> bool:
+    owners = state.content.owners(stripe_id, 1) if state.snapshots.deleted else ()
+    return any(state.relocation.is_purging(owner.inode) for owner in owners)
+
+
 def _if_worn(state: SqliteState, stripe_id: int) -> _Worn | None:
     note, owners = state.stripe_notes.pack(stripe_id), state.content.owners(stripe_id, 1)
     if note is None or not owners:
@@ -157,8 +162,8 @@ class Repacker:
         async with shift(machine, self._connect) as work:
             for stripe_id in self._due():
                 await self._rest(work)  # thousands of worn packs may be waiting
-                if machine.keeper.identity.snapshots.deleted:  # see `pack_uses`
-                    break
+                if machine.read(partial(_is_purging, stripe_id=stripe_id)):
+                    continue
                 worn = machine.read(partial(_if_worn, stripe_id=stripe_id))
                 if worn is None:
                     self._noted.pop(stripe_id, None)

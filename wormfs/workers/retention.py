@@ -12,8 +12,8 @@ from wormfs.core.events import RetentionClockSet
 from wormfs.core.model.retention import SECOND_NS, STEP_MAX_NS, Tick
 from wormfs.core.retention.actions import decide_scan, decide_snapshot_expiry
 from wormfs.core.state import Decision
+from wormfs.master.pacer import Pacer
 from wormfs.master.service import MasterService
-from wormfs.master.snapshots.comparing import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.internal import LOCK_STEP
 from wormfs.metadata.state.sqlite_state import SqliteState

@@ -47,7 +47,7 @@ def release(state: State, inode: int, stripes: Iterable[Stripe]) -> None:
     of files must call this, and nothing else makes committed chunks garbage.
     """
     for stripe in {stripe.stripe_id: stripe for stripe in stripes}.values():  # a file may have had one twice
-        may_have_owners = stripe.file or state.snapshots.by_slot  # a snapshot may just have become one
+        may_have_owners = stripe.file or state.snapshots.by_number  # a snapshot may just have become one
         if not may_have_owners or not state.content.owners(stripe.stripe_id, 1):
             state.garbage.add(stripe.file or inode, stripe.stripe_id, stripe.disks)
             if stripe.compressed_bytes:

@@ -247,14 +247,16 @@ class WrappedKey(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """All files as they were at one entry of the log."""
+    """The files of a share, or all files, as they were at one entry of the log."""
 
     number: int  # from 1 on, never used again; a later snapshot has a higher one
-    name: str  # no other snapshot has it, but deleted ones
+    name: str  # no other snapshot of its share has it, but deleted ones
     period: str  # of the schedule that took it; empty: somebody asked for it
     taken_ns: int
     sequence: int  # of its log entry
     last_inode: int  # inodes with higher numbers are not in it
+    share: int = 0  # its number; 0: the snapshot is one of the whole cluster
+    note: str = ""  # whatever its maker wants to remember
 
 
 class Restored(NamedTuple):

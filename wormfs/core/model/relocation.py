@@ -28,6 +28,9 @@ class RelocationView(Protocol):
     def last_row(self, inode: int) -> Inode | None:
         """The row of an owner of a stripe, or the newest kept one if only snapshots have the file."""
 
+    def is_purging(self, inode: int) -> bool:
+        """Whether a file's undo records may not fit together: a purge hands them on table by table."""
+
     def pack_uses(self, stripe_id: int) -> list[PatchRow] | None:
         """All rows whose patches name a pack. None: they cannot be told from those of other packs now."""
 

@@ -155,8 +155,8 @@ class RetentionView(Protocol):
     def lock(self, subject: int) -> StoredLock:
         """A subject's lock; an empty one if it has none."""
 
-    def last_locked_inode(self) -> int:
-        """No inode with a higher number is in a locked snapshot."""
+    def last_locked_inode(self, share: int = 0) -> int:
+        """No inode of a share with a higher number is in a locked snapshot."""
 
     def quiet_over_s(self, inode: int) -> int:
         """The length of a file's quiet period if it is over; else 0."""

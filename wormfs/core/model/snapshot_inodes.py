@@ -5,8 +5,10 @@ a real one, so mounts, leases, shares and copies need no rule for snapshots.
 
     bit 62: set | 4 bits: depth | 14 bits: slot | 44 bits: the real inode
 
-- The *slot* names the snapshot. With slot 0, a directory's number names its `.snapshots`, and a file's
-  number names the owner of the stripes that only snapshots need (core/layout/owners.py).
+- The *slot* names a snapshot of the whole cluster, or else one of the inode's share. So all shares use the
+  same slots, and an inode keeps its share for as long as that share has a snapshot of it. With slot 0, a
+  directory's number names its `.snapshots`, and a file's number names the owner of the stripes that only
+  snapshots need (core/layout/owners.py).
 - The *depth* counts a directory's levels below `.snapshots/NAME`. `a/.snapshots/NAME/b` and
   `a/b/.snapshots/NAME` show the same directory, and a kernel allows only one path to a directory. Other
   inodes have depth 0, so that hard links have one number.
@@ -26,6 +28,9 @@ MADE_UP = 1 << 62
 """Made-up numbers begin here."""
 REAL_END = 1 << 44
 SLOTS = (1 << 14) - 1
+CLUSTER_SLOTS = range(1, 1 << 13)
+"""For new snapshots of the whole cluster. Those that release 0.5.0 took may have any slot."""
+SHARE_SLOTS = range(CLUSTER_SLOTS.stop, SLOTS + 1)
 BY_TIME = 15
 TIME_FORMAT = "@GMT-%Y.%m.%d-%H.%M.%S"
 """The names in `.by-time`: SMB names a previous version so (MS-SMB 2.2.1.1.1)."""
@@ -67,8 +72,18 @@ def real_inode(number: int) -> int:
 
 
 def slot_of(snapshot: int) -> int:
-    """The slot of a snapshot's number. It is used again 16,383 snapshots later."""
+    """The slot of a snapshot's number."""
     return (snapshot - 1) % SLOTS + 1
+
+
+def number_with(slot: int, after: int) -> int:
+    """The first snapshot number behind `after` that has a slot."""
+    return after + (slot - after - 1) % SLOTS + 1
+
+
+def number_in(snapshot: int, inode: int) -> int:
+    """The made-up number of a real inode in the snapshot with this number, at depth 0."""
+    return Shown(inode, slot_of(snapshot)).number
 
 
 @lru_cache(maxsize=4096)  # each lookup in `.by-time` asks for all snapshots

@@ -3,6 +3,9 @@
 A snapshot is one row. From then on, the state keeps each row that a change replaces. Deleting a snapshot only
 hides it; the master then *purges* the rows that were kept for it, page by page.
 
+A snapshot belongs to a share, or to the whole cluster. Each share has its own names, schedule and limit, so
+that no share can use up what another one needs.
+
 A schedule, such as `hourly=24,daily=30`, says how often a snapshot is taken, and how many stay. Periods begin
 at round times of UTC. A schedule keeps a number of snapshots, not an age: so a clock that jumps or a cluster
 that was switched off costs one old snapshot of each period, and never all.
@@ -11,18 +14,38 @@ that was switched off costs one old snapshot of each period, and never all.
 import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from itertools import chain
 from typing import NamedTuple
 
-from wormfs.core.errors import ExistsError, InvalidError, NoSpaceError, NotFoundError
-from wormfs.core.events import NewFormatUsed, SnapshotDeleted, SnapshotLockSet, SnapshotPurged, SnapshotTaken
-from wormfs.core.model.records import Snapshot
+from wormfs.core.errors import BusyError, ExistsError, InvalidError, NoSpaceError, NotFoundError
+from wormfs.core.events import (
+    Event,
+    NewFormatUsed,
+    ScheduleSet,
+    SnapshotDeleted,
+    SnapshotLimitSet,
+    SnapshotLockSet,
+    SnapshotPurged,
+    SnapshotTaken,
+)
+from wormfs.core.model.records import Share, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock, StoredLock, with_date
-from wormfs.core.model.snapshot_inodes import REAL_END, slot_of
+from wormfs.core.model.snapshot_inodes import CLUSTER_SLOTS, REAL_END, SHARE_SLOTS, number_with, slot_of
+from wormfs.core.model.snapshot_sets import CLUSTER
 from wormfs.core.namespace.retained import check_deletable
+from wormfs.core.shares.membership import share_numbered
+from wormfs.core.shares.share_access import check_marked
 from wormfs.core.state import Decision, StateView
 from wormfs.core.values.amounts import parse_duration_s
+from wormfs.core.wording import counted
 
 SNAPSHOTS_MAX = 2_000
+"""Of the whole cluster, and the highest limit of a share."""
+SHARE_LIMIT = 256
+"""Of a share that has no limit of its own."""
+_BEYOND_LIMIT = 1_000
+"""So many more are allowed for schedules and restores, which users must not be able to block."""
+NOTE_MAX_BYTES = 1024
 TEMPORARY = "temporary"
 """The `period` of a snapshot that the master needs while it clones a tree. `.snapshots` does not list it."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:+@-]{0,127}")
@@ -40,44 +63,153 @@ def check_snapshot_name(name: str) -> None:
         raise InvalidError(f"{name!r} cannot name a snapshot: use up to 128 letters, digits and _ . : + @ -")
 
 
-def snapshot_named(view: StateView, name: str) -> Snapshot:
-    """The snapshot with a name. Raises NotFoundError."""
-    found = view.snapshots.by_name.get(name)
-    if found is None:
-        raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
-    return found
+def snapshot_named(view: StateView, name: str, share: int = CLUSTER) -> Snapshot:
+    """A share's snapshot with a name. Raises NotFoundError."""
+    found = view.snapshots.of(share).by_name.get(name)
+    if found is not None:
+        return found
+    if share in view.shares.all:
+        owner = view.shares.all[share].name
+        raise NotFoundError(
+            f"the share {owner} has no snapshot {name!r}: `wormfs snapshot list --share {owner}` shows all"
+        )
+    for other in view.shares.all.values():
+        if name in view.snapshots.of(other.number).by_name:
+            raise NotFoundError(f"the cluster has no snapshot {name!r}: for that of a share, add --share")
+    raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
+
+
+def snapshot_shown(view: StateView, name: str, share: int) -> Snapshot:
+    """What `.snapshots/NAME` is in a share: its own snapshot, or else the cluster's. Raises NotFoundError."""
+    is_own = name in view.snapshots.of(share).by_name or name not in view.snapshots.by_name
+    return snapshot_named(view, name, share if is_own else CLUSTER)
+
+
+def full_name(view: StateView, snapshot: Snapshot) -> str:
+    """For lists with snapshots of several shares: `SHARE/NAME`, or the name of one of the cluster."""
+    share = view.shares.all.get(snapshot.share)
+    return snapshot.name if share is None else f"{share.name}/{snapshot.name}"
+
+
+def listed_count(view: StateView, share: int) -> int:
+    """How many snapshots a share has, without temporary ones."""
+    return sum([each.period != TEMPORARY for each in view.snapshots.of(share).in_order])
+
+
+def limit_of(view: StateView, share: int) -> int:
+    """How many snapshots a share may have."""
+    return view.snapshots.of(share).limit or (SHARE_LIMIT if share else SNAPSHOTS_MAX)
+
+
+class Wanted(NamedTuple):
+    """What else a new snapshot is asked for with."""
+
+    share: int = CLUSTER
+    note: str = ""
+    is_needed: bool = False  # by a restore, say: it may exceed the limit
+
+
+PLAIN = Wanted()
 
 
 def decide_take(
-    view: StateView, name: str, period: str = "", lock: Lock = NO_LOCK, now_ns: int = 0
+    view: StateView,
+    name: str,
+    period: str = "",
+    lock: Lock = NO_LOCK,
+    now_ns: int = 0,
+    wanted: Wanted = PLAIN,
 ) -> Decision:
-    """Take a snapshot of all files. `period`: of the schedule that takes it, and later deletes it.
+    """Take a snapshot. `period`: of the schedule that takes it, and later deletes it.
 
-    `lock`: its lock from `now_ns` on. Raises InvalidError, ExistsError, NoSpaceError.
+    `lock`: its lock from `now_ns` on. Raises InvalidError, ExistsError, NoSpaceError; for a share also
+    NotFoundError and UnavailableError.
     """
+    share = wanted.share
     check_snapshot_name(name)
-    if name in view.snapshots.by_name:
+    if len(wanted.note.encode()) > NOTE_MAX_BYTES or not wanted.note.isprintable():
+        raise InvalidError(f"a note is one line of at most {NOTE_MAX_BYTES} bytes")
+    if share:
+        check_marked(view, share_numbered(view, share))
+    if name in view.snapshots.of(share).by_name:
         raise ExistsError(f"there is a snapshot {name} already")
-    taken = {slot_of(each.number) for each in (*view.snapshots.by_name.values(), *view.snapshots.deleted)}
-    if len(taken) >= SNAPSHOTS_MAX:
-        raise NoSpaceError(f"there are {SNAPSHOTS_MAX} snapshots already: delete some")
+    _check_count(view, share, may_exceed=wanted.is_needed or bool(period))
     if view.inodes.next_number > REAL_END:
         raise NoSpaceError("inode numbers are too high for snapshots: the metadata was restored too often")
-    number = view.snapshots.last_number + 1
-    while slot_of(number) in taken:
-        number += 1
-    events = NewFormatUsed(), SnapshotTaken(number, name, period)
+    number = number_with(_free_slot(view, share), view.snapshots.last_number)
+    events = NewFormatUsed(), SnapshotTaken(number, name, period, share, wanted.note)
     if lock == NO_LOCK:
         return Decision(events)
     release_ns = with_date(StoredLock(), view.retention.tick, now_ns, lock.mode, lock.until_ns).release_ns
     return Decision((*events, SnapshotLockSet(number, *lock, release_ns)))
 
 
-def decide_delete(view: StateView, name: str) -> Decision:
+def _check_count(view: StateView, share: int, *, may_exceed: bool) -> None:
+    listed, limit = listed_count(view, share), limit_of(view, share)
+    if listed >= limit + may_exceed * _BEYOND_LIMIT:
+        if not share:
+            raise NoSpaceError(f"there are {listed} snapshots already: delete some")
+        name = view.shares.all[share].name
+        raise NoSpaceError(
+            f"the share {name} has {counted(listed, 'snapshot')}, and its limit is {limit}: delete some, "
+            "or raise it with `wormfs snapshot limit`"
+        )
+
+
+def _free_slot(view: StateView, share: int) -> int:
+    """Slots are used in turn, so that no kernel still caches the inodes of the last snapshot with it."""
+    own, slots = view.snapshots.of(share), SHARE_SLOTS if share else CLUSTER_SLOTS
+    whole = view.snapshots.of(CLUSTER)
+    purging = {slot_of(each.number) for each in (*own.deleted, *whole.deleted)}
+    last = slot_of(own.last_number)
+    first = slots.index(last) + 1 if own.last_number and last in slots else 0
+    for slot in chain(slots[first:], slots[:first]):
+        if slot not in own.by_slot and slot not in whole.by_slot and slot not in purging:
+            return slot
+    raise NoSpaceError("too many deleted snapshots are still being purged: try again later")
+
+
+def decide_delete(view: StateView, name: str, share: int = CLUSTER) -> Decision:
     """Delete a snapshot. Raises NotFoundError, RetainedError."""
-    snapshot = snapshot_named(view, name)
+    snapshot = snapshot_named(view, name, share)
     check_deletable(view, snapshot)
     return Decision((SnapshotDeleted(snapshot.number),))
+
+
+def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
+    """What else to log when a share is removed. Raises BusyError if it has snapshots that people know of."""
+    own = view.snapshots.of(share.number).in_order
+    if count := listed_count(view, share.number):
+        raise BusyError(
+            f"the share {share.name} has {counted(count, 'snapshot')}: remove them first with "
+            f"`wormfs snapshot remove --all --share {share.name}`"
+        )
+    return tuple([SnapshotDeleted(each.number) for each in own])
+
+
+def decide_set_schedule(view: StateView, schedule: str, share: int) -> Decision:
+    """`schedule`: as `stored_schedule` returns it. Raises InvalidError."""
+    if schedule == view.snapshots.of(share).schedule:
+        return Decision(())
+    _check_fits(schedule, limit_of(view, share))
+    return Decision((NewFormatUsed(), ScheduleSet(schedule, share)))
+
+
+def decide_set_limit(view: StateView, share: int, limit: int) -> Decision:
+    """Snapshots beyond the new limit stay. 0: the default. Raises InvalidError."""
+    if limit > SNAPSHOTS_MAX:
+        raise InvalidError(f"a share can have at most {SNAPSHOTS_MAX} snapshots")
+    own = view.snapshots.of(share)
+    _check_fits(own.schedule, limit or SHARE_LIMIT)
+    return Decision(() if limit == own.limit else (SnapshotLimitSet(share, limit),))
+
+
+def _check_fits(schedule: str, limit: int) -> None:
+    if (kept := sum(parse_schedule(schedule).values())) > limit:
+        raise InvalidError(
+            f"the schedule keeps {kept} snapshots, and the share's limit is {limit}: keep fewer, or set a "
+            "higher limit with `wormfs snapshot limit`"
+        )
 
 
 def decide_purge(view: StateView, row_count: int) -> Decision:
@@ -144,6 +276,11 @@ def _turn(period: str, time_ns: int) -> int:
         date = datetime.fromtimestamp(time_s, UTC)
         return date.year * 12 + date.month
     return (time_s - _MONDAY_S) // (_NAMED_S.get(period) or int(period[:-1]) * _UNITS_S[period[-1]])
+
+
+def turns(schedule: dict[str, int], now_ns: int) -> list[int]:
+    """While these and the snapshots stay the same, so does the result of `due`."""
+    return [_turn(period, now_ns) for period in schedule]
 
 
 def due(schedule: dict[str, int], snapshots: Iterable[Snapshot], now_ns: int) -> Due:

@@ -14,7 +14,7 @@ from wormfs.core.auth.bucket_rights import NO_MANAGING, BucketRights
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.auth.tokens import Token
-from wormfs.core.errors import NotPermittedError, RefusedError, S3Error
+from wormfs.core.errors import BusyError, NotPermittedError, RefusedError, S3Error
 from wormfs.core.events import (
     ApiKeySet,
     EntryRemoved,
@@ -22,8 +22,10 @@ from wormfs.core.events import (
     InodesMarked,
     PayerSet,
     RightsSet,
+    ScheduleSet,
     ShareMade,
     ShareRemoved,
+    SnapshotLimitSet,
     TokenSet,
     XattrRemoved,
     XattrSet,
@@ -33,6 +35,7 @@ from wormfs.core.model.inode_flags import check_changeable
 from wormfs.core.model.records import Inode, Share
 from wormfs.core.model.retention import Rule
 from wormfs.core.namespace.changes import check_removable, decide_make_node, decide_remove_dir, existing_inode
+from wormfs.core.namespace.snapshots import deleted_with
 from wormfs.core.objects.access import BucketAccess
 from wormfs.core.objects.acl import pack_acl, unpack_acl
 from wormfs.core.objects.editor import BucketEditor, Draft
@@ -187,11 +190,19 @@ def decide_delete_bucket(view: StateView, at: At, share: Share, name: bytes) -> 
     for parent, entry, _ in reversed(found[1:]):
         draft.add(decide_remove_dir(draft.view, at, parent=parent, name=entry))
     check_removable(existing_inode(view, root.parent), root)
+    draft.append(_snapshots_deleted(view, share, "BucketNotEmpty"))
     draft.append((*revoked_with(view, share), *decide_remove_share(share).events))
     draft.append(
         [EntryRemoved(root.parent, name, root.inode)], [Touch(root.parent, (name,)), Touch(root.inode)]
     )
     return draft.decision()
+
+
+def _snapshots_deleted(view: StateView, share: Share, code: str) -> tuple[Event, ...]:
+    try:
+        return deleted_with(view, share)
+    except BusyError as error:
+        raise S3Error.of(code, error.message) from error
 
 
 class Configuration(NamedTuple):
@@ -247,6 +258,7 @@ def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[T
             "only an empty bucket can be encrypted: encrypt a new one, and copy the objects into it",
         )
     events: list[Event] = [
+        *_snapshots_deleted(view, share, "InvalidBucketState"),
         ShareRemoved(old),
         ShareMade(new, share.name, root),
         InodesMarked(new, (root,)),
@@ -262,4 +274,6 @@ def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[T
     events += [TokenSet(each._replace(share=new)) for each in tokens if each.share == old]
     if payer := view.ledger.payers.get(old):
         events.append(PayerSet(new, payer))
+    if (own := view.snapshots.of(old)).schedule or own.limit:
+        events += [SnapshotLimitSet(new, own.limit), ScheduleSet(own.schedule, new)]
     return Decision(tuple(events), touched=(Touch(root),))

@@ -75,7 +75,8 @@ def may_convert(view: StateView, row: Inode, policy: int) -> bool:
 
 
 def _is_retained(view: StateView, row: Inode) -> bool:
-    return bool(row.flags & SEALED) or real_inode(row.inode) <= view.retention.last_locked_inode()
+    last = view.relocation.last_row(row.inode) or row  # the owner of kept stripes has no share
+    return bool(row.flags & SEALED) or real_inode(row.inode) <= view.retention.last_locked_inode(last.share)
 
 
 def has_retained_owner(view: StateView, inode: int, stripe: Stripe) -> bool:

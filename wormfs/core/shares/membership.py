@@ -17,11 +17,13 @@ A removed share leaves its number on its inodes. Numbers are never used again: t
 
 from wormfs.core.auth.identities import check_name
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, InvalidError, NotFoundError
-from wormfs.core.events import Event, InodesMarked, ShareMade, ShareRemoved
+from wormfs.core.events import Event, InodesMarked, ScheduleSet, ShareMade, ShareRemoved, ShareRenamed
 from wormfs.core.inheritance import setting_directory
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode, Share
 from wormfs.core.state import Decision, StateView
+
+RETIRED_PREFIX = "removed-"
 
 
 def share_of(view: StateView, row: Inode) -> int:
@@ -56,6 +58,13 @@ def share_named(view: StateView, name: str) -> Share:
         if share.name == name:
             return share
     raise NotFoundError(f"there is no share {name!r}: `wormfs share list` shows all")
+
+
+def share_numbered(view: StateView, number: int) -> Share:
+    """The share with a number. Raises NotFoundError."""
+    if (share := view.shares.all.get(number)) is None:
+        raise NotFoundError("the share was removed meanwhile")
+    return share
 
 
 def check_same_share(view: StateView, directory: Inode, new_directory: Inode) -> int:
@@ -114,8 +123,16 @@ def decide_make_share(view: StateView, name: str, directory: Inode) -> Decision:
 
 
 def decide_remove_share(share: Share) -> Decision:
-    """Make a share an ordinary directory again. Its files stay."""
+    """Make a share without snapshots an ordinary directory again. Its files stay."""
     return Decision((ShareRemoved(share.number),))
+
+
+def decide_retire_share(view: StateView, share: Share) -> Decision:
+    """Free the name of a share that must stay for its snapshots. It takes no more by a schedule."""
+    taken = {each.name for each in view.shares.all.values() if each != share}
+    names = (f"{RETIRED_PREFIX}{share.number + more}" for more in range(len(taken) + 1))
+    name = next(each for each in names if each not in taken)
+    return Decision((ShareRenamed(share.number, name), ScheduleSet("", share.number)))
 
 
 def _misfit(view: StateView, row: Inode, share: int) -> str:
@@ -124,6 +141,8 @@ def _misfit(view: StateView, row: Inode, share: int) -> str:
     if other and row.nlink > 1:  # else this is its only name, and the one in the other share is gone
         name = view.shares.all[other].name
         return f"also has a name in the share {name}: copy the file, then remove one of its names"
+    if other and any(each.last_inode >= row.inode for each in view.snapshots.of(other).in_order[-1:]):
+        return f"may be in snapshots of the share {view.shares.all[other].name}: replace it by a copy"
     if not row.is_file or row.share in keys.inherited.get(share, ()):
         return ""
     if row.share in keys.newest:

@@ -4,13 +4,14 @@ import hashlib
 import os
 import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.fs.tree import Tree
 from wormfs.rpc import methods
+from wormfs.rpc.method import Method
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.retention_pb2 import Retained
@@ -26,6 +27,20 @@ class Line(NamedTuple):
     path: bytes
     is_directory: bool
     old_path: bytes = b""  # of a renamed one
+
+
+def list_snapshots(
+    call: Callable[[Method[Any, Any], Any], Any], request: pb.ListSnapshotsRequest
+) -> pb.ListSnapshotsReply:
+    """All pages as one. Waits for sizes only as long as each page gets all of its own. Raises WormError."""
+    reply: pb.ListSnapshotsReply = call(methods.SNAPSHOTS_LIST_SNAPSHOTS, request)
+    page = reply
+    while page.next_share:
+        request.first_share = page.next_share
+        request.with_sizes &= all(each.HasField("frees_bytes") for each in page.snapshots)
+        page = call(methods.SNAPSHOTS_LIST_SNAPSHOTS, request)
+        reply.snapshots.extend(page.snapshots)
+    return reply
 
 
 def changes_between(
@@ -49,7 +64,7 @@ def changes_between(
 
 def lines_of(changes: Iterable[pb.PathChange]) -> Iterator[Line]:
     """Join the removal and the addition of one inode to a rename. Entries that moved along are left out."""
-    listed = list(changes)
+    listed = [each for each in changes if each.new.inode or not each.moved]
     replaced = [each for each in listed if real_inode(each.old.inode) != real_inode(each.new.inode)]
     gone = {real_inode(each.old.inode): each for each in replaced if each.old.inode}
     sources = {
@@ -60,17 +75,21 @@ def lines_of(changes: Iterable[pb.PathChange]) -> Iterator[Line]:
         path, is_directory = change.path, stat.S_ISDIR(change.new.mode or change.old.mode)
         if not change.new.inode:
             if path not in moved_away:
-                yield Line("removed", path, is_directory)
-        elif (source := sources.get(path)) is None:
+                yield Line("removed", _old_path(change), is_directory)
+        elif (source := change if change.moved else sources.get(path)) is None:
             is_new = not change.old.inode or path in moved_away
             yield Line("added" if is_new else "modified", path, is_directory)
         else:
             above, name = os.path.split(path)
             moved_along = above in sources and source.path == os.path.join(sources[above].path, name)
             if not moved_along:
-                yield Line("renamed", path, is_directory, source.path)
+                yield Line("renamed", path, is_directory, _old_path(source))
             if _is_modified(source.old, change) or (moved_along and source.old.change != change.new.change):
                 yield Line("modified", path, is_directory)
+
+
+def _old_path(change: pb.PathChange) -> bytes:
+    return change.old_path or change.path
 
 
 def visible_attributes(has: types_pb2.Attributes) -> tuple[int | bytes, ...]:

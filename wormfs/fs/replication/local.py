@@ -18,11 +18,14 @@ from wormfs.fs.replication.stream import StreamReader
 from wormfs.fs.replication.writer import TreeWriter
 
 
-def copy_from_snapshot(target: Target, snapshot: str, source: bytes, into: bytes) -> None:
-    """Fill the empty directory `into` with what the snapshot has at `source`, durably. Raises WormError."""
+def copy_from_snapshot(target: Target, snapshot: str, source: bytes, into: bytes, share: str = "") -> None:
+    """Fill the empty directory `into` with what the snapshot has at `source`, durably. Raises WormError.
+
+    `share`: as in DiffRequest.
+    """
     reading, writing = os.pipe()
     with ThreadPoolExecutor(1) as pool:
-        sending = pool.submit(_send, target, snapshot, source, writing)
+        sending = pool.submit(_send, target, snapshot, source, share, writing)
         try:
             with open(reading, "rb") as stream:
                 trio.run(_receive, target, into, StreamReader(stream))
@@ -33,11 +36,13 @@ def copy_from_snapshot(target: Target, snapshot: str, source: bytes, into: bytes
             raise failure from None  # it is the reason why the stream has ended
 
 
-def _send(target: Target, snapshot: str, source: bytes, descriptor: int) -> None:
+def _send(target: Target, snapshot: str, source: bytes, share: str, descriptor: int) -> None:
     with (
         open(descriptor, "wb") as stream,
         open_gateway(target) as gateway,
-        spool_changes(gateway, stream_head(gateway, source, snapshot), with_retention=False) as changes,
+        spool_changes(
+            gateway, stream_head(gateway, source, snapshot, share=share), with_retention=False
+        ) as changes,
     ):
         trio.run(SnapshotSender(gateway, changes, stream).run, target)
 

@@ -12,11 +12,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import partial
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import trio
 
-from wormfs.client.calls import Target
+from wormfs.client.calls import Target, share_path
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import (
@@ -50,6 +50,22 @@ RECEIPT_S = 2.0
 """A receive that is killed repeats at most so much of its work."""
 
 
+class Owner(NamedTuple):
+    """What the receiver's snapshots belong to."""
+
+    share: str = ""  # empty: the whole cluster
+    top: bytes = b"/"
+
+    def below(self, path: bytes) -> bytes:
+        """A path from the root, from `top` on. Raises InvalidError if it is elsewhere."""
+        if not (path + b"/").startswith(posixpath.join(self.top, b"")):
+            raise InvalidError(f"{errors.shown(path)} is not in the share {self.share}")
+        return b"/" + path[len(self.top) :].lstrip(b"/")
+
+
+_CLUSTER = Owner()
+
+
 @dataclass(slots=True)
 class Receipt:
     """Which stream a directory receives, or received last."""
@@ -63,6 +79,12 @@ class Receipt:
     change: int = 0  # with the next field: a StreamPlace
     offset_bytes: int = 0
     is_taken: bool = False  # the snapshot here was taken, although it may be deleted by now
+    share: str = ""  # that the snapshots here belong to; empty: the whole cluster
+
+    def packed(self, **changed: object) -> bytes:
+        """As the attribute holds it. Release 0.5.0 can read it unless it has a share."""
+        fields = {name: value for name, value in asdict(self).items() if value or name != "share"}
+        return json.dumps(fields | changed).encode()
 
     def is_cut_off(self, snapshot_names: set[str]) -> bool:
         """Whether the receive must go on. The snapshot itself holds a receipt without `is_taken`."""
@@ -75,9 +97,9 @@ class Receipt:
         return token_of(self.since, self.snapshot, place)
 
 
-def snapshot_names(gateway: GrpcConnection) -> set[str]:
-    """Of this cluster."""
-    reply = gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, snapshots_pb2.ListSnapshotsRequest())
+def snapshot_names(gateway: GrpcConnection, share: str = "") -> set[str]:
+    """Of a share, or of this cluster."""
+    reply = gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, snapshots_pb2.ListSnapshotsRequest(share=share))
     return {each.name for each in reply.snapshots}
 
 
@@ -96,15 +118,19 @@ def prepare(
     path: bytes,
     name: str,
     compared: Callable[[int], None],
+    owner: Owner = _CLUSTER,
 ) -> Receipt:
     """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
-    names, shown = snapshot_names(gateway), errors.shown(path)
+    names, shown = snapshot_names(gateway, owner.share), errors.shown(path)
     check_snapshot_name(name)
-    sender = head.cluster_id, os.fsdecode(head.path)
-    new = Receipt(*sender, head.since.taken_ns, head.snapshot.taken_ns, "", name)
+    sender = head.cluster_id, head.share + os.fsdecode(head.path)
+    new = Receipt(*sender, head.since.taken_ns, head.snapshot.taken_ns, "", name, share=owner.share)
     last = receipt_of(tree, path)
     if last is not None and (last.cluster_id, last.path) != sender:
         last = None
+    if last is not None and last.share != owner.share:
+        option = f"with --share {last.share}" if last.share else "without --share"
+        raise InvalidError(f"{shown} has received its last stream {option}: go on so")
     if last is not None and last.is_cut_off(names):
         if (last.since, last.snapshot) != (new.since, new.snapshot):
             raise InvalidError(f"the receive of {last.name} into {shown} was cut off: send that stream again")
@@ -122,9 +148,11 @@ def prepare(
         raise InvalidError(f"{shown} does not have the snapshot {head.since.name}: {remedy}")
     else:
         new.base_name = last.name
-        if not is_snapshot_list(tree.resolve(b"/" + LIST_NAME).inode):
-            raise InvalidError("a real entry /.snapshots hides the snapshots here: give it another name")
-        _check_unchanged(gateway, tree, last.name, path, compared)
+        if not is_snapshot_list(tree.resolve(listing := posixpath.join(owner.top, LIST_NAME)).inode):
+            raise InvalidError(
+                f"a real entry {errors.shown(listing)} hides the snapshots here: give it another name"
+            )
+        _check_unchanged(gateway, tree, last.name, owner, path, compared)
     return new
 
 
@@ -137,15 +165,17 @@ def _make_empty(tree: Tree, path: bytes) -> None:
 
 
 def _check_unchanged(
-    gateway: GrpcConnection, tree: Tree, name: str, path: bytes, compared: Callable[[int], None]
+    gateway: GrpcConnection, tree: Tree, name: str, owner: Owner, path: bytes, compared: Callable[[int], None]
 ) -> None:
     """Compare attributes and content, not inode numbers: a restore makes new inodes."""
-    for change in changes_between(gateway, snapshots_pb2.DiffRequest(old=name, path=path), compared):
+    request = snapshots_pb2.DiffRequest(old=name, path=owner.below(path), share=owner.share)
+    option = f" --share {owner.share}" if owner.share else ""
+    for change in changes_between(gateway, request, compared):
         is_alike = visible_attributes(change.old) == visible_attributes(change.new)
         if not is_alike or not has_old_content(tree, change):
             raise InvalidError(
                 f"{errors.shown(posixpath.join(path, change.path))} was changed since the last receive: "
-                f"`wormfs snapshot restore {name} {errors.shown(path)}` takes that back"
+                f"`wormfs snapshot restore {name} {errors.shown(request.path)}{option}` takes that back"
             )
 
 
@@ -167,17 +197,18 @@ async def write_all(
 
     `adopt` gets the rules and locks, and may block. `set_aside`: as for TreeWriter.
     """
+    owner = Owner(receipt.share, await trio.to_thread.run_sync(share_path, target, receipt.share))
     async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
         top = (await filesystem.resolve(path)).attributes.inode
-        base = posixpath.join(LIST_NAME, receipt.base_name.encode()) + path
+        base = posixpath.join(owner.top, LIST_NAME, receipt.base_name.encode()) + owner.below(path)
         base_inode = (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
         writer = TreeWriter(filesystem, top, base_inode, set_aside)
         start = done = (receipt.change, receipt.offset_bytes)
 
         async def save() -> None:
             await writer.sync()
-            saved = asdict(receipt) | {"change": done[0], "offset_bytes": done[1]}
-            await filesystem.setxattr(top, OWN_XATTR, json.dumps(saved).encode(), beyond_limits=True)
+            saved = receipt.packed(change=done[0], offset_bytes=done[1])
+            await filesystem.setxattr(top, OWN_XATTR, saved, beyond_limits=True)
             await filesystem.fsync_directory(top)
             receipt.change, receipt.offset_bytes = done
 
@@ -218,9 +249,11 @@ def finish(
     confirmed: bool = False,
 ) -> None:
     """Take the snapshot that keeps what was received."""
-    request = snapshots_pb2.CreateSnapshotRequest(name=receipt.name, lock=lock, confirmed=confirmed)
+    request = snapshots_pb2.CreateSnapshotRequest(
+        name=receipt.name, lock=lock, confirmed=confirmed, share=receipt.share
+    )
     gateway.call(methods.SNAPSHOTS_CREATE_SNAPSHOT, request, timeout_s=REPLY_TIMEOUT_S)
-    value = json.dumps(asdict(receipt) | {"is_taken": True}).encode()
+    value = receipt.packed(is_taken=True)
     note = filesystem_pb2.SetXattrRequest(inode=tree.resolve(path).inode, name=OWN_XATTR, value=value)
     gateway.call(methods.FILESYSTEM_SET_XATTR, note)
 

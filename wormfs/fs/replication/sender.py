@@ -49,21 +49,27 @@ class SpooledChanges:
     """By inode, of files with several names: one that the receiver has."""
 
 
-def snapshot_named(gateway: GrpcConnection, name: str) -> pb.Snapshot:
-    """The snapshot with this name. Raises NotFoundError."""
-    for snapshot in gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, pb.ListSnapshotsRequest()).snapshots:
-        if snapshot.name == name:
-            return snapshot
-    raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
+def snapshot_named(gateway: GrpcConnection, name: str, share: str = "") -> pb.Snapshot:
+    """The snapshot that a share, or the root, shows under this name. Raises NotFoundError."""
+    for owner in dict.fromkeys((share, "")):
+        request = pb.ListSnapshotsRequest(share=owner, prefix=name)
+        for snapshot in gateway.call(methods.SNAPSHOTS_LIST_SNAPSHOTS, request).snapshots:
+            if snapshot.name == name:
+                return snapshot
+    option = f" --share {share}" if share else ""
+    raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list{option}` shows all")
 
 
 def stream_head(
-    gateway: GrpcConnection, path: bytes, name: str, since: str = "", token: str = ""
+    gateway: GrpcConnection, path: bytes, name: str, since: str = "", token: str = "", share: str = ""
 ) -> StreamHead:
-    """For `path` in the snapshot `name`. `token`: of a receive that was cut off. Raises WormError."""
-    head = StreamHead(path=path, snapshot=snapshot_named(gateway, name))
+    """For `path` in the snapshot `name`. `token`: of a receive that was cut off. Raises WormError.
+
+    `share`: as in DiffRequest.
+    """
+    head = StreamHead(path=path, snapshot=snapshot_named(gateway, name, share), share=share)
     if since:
-        head.since.CopyFrom(snapshot_named(gateway, since))
+        head.since.CopyFrom(snapshot_named(gateway, since, share))
     if token:
         head.start.CopyFrom(place_in(token, head.since.taken_ns, head.snapshot.taken_ns))
     return head
@@ -81,7 +87,7 @@ def spool_changes(
     request = pb.DiffRequest(
         old=head.since.name, new=head.snapshot.name, path=head.path, details=True, may_leave_out_xattrs=True
     )
-    request.retention = with_retention
+    request.share, request.retention = head.share, with_retention
     if not with_retention:
         head.snapshot.ClearField("lock")
     with tempfile.TemporaryFile() as spool, tempfile.TemporaryFile() as locks:

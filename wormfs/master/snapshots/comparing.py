@@ -1,11 +1,11 @@
 """Compares trees and files of two snapshots. Snapshots never change, so the pages of a walk fit together."""
 
-from collections.abc import Iterator
+import posixpath
+from collections.abc import Iterable, Iterator
+from functools import partial
 from heapq import merge
 from itertools import groupby
 from typing import NamedTuple
-
-import trio
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import overlay_indexes, overlay_number, unpack
@@ -13,12 +13,12 @@ from wormfs.core.model.records import Inode, Span
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.walk import Search, items_of
+from wormfs.master.pacer import Pacer
+from wormfs.master.snapshots.changed_names import ChangedNames
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE = 200
-WORK_S = 0.005
-"""After so much work the master serves others."""
 PIECES_MAX = 64
 """If more patches over a stripe differ, its whole range counts as changed: each piece costs a request."""
 
@@ -30,6 +30,8 @@ class PathPair(NamedTuple):
     old: Inode | None
     new: Inode | None
     leaves: bool = False  # a directory comes a second time, after everything below it
+    old_path: bytes = b""  # of `old`, if it is or lies in a directory that has moved
+    has_moved: bool = False  # both are one directory, which has another name or parent now
 
     @property
     def is_dir(self) -> bool:
@@ -48,27 +50,70 @@ def is_unchanged(old: Inode, new: Inode) -> bool:
     return real_inode(old.inode) == real_inode(new.inode) and old.change == new.change
 
 
-def pairs(machine: Machine, old: Inode | None, new: Inode | None) -> Iterator[PathPair]:
-    """Every path of two trees, depth first, in byte order. Raises StaleError if a snapshot is deleted."""
-    return items_of(_pairs_at(machine, b"", old, new))
+def pairs(
+    machine: Machine, old: Inode | None, new: Inode | None, changed: ChangedNames | None = None
+) -> Iterator[PathPair]:
+    """The paths of two trees, depth first, in byte order. Raises StaleError if a snapshot is deleted.
+
+    With `changed`, most paths that are equal in both are left out. A directory whose move it knows comes only
+    at its new path, and is compared with its own old version.
+    """
+    return items_of(_pairs_at(machine, changed, PathPair(b"", old, new)))
 
 
-def _pairs_at(machine: Machine, path: bytes, old: Inode | None, new: Inode | None) -> Search[PathPair]:
-    if old is not None and new is not None and old.is_dir != new.is_dir:
-        yield from _pairs_at(machine, path, old, None)
-        old = None
-    yield (pair := PathPair(path, old, new))
+def _pairs_at(machine: Machine, changed: ChangedNames | None, pair: PathPair) -> Search[PathPair]:
+    path, old, new = pair[:3]
+    moved_from = b""
+    if changed is not None:
+        if old is not None and old.is_dir and changed.old_path(real_inode(old.inode)):
+            pair = PathPair(path, old := None, new)
+        if new is not None and new.is_dir:
+            moved_from = changed.old_path(real_inode(new.inode))
+    if old is not None and new is not None and (old.is_dir != new.is_dir or moved_from):
+        yield from _pairs_at(machine, changed, pair._replace(new=None))
+        pair = PathPair(path, None, new)
+    if changed is not None and new is not None and moved_from:
+        pair = PathPair(path, changed.old_row(real_inode(new.inode)), new, False, moved_from, True)
+    if pair.old is not None or pair.new is not None:
+        yield pair
     if pair.is_dir:
-        yield _pairs_below(machine, pair)
+        yield _pairs_below(machine, changed, pair)
 
 
-def _pairs_below(machine: Machine, directory: PathPair) -> Search[PathPair]:
-    sides = merge(_entries(machine, directory.old, 0), _entries(machine, directory.new, 1))
+def _pairs_below(machine: Machine, changed: ChangedNames | None, directory: PathPair) -> Search[PathPair]:
+    path, old, new = directory[:3]
+    if changed is not None and old and new and real_inode(old.inode) == real_inode(new.inode):
+        entries = _named_entries(machine, old, new, changed.names_in(real_inode(new.inode)))
+    else:
+        entries = _all_entries(machine, old, new)
+    for name, before, now in entries:
+        old_path = posixpath.join(directory.old_path, name) if directory.old_path and before else b""
+        yield from _pairs_at(
+            machine, changed, PathPair(posixpath.join(path, name), before, now, False, old_path)
+        )
+    yield directory._replace(leaves=True)
+
+
+_Entries = Iterator[tuple[bytes, Inode | None, Inode | None]]
+
+
+def _named_entries(machine: Machine, old: Inode, new: Inode, names: Iterable[bytes]) -> _Entries:
+    def entry(state: SqliteState, directory: Inode, name: bytes) -> Inode | None:
+        found = state.names.get(existing_inode(state, directory.inode).inode, name)
+        return None if found is None else state.inodes.get(found)
+
+    for name in names:
+        before, now = [machine.read(partial(entry, directory=each, name=name)) for each in (old, new)]
+        yield name, before, now
+    for each in (old, new):  # the names of a snapshot that was deleted early may be missing
+        machine.read(partial(existing_inode, inode=each.inode))
+
+
+def _all_entries(machine: Machine, old: Inode | None, new: Inode | None) -> _Entries:
+    sides = merge(_entries(machine, old, 0), _entries(machine, new, 1))
     for name, found in groupby(sides, key=lambda entry: entry[0]):
         rows = {side: row for _, side, row in found}
-        path = directory.path + b"/" + name if directory.path else name
-        yield from _pairs_at(machine, path, rows.get(0), rows.get(1))
-    yield directory._replace(leaves=True)
+        yield name, rows.get(0), rows.get(1)
 
 
 def _entries(machine: Machine, directory: Inode | None, side: int) -> Iterator[tuple[bytes, int, Inode]]:
@@ -87,27 +132,6 @@ def _entries(machine: Machine, directory: Inode | None, side: int) -> Iterator[t
         if len(page) < PAGE:
             return
         after = page[-1][0]
-
-
-class Pacer:
-    """Lets the master serve users during a long walk: they get half of the time while they need it."""
-
-    def __init__(self, machine: Machine) -> None:
-        self._machine = machine
-        self._rested_s = trio.current_time()
-
-    async def rest_if_due(self) -> bool:
-        """Call this after each step. True if it rested."""
-        worked_s = trio.current_time() - self._rested_s
-        if worked_s < WORK_S:
-            return False
-        requests = self._machine.request_count
-        await trio.sleep(WORK_S / 5)
-        if self._machine.request_count != requests:
-            await trio.sleep(min(worked_s, 10 * WORK_S))
-        await self._machine.log.confirm()
-        self._rested_s = trio.current_time()
-        return True
 
 
 async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inode) -> bool:

@@ -18,8 +18,10 @@ from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import Shown, parts_of, real_inode
 from wormfs.core.namespace.changes import directory
+from wormfs.master.pacer import Pacer
 from wormfs.master.service import MasterService
-from wormfs.master.snapshots.comparing import Pacer, PathPair, is_unchanged, pairs
+from wormfs.master.snapshots.changed_names import ChangedNames
+from wormfs.master.snapshots.comparing import PathPair, is_unchanged, pairs
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.internal import CLONE_STEP
@@ -48,13 +50,18 @@ class TreeCopy:
         self._removes: bool | None = None  # None: nothing was to be removed yet
         self._not_empty: set[int] = set()  # directories that keep a reported path
         self._old_slot = 0
+        self._pairs = partial(pairs, machine)
         self._progress = pb.CopyProgress()
 
-    async def run(self, old: Inode | None, new: Inode) -> AsyncGenerator[pb.CopyProgress, None]:
+    async def run(
+        self, old: Inode | None, new: Inode, changed: ChangedNames | None = None
+    ) -> AsyncGenerator[pb.CopyProgress, None]:
         """Do it, and report now and then. Paths that cannot be changed are reported, and left.
 
-        Raises StaleError if a snapshot is deleted meanwhile, NoSpaceError, UnavailableError.
+        `changed`: as for `pairs`, without moves. Raises StaleError if a snapshot is deleted meanwhile,
+        NoSpaceError, UnavailableError.
         """
+        self._pairs = partial(pairs, self._machine, changed=changed)
         progress, pacer, reported_s = self._progress, Pacer(self._machine), 0.0
         self._old_slot = parts_of(old.inode).slot if old is not None else 0
         for pair, may_wait in self._walk(old, new):
@@ -78,20 +85,20 @@ class TreeCopy:
 
     def _walk(self, old: Inode | None, new: Inode) -> Iterator[tuple[PathPair | None, bool]]:
         """All pairs, and then the postponed ones again. True: it may be postponed. None: time to rest."""
-        for pair in pairs(self._machine, old, new):
+        for pair in self._pairs(old, new):
             if pair.new is None and self._removes is None:
                 yield from self._look_ahead(old, new)
             self._progress.compared += not pair.leaves
             yield pair, self._is_restore
         for top, directories in self._postponed:
             self._directories = directories
-            for pair in [top._replace(path=b"")] if top.leaves else pairs(self._machine, top.old, top.new):
+            for pair in [top._replace(path=b"")] if top.leaves else self._pairs(top.old, top.new):
                 yield pair._replace(path=os.path.join(top.path, pair.path).rstrip(b"/")), False
 
     def _look_ahead(self, old: Inode | None, new: Inode) -> Iterator[tuple[None, bool]]:
         """Decide `_removes`: whether every path of the snapshot that is missing now can be brought back."""
         holders = [self._machine.read(lambda state: directory(state, self._parent))]
-        for pair in pairs(self._machine, old, new):
+        for pair in self._pairs(old, new):
             if pair.leaves:
                 holders.pop()
                 continue

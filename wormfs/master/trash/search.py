@@ -17,7 +17,7 @@ from wormfs.core.namespace.changes import check_name, existing_inode
 from wormfs.core.namespace.paths import split_path
 from wormfs.core.trash.keeping import PAGE
 from wormfs.core.trash.restoring import Asker, may_see
-from wormfs.master.snapshots.comparing import Pacer
+from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 

@@ -14,10 +14,10 @@ import trio
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Stripe
-from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.core.model.trash import TrashRow
 from wormfs.core.trash.keeping import INLINE, PAGE
-from wormfs.master.snapshots.comparing import Pacer
+from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 
@@ -115,12 +115,12 @@ def _links(state: SqliteState, inode: int) -> list[int]:
 
 def _in_snapshot(state: SqliteState, entry: TrashRow) -> int:
     """The file's number in the last snapshot before its deletion; 0: that does not have it."""
-    for snapshot in reversed(state.snapshots.by_name.values()):
+    for snapshot in state.snapshots.showing(state.kept.share_of(entry.inode)):
         if entry.inode > snapshot.last_inode:
             break
         if snapshot.taken_ns <= entry.deleted_ns:
             has_it = state.kept.row_in(snapshot, entry.inode) is not None
-            return Shown(entry.inode, slot_of(snapshot.number)).number if has_it else 0
+            return number_in(snapshot.number, entry.inode) if has_it else 0
     return 0
 
 

@@ -161,7 +161,7 @@ class SqliteContent:
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:
         """Make or replace the stripe at its index."""
-        if self._snapshots.by_name:
+        if self._snapshots.by_number:
             self._keep(STRIPES, inode, [stripe.index])
             if not stripe.file and self.owners(stripe.stripe_id, 1):  # cut or punched: a snapshot has it, too
                 stripe = stripe._replace(file=inode)
@@ -360,7 +360,7 @@ class SqliteContent:
         stored, start = (data, None) if isinstance(data, bytes) else (data.ciphertext, data.start_bytes)
         values = (inode, offset_bytes, len(data), stored, start)
         is_checked = self._features.has_inline_checksums
-        if self._snapshots.by_name:
+        if self._snapshots.by_number:
             self._keep(CHECKED_EXTENTS if is_checked else EXTENTS, inode, [offset_bytes])
         if is_checked:
             checksum = checksum or checksum_of(offset_bytes, data)

@@ -22,6 +22,7 @@ _NEWER = frozenset(
         "last_share",
         "last_trash_entry",
         "last_snapshot",
+        "last_share_snapshot",
         "snapshot_schedule",
         "retention_clock_ns",
         "retention_wall_ns",
@@ -95,7 +96,8 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "last_session_id": 0,
     "last_share": 0,
     "last_trash_entry": 0,
-    "last_snapshot": 0,
+    "last_snapshot": 0,  # of the whole cluster
+    "last_share_snapshot": 0,
     "snapshot_schedule": "",  # see core/namespace/snapshots.py
     "last_node": 0,  # the highest number ever given out: none is used again
     "last_disk": 0,

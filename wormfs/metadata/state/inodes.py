@@ -5,8 +5,8 @@ Rows are kept in memory and written back by `flush`, so that a hot directory cos
 
 import sqlite3
 import stat
-from collections import Counter
-from collections.abc import Callable
+from collections import ChainMap, Counter
+from collections.abc import Callable, Mapping
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode, Snapshot
@@ -35,16 +35,21 @@ def shown_row(kept: SqliteUndoRecords, number: int) -> Inode | None:
     shown = parts_of(number)
     if not shown.slot:
         return _row_of_slot_0(kept, shown) if kept.snapshots.last_number else None
-    snapshot = kept.snapshots.by_slot.get(shown.slot)
+    snapshot = kept.snapshot_of(shown)
     row = None if snapshot is None else kept.row_in(snapshot, shown.inode)
     if snapshot is None or row is None or (shown.depth and not row.is_dir):
         return None
     if not row.is_dir:
         return row._replace(inode=number)
-    if shown.depth == BY_TIME and _is_share_root(row, kept.row_in(snapshot, row.parent)):
+    if shown.depth == BY_TIME and _is_top(row, kept.row_in(snapshot, row.parent)):
         return row._replace(inode=number, parent=shown._replace(slot=0).number, birth_ns=snapshot.taken_ns)
     birth_ns = row.birth_ns if shown.depth else snapshot.taken_ns
     return row._replace(inode=number, parent=shown.parent(row.parent).number, birth_ns=birth_ns)
+
+
+def _is_top(row: Inode, above: Inode | None) -> bool:
+    """A snapshot of a share has nothing above the share."""
+    return above is None or _is_share_root(row, above)
 
 
 def _is_share_root(row: Inode, above: Inode | None) -> bool:
@@ -85,10 +90,16 @@ def _tops_by_time(
 ) -> dict[bytes, int]:
     """The wanted entries of `.by-time`. Of the snapshots of one second it has the last."""
     tops = {}
-    for snapshot in kept.snapshots.by_name.values():
+    for snapshot in reversed(list(kept.snapshots.showing(kept.share_of(directory)))):
         if wanted(name := time_name(snapshot.taken_ns)) and top_of(kept, directory, snapshot):
             tops[name] = Shown(directory, slot_of(snapshot.number), BY_TIME).number
     return tops
+
+
+def _by_name(kept: SqliteUndoRecords, directory: int) -> Mapping[str, Snapshot]:
+    """In a share, its own snapshot hides one of the cluster with the same name."""
+    own = kept.snapshots.of(kept.share_of(directory)).by_name
+    return ChainMap(own, kept.snapshots.by_name)  # type: ignore[arg-type]  # it is only read
 
 
 def shown_page(kept: SqliteUndoRecords, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
@@ -100,7 +111,7 @@ def shown_page(kept: SqliteUndoRecords, parent: int, after: bytes, limit: int) -
         return [(name, _child(kept, shown, inode)) for name, inode in page]
     if shown.depth:
         return sorted(_tops_by_time(kept, shown.inode, lambda name: name > after).items())[:limit]
-    named = sorted((name.encode(), snapshot) for name, snapshot in kept.snapshots.by_name.items())
+    named = sorted((name.encode(), snapshot) for name, snapshot in _by_name(kept, shown.inode).items())
     tops = [(name, top_of(kept, shown.inode, snapshot)) for name, snapshot in named if name > after]
     return [(name, top) for name, top in tops if top is not None][:limit]
 
@@ -114,7 +125,7 @@ def shown_entry(kept: SqliteUndoRecords, parent: int, name: bytes) -> int | None
         if name == BY_TIME_NAME:
             by_time = shown._replace(depth=BY_TIME)
             return by_time.number if _row_of_slot_0(kept, by_time) else None
-        return top_of(kept, shown.inode, kept.snapshots.by_name.get(name.decode(errors="replace")))
+        return top_of(kept, shown.inode, _by_name(kept, shown.inode).get(name.decode(errors="replace")))
     row = kept.select("SELECT inode FROM entries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
     return None if row is None else _child(kept, shown, row[0])
 
@@ -194,8 +205,8 @@ class SqliteInodes:
     def put(self, inode: Inode) -> None:
         """Make or replace."""
         number = inode.inode
-        if self._snapshots.by_name:
-            self._kept.keep_inode(number)
+        if self._snapshots.by_number:
+            self._kept.keep_inode(number, inode)
         # A number above the last one used is new for certain: no need to ask the table.
         old = self._rows.get(number)
         if old is None and (number > self._head.numbers["last_inode"] or (old := self.get(number)) is None):
@@ -208,7 +219,7 @@ class SqliteInodes:
 
     def delete(self, inode: int) -> None:
         """Remove the row."""
-        if self._snapshots.by_name:
+        if self._snapshots.by_number:
             self._kept.keep_inode(inode)
         self.replaced.setdefault(inode, self.get(inode))
         self._rows[inode] = None
@@ -261,7 +272,7 @@ class SqliteInodes:
 
     def delete_xattrs(self, inode: int) -> None:
         """Remove all of an inode."""
-        if self._snapshots.by_name:
+        if self._snapshots.by_number:
             self._kept.keep(XATTRS, inode, self.xattr_names(inode))
         self._execute("DELETE FROM xattrs WHERE inode = ?", (inode,))
 

@@ -75,7 +75,7 @@ class SqliteNames:
 
     def put(self, parent: int, name: bytes, inode: int) -> None:
         """Make or replace."""
-        if self._snapshots.by_name:
+        if self._snapshots.by_number:
             self._kept.keep(ENTRIES, parent, [name])
         row = (parent, name, inode)
         if not self._execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?)", row).rowcount:
@@ -89,7 +89,7 @@ class SqliteNames:
 
     def delete(self, parent: int, name: bytes, inode: int) -> None:
         """Remove a name of this inode."""
-        if self._snapshots.by_name:
+        if self._snapshots.by_number:
             self._kept.keep(ENTRIES, parent, [name])
         self.changes[inode].append((parent, name, -1))
         self._execute("DELETE FROM entries WHERE parent = ? AND name = ?", (parent, name))

@@ -11,7 +11,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.model.patches import PACK_NUMBER, is_pack, overlay_index, overlays_in, page_of
 from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
 from wormfs.core.model.relocation import KeptInline, PatchRow
-from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
+from wormfs.core.model.snapshot_inodes import MADE_UP, number_in, parts_of, real_inode
 from wormfs.metadata.state.content import SqliteContent
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
 
@@ -53,10 +53,6 @@ _MAPS = "SELECT ?3" + "".join(
 )
 
 
-def _number_in(snapshot: int, inode: int) -> int:
-    return Shown(inode, slot_of(snapshot)).number
-
-
 def _shown(versions: Mapping[int, T], snapshot: int) -> int:
     """Which of the versions of a row a snapshot shows."""
     return min([number for number in versions if number >= snapshot], default=_NOW)
@@ -76,17 +72,22 @@ class SqliteRelocation:
         """The row of an owner of a stripe, or the newest kept one if only snapshots have the file."""
         return self._kept.last_row(real_inode(inode))
 
+    def is_purging(self, inode: int) -> bool:
+        """See the protocol."""
+        snapshots = self._kept.snapshots
+        return bool(snapshots.deleted) and snapshots.is_purging(self._kept.share_of(real_inode(inode)))
+
     def pack_uses(self, stripe_id: int) -> list[PatchRow] | None:
         """All rows whose patches name a pack. None: they cannot be told from those of other packs now."""
         snapshots = self._kept.snapshots
-        if snapshots.deleted:  # a purge hands the rows of one table on before those of the next
-            return None
         uses: list[PatchRow] = []
         for inode, index in sorted(set(self._execute(_PLACES, (stripe_id, MADE_UP)))):
+            if self.is_purging(inode):
+                return None
             first = page_of(index) * FILE_MAP_PAGE_DEFAULT
             real = self._content.patches(inode, first, first + FILE_MAP_PAGE_DEFAULT)
             found: list[PatchRow] | None = [PatchRow(inode, at, 0, packed) for at, packed in real.items()]
-            if snapshots.by_name and self._has_kept(inode):
+            if snapshots.by_number and self._has_kept(inode):
                 found = self._with_snapshots(stripe_id, inode, page_of(index), real)
             if found is None or not is_pack(index):
                 return None
@@ -99,12 +100,12 @@ class SqliteRelocation:
         rows = self._execute(_KEPT_EXTENTS, (inode, start_bytes, end_bytes))
         for before, number, offset_bytes, length_bytes in rows:
             groups[number, before].append(Span(offset_bytes, length_bytes))
-        return [KeptInline(_number_in(number, inode), spans) for (number, _), spans in sorted(groups.items())]
+        return [KeptInline(number_in(number, inode), spans) for (number, _), spans in sorted(groups.items())]
 
     def _lifetime(self, inode: int, offsets_bytes: Sequence[int]) -> tuple[int, int] | None:
         """The snapshots (first, last] that show each of these inline ranges. None: they differ in that."""
-        snapshot = self._kept.snapshots.by_slot.get(parts_of(inode).slot)
-        if snapshot is None or self._kept.snapshots.deleted:
+        snapshot = self._kept.snapshot_of(parts_of(inode))
+        if snapshot is None or self.is_purging(inode):
             return None
         real, last = real_inode(inode), snapshot.number
         found, *others = {self._execute(_LIFETIME, (real, each, last)).fetchone() for each in offsets_bytes}
@@ -117,7 +118,7 @@ class SqliteRelocation:
         if (lifetime := self._lifetime(inode, offsets_bytes)) is None:
             return []
         real = real_inode(inode)
-        return [_number_in(number, real) for (number,) in self._execute(_MAPS, (real, *lifetime))]
+        return [number_in(number, real) for (number,) in self._execute(_MAPS, (real, *lifetime))]
 
     def replace_kept(self, inode: int, spans: Sequence[Span], overlay: Stripe, patches: RangePatches) -> None:
         """See the protocol. Raises DataLossError if the inline ranges are not kept so."""
@@ -147,7 +148,7 @@ class SqliteRelocation:
         versions = dict(self._execute(query, (inode, overlay.index)).fetchall())
         rows: dict[int, Stripe | None] = {}
         if first and first not in versions:
-            rows[first] = self._content.stripe(_number_in(first, inode), overlay.index)
+            rows[first] = self._content.stripe(number_in(first, inode), overlay.index)
         for number in sorted({last, *[each for each in versions if first < each < last]}):
             if versions.get(number) is None:
                 rows[number] = overlay
@@ -198,7 +199,7 @@ class SqliteRelocation:
         self, inode: int, spans: Sequence[Span], overlays: Sequence[Stripe], patches: Sequence[RangePatches]
     ) -> None:
         """See the protocol. A snapshot with some older rows of the file would mix them with the new ones."""
-        is_shown_alike = bool(self._kept.snapshots.by_name) and not self._has_kept(inode)
+        is_shown_alike = bool(self._kept.snapshots.by_number) and not self._has_kept(inode)
         with self._kept.keeping_nothing() if is_shown_alike else nullcontext():
             for overlay in overlays:
                 self._content.put_stripe(inode, overlay)

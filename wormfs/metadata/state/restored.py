@@ -2,7 +2,7 @@
 
 A backup is a checkpoint file (log/checkpoints.py). Changes made after the backup are lost, but chunks on
 disks and numbers in people's programs are left of them. So the restored state differs from the backup's:
-- inode, stripe and session ids go on NUMBERS_STEP higher: no id is given out twice;
+- inode, stripe and session ids go on far higher: no id is given out twice;
 - disk numbers skip, too: a newer disk must not pass for one that gets its number later, and is lost;
 - the epoch goes on EPOCH_STEP higher, which distinguishes new entries from the lost ones;
 - people are logged out, because they may have logged out themselves since;
@@ -24,6 +24,7 @@ from typing import NamedTuple
 from wormfs.core.errors import DataLossError, DiskError, ExistsError
 from wormfs.core.leases.ordering import EntryOrigin
 from wormfs.core.model.records import Counts, Restored
+from wormfs.core.model.snapshot_inodes import REAL_END
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.checkpoints import HEADER_BYTES, CheckpointInfo, extract, read_header, take
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
@@ -33,6 +34,7 @@ from wormfs.system.durable import fsync_folder
 
 NUMBERS_STEP = 1 << 40
 """More than any cluster gives out between a backup and its loss: 5,000 a second for seven years."""
+_INODE_STEP_MIN = 1 << 27
 EPOCH_STEP = 1 << 32
 STAGE_NAME = ".restoring"
 """The folder on a disk in which the metadata is prepared, before one rename puts it in place."""
@@ -135,12 +137,23 @@ def skip_numbers(state: SqliteState, tail: EntryOrigin) -> None:
     before = state.head.applied
     stripe_id = state.allocations.next_id + NUMBERS_STEP
     state.allocations.use_id(stripe_id)
-    state.inodes.use_number(state.inodes.next_number + NUMBERS_STEP)
+    state.inodes.use_number(state.inodes.next_number + inode_step(state.inodes.next_number))
     state.sessions.use_id(state.sessions.next_id + NUMBERS_STEP)
     state.cluster.skip_disk_numbers()
     state.head.set_restored(Restored(before, stripe_id))
     state.cluster.set_epoch(state.cluster.epoch + EPOCH_STEP, 0)
     state.head.set_applied(before + 1, state.cluster.epoch, tail)
+
+
+def inode_step(next_inode: int) -> int:
+    """How many inode numbers a restore skips.
+
+    Snapshots need numbers below REAL_END, which only 16 steps of NUMBERS_STEP would reach. So from the fifth
+    restore on, a step is 1/256 of what is left: still 100 million inodes at the 1,500th.
+    """
+    if not REAL_END // 4 <= next_inode < REAL_END:
+        return NUMBERS_STEP
+    return max((REAL_END - next_inode) >> 8, _INODE_STEP_MIN)
 
 
 def refuse_metadata(disks: Sequence[Path]) -> None:

@@ -7,6 +7,10 @@ from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import RETENTION_VERSION
 
 _NONE = StoredLock()
+_LAST_LOCKED = (
+    "SELECT coalesce(max(last_inode), 0) FROM retention_locks CROSS JOIN snapshots ON number = -subject "
+    "LEFT JOIN snapshot_details USING (number) WHERE subject < 0 AND coalesce(share, 0) IN (0, ?)"
+)
 
 
 class RetentionRows:
@@ -17,6 +21,7 @@ class RetentionRows:
         self._head = head
         self.rules: dict[int, Rule] = {}
         self.is_used = False
+        self._last_locked: dict[int, int] = {}  # by share
 
     def load(self) -> None:
         """Read the rules. The head must be loaded."""
@@ -26,6 +31,7 @@ class RetentionRows:
             for inode, mode, period_s, quiet_s, received in rows
         }
         self.is_used = bool(self.tick.wall_ns)
+        self._last_locked.clear()
 
     @property
     def tick(self) -> Tick:
@@ -63,6 +69,8 @@ class RetentionRows:
         self._head.count(
             "sealed_files" if subject > 0 else "locked_snapshots", (new != NO_LOCK) - (old != NO_LOCK)
         )
+        if subject < 0:
+            self._last_locked.clear()
         self._head.count("legal_holds", new.legal_hold - old.legal_hold)
         if new == NO_LOCK:
             self._execute("DELETE FROM retention_locks WHERE subject = ?", (subject,))
@@ -79,11 +87,13 @@ class RetentionRows:
         )
         return [subject for (subject,) in rows]
 
-    def last_locked_inode(self) -> int:
-        """No inode with a higher number is in a locked snapshot."""
-        query = "SELECT last_inode FROM snapshots WHERE number = -(SELECT min(subject) FROM retention_locks)"
-        row = self._execute(query).fetchone()
-        return 0 if row is None else int(row[0])
+    def last_locked_inode(self, share: int = 0) -> int:
+        """No inode of a share with a higher number is in a locked snapshot."""
+        if not self._head.numbers["locked_snapshots"]:
+            return 0
+        if share not in self._last_locked:
+            self._last_locked[share] = self._execute(_LAST_LOCKED, (share,)).fetchone()[0]
+        return self._last_locked[share]
 
     # --- pins ---------------------------------------------------------------------------------
 

@@ -584,6 +584,22 @@ CREATE TABLE IF NOT EXISTS trash_restores (
 );
 """
 
+SCHEMA_SHARE_SNAPSHOTS = """
+-- These run at each start, and are empty without the feature share-snapshots.
+CREATE TABLE IF NOT EXISTS snapshot_details ( -- more columns for some rows of `snapshots`
+    number INTEGER PRIMARY KEY,
+    share  INTEGER NOT NULL,
+    note   TEXT NOT NULL
+);
+CREATE INDEX IF NOT EXISTS snapshots_by_share ON snapshot_details (share);
+CREATE TABLE IF NOT EXISTS share_snapshots ( -- core/model/snapshot_sets.py has the fields
+    share       INTEGER PRIMARY KEY,
+    last_number INTEGER NOT NULL,
+    schedule    TEXT NOT NULL,
+    most        INTEGER NOT NULL           -- its limit
+);
+"""
+
 SCHEMA_RETENTION = """
 -- core/model/retention.py explains the columns of rules and locks.
 CREATE TABLE IF NOT EXISTS retention_rules (
@@ -736,6 +752,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM key_limits ORDER BY name"),
     ("", "SELECT * FROM logins ORDER BY number"),
     ("", "SELECT * FROM snapshots ORDER BY number"),
+    ("", "SELECT * FROM snapshot_details ORDER BY number"),
+    ("", "SELECT * FROM share_snapshots ORDER BY share"),
     ("", "SELECT * FROM kept_inodes ORDER BY 1, 2"),
     ("", "SELECT * FROM kept_entries ORDER BY 1, 2, 3"),
     ("", "SELECT * FROM kept_xattrs ORDER BY 1, 2, 3"),
@@ -786,5 +804,6 @@ def migrate(connection: sqlite3.Connection) -> None:
         SCHEMA_CONFIG,
         SCHEMA_TRASH,
         SCHEMA_UNCHECKED,
+        SCHEMA_SHARE_SNAPSHOTS,
     )
     connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

@@ -33,8 +33,8 @@ class SqliteShares:
         return self._head.numbers["last_share"] + 1
 
     def put(self, share: Share) -> None:
-        """Make a share."""
-        self._execute("INSERT INTO shares (number, name, inode) VALUES (?, ?, ?)", share)
+        """Make or replace a share."""
+        self._execute("INSERT OR REPLACE INTO shares (number, name, inode) VALUES (?, ?, ?)", share)
         self._rows[share.number] = share
         self._head.raise_to("last_share", share.number)
 

@@ -1,10 +1,20 @@
-"""Snapshots, all in memory, and their schedule."""
+"""Snapshots, all in memory, with their schedules and limits."""
 
 import sqlite3
+from bisect import insort
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from heapq import merge
 
 from wormfs.core.model.records import Snapshot
-from wormfs.core.model.snapshot_inodes import slot_of
+from wormfs.core.model.snapshot_sets import CLUSTER, SnapshotSet
 from wormfs.metadata.state.head import StateHead
+
+_NONE = SnapshotSet()
+_ALL = (
+    "SELECT number, name, period, taken_ns, sequence, last_inode, coalesce(share, 0), coalesce(note, ''), "
+    "deleted FROM snapshots LEFT JOIN snapshot_details USING (number) ORDER BY number"
+)
 
 
 class SnapshotRows:
@@ -13,44 +23,130 @@ class SnapshotRows:
     def __init__(self, connection: sqlite3.Connection, head: StateHead) -> None:
         self._execute = connection.execute
         self._head = head
-        self.by_name: dict[str, Snapshot] = {}
-        self.by_slot: dict[int, Snapshot] = {}
+        self.sets: dict[int, SnapshotSet] = {}
+        self.by_number: dict[int, Snapshot] = {}
         self.deleted: list[Snapshot] = []
+        self.version = 0
+        """Changes when a snapshot comes or goes."""
 
     def load(self) -> None:
-        """Read the table."""
-        query = f"SELECT {', '.join(Snapshot._fields)} FROM snapshots WHERE deleted = ? ORDER BY number"
-        alive = list(map(Snapshot._make, self._execute(query, (0,))))
-        self.by_name = {each.name: each for each in alive}
-        self.by_slot = {slot_of(each.number): each for each in alive}
-        self.deleted = list(map(Snapshot._make, self._execute(query, (1,))))
+        """Read the tables. The head must be loaded."""
+        numbers, texts = self._head.numbers, self._head.texts
+        self.sets = {
+            CLUSTER: SnapshotSet(last_number=numbers["last_snapshot"], schedule=texts["snapshot_schedule"])
+        }
+        for share, last_number, schedule, limit in self._execute("SELECT * FROM share_snapshots"):
+            self.sets[share] = SnapshotSet(last_number=last_number, schedule=schedule, limit=limit)
+        self.by_number, self.deleted = {}, []
+        alive = defaultdict[int, list[Snapshot]](list)
+        for *fields, is_deleted in self._execute(_ALL):
+            snapshot = Snapshot._make(fields)
+            if is_deleted:
+                self._add_deleted(snapshot)
+            else:
+                self.by_number[snapshot.number] = snapshot
+                alive[snapshot.share].append(snapshot)
+        for share, snapshots in alive.items():
+            self.sets[share] = self.of(share).holding(snapshots)
+        self.version += 1
+
+    def of(self, share: int) -> SnapshotSet:
+        """The snapshots that belong to a share."""
+        return self.sets.get(share, _NONE)
+
+    @property
+    def by_name(self) -> Mapping[str, Snapshot]:
+        """The snapshots of the whole cluster, the oldest first."""
+        return self.sets[CLUSTER].by_name
+
+    @property
+    def by_slot(self) -> Mapping[int, Snapshot]:
+        """The same by their slots."""
+        return self.sets[CLUSTER].by_slot
+
+    @property
+    def schedule(self) -> str:
+        """Of the whole cluster."""
+        return self.sets[CLUSTER].schedule
 
     @property
     def last_number(self) -> int:
         """Of the last snapshot that was taken; 0: there never was one."""
-        return self._head.numbers["last_snapshot"]
+        numbers = self._head.numbers
+        return max(numbers["last_snapshot"], numbers["last_share_snapshot"])
 
-    @property
-    def schedule(self) -> str:
-        """As core/namespace/snapshots.py reads it."""
-        return self._head.texts["snapshot_schedule"]
+    def newest(self, share: int) -> Snapshot | None:
+        """The first of `showing`."""
+        whole, own = self.sets[CLUSTER].in_order, self.sets.get(share, _NONE).in_order
+        return max(whole[-1:] + own[-1:], default=None)
 
-    def set_schedule(self, schedule: str) -> None:
-        """Replace the schedule."""
-        self._head.set_text("snapshot_schedule", schedule)
+    def showing(self, share: int) -> Iterator[Snapshot]:
+        """The snapshots that may have inodes of a share, the newest first."""
+        whole, own = self.sets[CLUSTER].in_order, self.of(share).in_order if share else ()
+        return (
+            merge(reversed(whole), reversed(own), reverse=True) if whole and own else reversed(whole or own)
+        )
+
+    def is_purging(self, share: int) -> bool:
+        """Whether undo records of a share's inodes may be on their way to older snapshots."""
+        return bool(self.sets[CLUSTER].deleted or self.of(share).deleted)
+
+    def _store(self, share: int, new: SnapshotSet) -> None:
+        self.sets[share] = new
+        if share:
+            row = share, new.last_number, new.schedule, new.limit
+            self._execute("INSERT OR REPLACE INTO share_snapshots VALUES (?, ?, ?, ?)", row)
+        else:
+            self._head.set_text("snapshot_schedule", new.schedule)
+
+    def set_schedule(self, schedule: str, share: int = CLUSTER) -> None:
+        """Replace a schedule."""
+        self._store(share, self.of(share)._replace(schedule=schedule))
+
+    def set_limit(self, share: int, limit: int) -> None:
+        """Replace a share's limit."""
+        self._store(share, self.of(share)._replace(limit=limit))
+
+    def remove_share(self, share: int) -> None:
+        """Forget the settings of a share that has no snapshots."""
+        self._execute("DELETE FROM share_snapshots WHERE share = ?", (share,))
+        if deleted := self.sets.pop(share, _NONE).deleted:
+            self.sets[share] = SnapshotSet(deleted=deleted)
 
     def put(self, snapshot: Snapshot) -> None:
         """Add the newest snapshot."""
-        self._execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, 0)", snapshot)
-        self._head.raise_to("last_snapshot", snapshot.number)
-        self.load()
+        number, share, old = snapshot.number, snapshot.share, self.of(snapshot.share)
+        self._execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, 0)", snapshot[:6])
+        if share or snapshot.note:
+            self._execute("INSERT INTO snapshot_details VALUES (?, ?, ?)", (number, share, snapshot.note))
+        self._head.raise_to("last_share_snapshot" if share else "last_snapshot", number)
+        self._store(share, old.holding([*old.in_order, snapshot])._replace(last_number=number))
+        self.by_number[number] = snapshot
+        self.version += 1
 
     def delete(self, number: int) -> None:
         """Hide a snapshot. Its rows must be purged."""
         self._execute("UPDATE snapshots SET deleted = 1 WHERE number = ?", (number,))
-        self.load()
+        gone = self.by_number.pop(number)
+        old = self.of(gone.share)
+        self.sets[gone.share] = old.holding([each for each in old.in_order if each != gone])
+        self._add_deleted(gone)
+        self.version += 1
+
+    def _add_deleted(self, snapshot: Snapshot) -> None:
+        old = self.of(snapshot.share)
+        self.sets[snapshot.share] = old._replace(deleted=tuple(sorted([*old.deleted, snapshot])))
+        insort(self.deleted, snapshot)
 
     def forget(self, number: int) -> None:
         """Remove a deleted snapshot that has no undo records left."""
         self._execute("DELETE FROM snapshots WHERE number = ?", (number,))
-        self.load()
+        self._execute("DELETE FROM snapshot_details WHERE number = ?", (number,))
+        gone = next(each for each in self.deleted if each.number == number)
+        self.deleted.remove(gone)
+        old = self.of(gone.share)
+        self.sets[gone.share] = new = old._replace(
+            deleted=tuple([each for each in old.deleted if each != gone])
+        )
+        if gone.share and new == _NONE:
+            del self.sets[gone.share]

@@ -1,7 +1,7 @@
 """Keeps the rows that changes replace, for as long as a snapshot shows them.
 
 Only the first change of a row after a snapshot keeps anything. Inodes that are newer than all snapshots, or
-have no name in any, keep nothing.
+have no name in any, keep nothing. For an inode only the snapshots of the cluster and of its own share count.
 
 Each table that snapshots show has a twin: `entries` has `kept_entries`.
 
@@ -16,11 +16,12 @@ A kept stripe has no values of its own. It points to a row of `stripes` under a 
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import cache
 from typing import Any, NamedTuple
 
 from wormfs.core.errors import DataLossError
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
-from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
+from wormfs.core.model.snapshot_inodes import MADE_UP, SHARE_SLOTS, Shown, parts_of
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.stripe_index import StripeIndex
@@ -112,6 +113,8 @@ _KEEP_INODE = (
 )
 
 _NO_ROW = (None,) * len(INODES.values)
+Older = Callable[[int], Sequence[Snapshot]]
+"""For a share, the snapshots before a certain one that may have its inodes, the newest first."""
 
 
 class SqliteUndoRecords:
@@ -133,9 +136,9 @@ class SqliteUndoRecords:
         self._index = index
         self._real_row = real_row
         self._take_stripe = take_stripe
-        self._cached_for: object = None  # the `by_name` that the next two are true for
+        self._cached_for = 0  # the version of `snapshots` that the next two are true for
         self._showing: dict[int, int] = {}
-        self._kept_inodes: set[int] = set()
+        self._kept_inodes: dict[int, int] = {}  # the snapshot that has the inode's row
         self._keeps = True
 
     # --- reading ------------------------------------------------------------------------------
@@ -145,10 +148,22 @@ class SqliteUndoRecords:
         if parameters[0] < MADE_UP:
             return self._execute(query, parameters)
         shown = parts_of(parameters[0])
-        snapshot = self.snapshots.by_slot.get(shown.slot)
+        snapshot = self.snapshot_of(shown)
         if snapshot is None:
             return self._execute(query, parameters)
         return self._execute(prefix + query, (snapshot.number, shown.inode, *parameters[1:]))
+
+    def snapshot_of(self, shown: Shown) -> Snapshot | None:
+        """The snapshot that a made-up number names."""
+        found = self.snapshots.by_slot.get(shown.slot)
+        if found is None and shown.slot in SHARE_SLOTS:
+            return self.snapshots.of(self.share_of(shown.inode)).by_slot.get(shown.slot)
+        return found
+
+    def share_of(self, inode: int) -> int:
+        """The share whose snapshots may have a real inode."""
+        row = self.last_row(inode)
+        return 0 if row is None else row.share
 
     def row_in(self, snapshot: Snapshot, inode: int) -> Inode | None:
         """A real inode's row as a snapshot has it; None if the inode has no name there."""
@@ -157,7 +172,7 @@ class SqliteUndoRecords:
         query = f"{_ROW} AND snapshot >= ? ORDER BY snapshot LIMIT 1"
         found = self._execute(query, (inode, snapshot.number)).fetchone()
         row = self._real_row(inode) if found is None else Inode._make(found)
-        return row if row is not None and row.nlink else None
+        return row if row is not None and row.nlink and snapshot.share in (0, row.share) else None
 
     def last_row(self, inode: int) -> Inode | None:
         """An inode's row, or the newest kept one if the inode is gone."""
@@ -174,14 +189,14 @@ class SqliteUndoRecords:
         if inode >= MADE_UP:
             raise DataLossError(f"the log changes inode {inode}, which is in a snapshot")
         is_full = len(self._showing) + len(self._kept_inodes) > CACHED_INODES
-        if is_full or self._cached_for is not self.snapshots.by_name:
-            self._cached_for = self.snapshots.by_name
+        if is_full or self._cached_for != self.snapshots.version:
+            self._cached_for = self.snapshots.version
             self._showing.clear()
             self._kept_inodes.clear()
 
-    def _newest_showing(self, inode: int, snapshots: Sequence[Snapshot]) -> int:
-        """The number of the newest of these snapshots in which the inode has a name; 0: none."""
-        for snapshot in reversed(snapshots):
+    def _newest_showing(self, inode: int, snapshots: Iterable[Snapshot]) -> int:
+        """The number of the first of these snapshots, newest first, that has the inode; 0: none."""
+        for snapshot in snapshots:
             if inode > snapshot.last_inode:
                 break
             if self.row_in(snapshot, inode) is not None:
@@ -192,18 +207,24 @@ class SqliteUndoRecords:
         self._prepare(inode)
         number = self._showing.get(inode)
         if number is None:
-            number = self._newest_showing(inode, list(self.snapshots.by_name.values()))
+            number = self._newest_showing(inode, self.snapshots.showing(self.share_of(inode)))
             self._showing[inode] = number
         return number
 
-    def keep_inode(self, inode: int) -> None:
-        """Call before an inode's row is made, changed or removed, if there is a snapshot."""
+    def keep_inode(self, inode: int, new: Inode | None = None) -> None:
+        """Call before an inode's row is made or changed to `new`, or removed, if there is a snapshot."""
         self._prepare(inode)
-        newest = next(reversed(self.snapshots.by_name.values()))
-        if inode <= newest.last_inode and inode not in self._kept_inodes:
-            row = self._real_row(inode)
+        row = self._real_row(inode) if inode <= self._head.numbers["last_inode"] else None
+        newest = self.snapshots.newest(row.share if row else 0)
+        if new is not None and (row is None or row.share != new.share):  # it enters a share
+            newest = max(filter(None, (newest, self.snapshots.newest(new.share))), default=None)
+        if (
+            newest is not None
+            and inode <= newest.last_inode
+            and self._kept_inodes.get(inode, 0) < newest.number
+        ):
             self._execute(_KEEP_INODE, (newest.number, inode, *(row[1:] if row else _NO_ROW)))
-            self._kept_inodes.add(inode)
+            self._kept_inodes[inode] = newest.number
 
     def keep(self, table: UndoTable, inode: int, keys: Iterable[int | bytes]) -> list[int | bytes]:
         """Call before an inode's rows with these keys are made, changed or removed.
@@ -211,7 +232,7 @@ class SqliteUndoRecords:
         Returns the keys that have got an undo record, except for stripes.
         """
         kept = []
-        if self.snapshots.by_name and self._keeps and (number := self._needed_by(inode)):
+        if self.snapshots.by_number and self._keeps and (number := self._needed_by(inode)):
             for key in keys:
                 if table is STRIPES:
                     self._keep_stripe(number, inode, key)
@@ -250,7 +271,7 @@ class SqliteUndoRecords:
 
         Returns the stripes that lost an owner. Forgets the snapshot when it has no rows left.
         """
-        older = [each for each in self.snapshots.by_name.values() if each.number < number]
+        older = self.older_than(number)
         released: list[FileStripe] = []
         for table in TABLES:
             keys = ", ".join(table.keys)
@@ -264,17 +285,25 @@ class SqliteUndoRecords:
         self.snapshots.forget(number)
         return released
 
-    def _purge_row(
-        self, table: UndoTable, key: Sequence[Any], number: int, older: Sequence[Snapshot]
-    ) -> list[FileStripe]:
+    def older_than(self, number: int) -> Older:
+        """For `heir`, until the snapshots change."""
+        return cache(lambda share: [each for each in self.snapshots.showing(share) if each.number < number])
+
+    def heir(self, table: UndoTable, key: Sequence[Any], number: int, older: Older) -> int:
+        """The older snapshot that also shows the undo record of snapshot `number` with this key; 0: none."""
         inode = key[0]
+        candidates = older(self.share_of(inode))
         if table is INODES:
-            heir = older[-1].number if older and inode <= older[-1].last_inode else 0
+            heir = candidates[0].number if candidates and inode <= candidates[0].last_inode else 0
         else:
-            heir = self._newest_showing(inode, older)
-        has_own = f"{table.is_kept} AND snapshot < {number}"
+            heir = self._newest_showing(inode, candidates)
+        has_own = f"{table.is_kept} AND snapshot < ?{len(key) + 2}"
+        return 0 if not heir or self._execute(has_own, (heir, *key, number)).fetchone() else heir
+
+    def _purge_row(self, table: UndoTable, key: Sequence[Any], number: int, older: Older) -> list[FileStripe]:
+        inode = key[0]
         this_row = f"WHERE {table.given_key} AND snapshot = {number}"
-        if heir and not self._execute(has_own, (heir, *key)).fetchone():
+        if heir := self.heir(table, key, number, older):
             self._execute(f"UPDATE kept_{table.name} SET snapshot = ?1 {this_row}", (heir, *key))
             return []
         remove = f"DELETE FROM kept_{table.name} {this_row} RETURNING {table.values[0]}"

@@ -10,12 +10,12 @@ from functools import partial
 
 from wormfs.core.auth import permissions as rules
 from wormfs.core.auth.access import Principal, user_with
-from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundError
+from wormfs.core.errors import AccessDeniedError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.namespace.paths import PathWalk, resolve_plain, split_path
-from wormfs.core.shares.membership import share_of
+from wormfs.core.shares.membership import share_named, share_of
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.names import resolve_child
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -48,6 +48,19 @@ def check_path(machine: Machine, principal: Principal, path: bytes, *, lists: bo
 def path_filter(machine: Machine, principal: Principal) -> Callable[[bytes], bool]:
     """A function that says whether a reply to this caller may name a path."""
     return partial(_may_follow, machine, principal, above=_LIST, last=0)
+
+
+def sees_share(principal: Principal, share: int) -> bool:
+    """Whether a caller may ask about the share with a number."""
+    return principal.grants is None or share in principal.grants or principal.sees_all_paths
+
+
+def share_number(machine: Machine, principal: Principal, name: str) -> int:
+    """The number of the share that a request names; 0 for no name. Raises NotFoundError, RefusedError."""
+    share = machine.read(lambda state: share_named(state, name)).number if name else 0
+    if share and not sees_share(principal, share):
+        raise RefusedError(f"this identity may not use the share {name}")
+    return share
 
 
 def hide_job_paths(machine: Machine, principal: Principal, reports: Iterable[job_pb2.JobReport]) -> None:

@@ -30,14 +30,14 @@ from wormfs.core.retention.rules import (
     ruling_directory,
 )
 from wormfs.fs.errors import naming
-from wormfs.master.snapshots.comparing import Pacer
+from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.internal import LOCK_STEP
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.admin.paths import check_path, path_filter
+from wormfs.node.admin.paths import check_path, path_filter, share_number
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN
 from wormfs.rpc.retention_messages import (
@@ -73,10 +73,14 @@ async def change_lock(
     machine = cluster.machine
     if bool(request.path) == bool(request.snapshot):
         raise InvalidError("name either a path or a snapshot")
+    if request.share and request.path:
+        raise InvalidError("a share goes with a snapshot: give a path from the cluster's root")
     await cluster.master.admit_to_names()
     change = change_record(request, machine.now_ns())
     if request.snapshot:
-        reply = _change_snapshot(machine, request.snapshot, change)
+        reply = _change_snapshot(
+            machine, request.snapshot, share_number(machine, principal, request.share), change
+        )
     else:
         inode = _inode_at(machine, principal, request.path)
         if not machine.read(lambda state: existing_inode(state, inode).is_dir):
@@ -142,8 +146,8 @@ def _put_rule(machine: Machine, path: bytes, inode: int, rule: Rule | None) -> N
         machine.change(lambda state: decide_set_rule(state, at, inode=inode, rule=rule))
 
 
-def _change_snapshot(machine: Machine, name: str, change: LockChange) -> pb.ChangeLockReply:
-    snapshot = machine.read(lambda state: snapshot_named(state, name))
+def _change_snapshot(machine: Machine, name: str, share: int, change: LockChange) -> pb.ChangeLockReply:
+    snapshot = machine.read(lambda state: snapshot_named(state, name, share))
     if snapshot.period == TEMPORARY:
         raise InvalidError(f"the snapshot {name} is temporary: `wormfs snapshot create` takes one to lock")
     decision = machine.change(lambda state: decide_snapshot_lock(state, machine.now_ns(), snapshot, change))

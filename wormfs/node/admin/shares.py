@@ -11,8 +11,14 @@ from wormfs.core.errors import InvalidError, NotDirectoryError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.snapshots import deleted_with, listed_count
 from wormfs.core.objects.buckets import creator_of, is_public, reopened
-from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_named
+from wormfs.core.shares.membership import (
+    decide_make_share,
+    decide_remove_share,
+    decide_retire_share,
+    share_named,
+)
 from wormfs.core.shares.share_access import decide_grant, decide_revoke, revoked_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import Decision, StateView, Touch
@@ -149,12 +155,19 @@ async def revoke_share(cluster: Cluster, _: Principal, request: pb.RevokeShareRe
 
 @operation(m.CLUSTER_REMOVE_SHARE, Permission.ADMINISTER)
 async def remove_share(cluster: Cluster, _: Principal, request: pb.RemoveShareRequest) -> types_pb2.Empty:
-    """Make a share an ordinary directory again, which only identities for all files may use."""
+    """Make a share an ordinary directory again, which only identities for all files may use.
+
+    Raises NotFoundError; BusyError if it has snapshots.
+    """
     await cluster.master.admit_to_names()
 
     def decide(state: SqliteState) -> Decision:
         share = share_named(state, request.name)
-        return Decision((*revoked_with(state, share), *decide_remove_share(share).events))
+        if request.keep_snapshots and listed_count(state, share.number):
+            return Decision((*revoked_with(state, share), *decide_retire_share(state, share).events))
+        return Decision(
+            (*deleted_with(state, share), *revoked_with(state, share), *decide_remove_share(share).events)
+        )
 
     cluster.machine.change(decide)
     await _settled(cluster)
@@ -217,4 +230,6 @@ def _without_users(state: SqliteState, share: Share, problem: str) -> pb.Share:
         encrypted=newest_key(state, share.number) > 0,
         payer=state.ledger.payers.get(share.number, ""),
         is_public=is_public(state, share),
+        snapshot_count=listed_count(state, share.number),
+        snapshot_schedule=state.snapshots.of(share.number).schedule,
     )

@@ -1,35 +1,48 @@
 """Snapshots, and the copies that come out of them: clones and restored paths."""
 
 import posixpath
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 
 from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
-from wormfs.core.events import NewFormatUsed, ScheduleSet
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
-from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode, slot_of
+from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, number_in, parts_of, real_inode
+from wormfs.core.model.snapshot_sets import CLUSTER
 from wormfs.core.namespace.changes import check_content, directory, existing_inode
 from wormfs.core.namespace.retained import snapshot_lock
-from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named, stored_schedule, time_name
+from wormfs.core.namespace.snapshots import (
+    TEMPORARY,
+    Wanted,
+    decide_set_limit,
+    decide_set_schedule,
+    limit_of,
+    listed_count,
+    snapshot_shown,
+    stored_schedule,
+    time_name,
+)
 from wormfs.core.namespace.xattrs import inline_values, xattrs_bytes
 from wormfs.core.retention.actions import check_confirmed
-from wormfs.core.shares.membership import share_with
+from wormfs.core.shares.membership import share_numbered, share_with
 from wormfs.core.state import Decision
-from wormfs.master.snapshots.comparing import Pacer, PathPair, changed_ranges, has_same_content, pairs
+from wormfs.master.pacer import Pacer
+from wormfs.master.snapshots.changed_names import ChangedNames, changed_names
+from wormfs.master.snapshots.comparing import PathPair, changed_ranges, has_same_content, pairs
 from wormfs.master.snapshots.tree_copy import TreeCopy
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
+from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
-from wormfs.node.admin.paths import row_at
+from wormfs.node.admin.paths import row_at, sees_share, share_number
 from wormfs.node.admin.retention import retained_now
 from wormfs.rpc import methods as m
 from wormfs.rpc.retention_messages import lock_message, lock_record
@@ -38,6 +51,8 @@ from wormfs.rpc.v1 import types_pb2
 
 _READS_ALL = Permission.READ | Permission.OPERATE
 _CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.ADMINISTER
+_LISTED_PAGE = 500
+"""A page has all snapshots of its last share, and so up to 3,500."""
 _REPLY_BYTES = 1 << 20
 _XATTRS_BYTES = 2 << 20
 
@@ -49,38 +64,71 @@ async def create(cluster: Cluster, principal: Principal, request: pb.CreateSnaps
     if lock != NO_LOCK:
         authorize(principal, Permission.ADMINISTER)
         check_confirmed(lock.mode, confirmed=request.confirmed)
-    return _message(
-        await cluster.snapshots.take(request.name or _free_name(cluster, "manual"), lock=lock), lock
-    )
+    await cluster.master.admit()
+    wanted = Wanted(share_number(cluster.machine, principal, request.share), request.note)
+    name = request.name or _free_name(cluster, "manual", wanted.share)
+    return _message(await cluster.snapshots.take(name, lock=lock, wanted=wanted), lock, request.share)
 
 
 @operation(m.SNAPSHOTS_LIST_SNAPSHOTS, Permission.VIEW)
-async def list_all(cluster: Cluster, _: Principal, __: pb.ListSnapshotsRequest) -> pb.ListSnapshotsReply:
-    """All snapshots, and the schedule."""
+async def list_all(
+    cluster: Cluster, principal: Principal, request: pb.ListSnapshotsRequest
+) -> pb.ListSnapshotsReply:
+    """The snapshots of the cluster or of shares, and the schedule. Raises NotFoundError, RefusedError."""
     await cluster.master.admit()
-    return cluster.machine.read(_listing)
+    machine = cluster.machine
+    shares = [share_number(machine, principal, request.share)]
+    if request.all_shares:
+        known = [CLUSTER, *sorted(filter(partial(sees_share, principal), machine.keeper.identity.shares.all))]
+        shares = [each for each in known if each >= request.first_share]
+    reply = machine.read(partial(_listing, shares=shares, prefix=request.prefix))
+    if request.with_sizes:
+        counts = await cluster.snapshots.space.of([each.number for each in reply.snapshots])
+        for each in reply.snapshots:
+            if each.number in counts:
+                each.frees_bytes, each.counted_ns = counts[each.number]
+    return reply
 
 
 @operation(m.SNAPSHOTS_DELETE_SNAPSHOT, Permission.ADMINISTER)
-async def delete(cluster: Cluster, _: Principal, request: pb.DeleteSnapshotRequest) -> types_pb2.Empty:
-    """Delete a snapshot. Raises NotFoundError."""
-    await cluster.snapshots.delete(request.name)
+async def delete(
+    cluster: Cluster, principal: Principal, request: pb.DeleteSnapshotRequest
+) -> types_pb2.Empty:
+    """Delete a snapshot. Raises NotFoundError, RetainedError."""
+    await cluster.master.admit()
+    await cluster.snapshots.delete(request.name, share_number(cluster.machine, principal, request.share))
     return types_pb2.Empty()
 
 
 @operation(m.SNAPSHOTS_SET_SCHEDULE, Permission.ADMINISTER)
 async def set_schedule(
-    cluster: Cluster, _: Principal, request: pb.SetScheduleRequest
+    cluster: Cluster, principal: Principal, request: pb.SetScheduleRequest
 ) -> pb.ListSnapshotsReply:
-    """Replace the schedule. Raises InvalidError, NotSupportedError."""
-    schedule = stored_schedule(request.schedule)
+    """Replace a schedule. Raises InvalidError, NotFoundError, NotSupportedError."""
+    decide = partial(decide_set_schedule, schedule=stored_schedule(request.schedule))
+    return await _configure(cluster, principal, request.share, decide)
+
+
+@operation(m.SNAPSHOTS_SET_LIMIT, Permission.ADMINISTER)
+async def set_limit(
+    cluster: Cluster, principal: Principal, request: pb.SetSnapshotLimitRequest
+) -> pb.ListSnapshotsReply:
+    """Replace a share's limit. Raises InvalidError, NotFoundError, NotSupportedError."""
+    if not request.share:
+        raise InvalidError("name a share: the limit of the whole cluster is fixed")
+    return await _configure(cluster, principal, request.share, partial(decide_set_limit, limit=request.limit))
+
+
+async def _configure(
+    cluster: Cluster, principal: Principal, name: str, decide: Callable[..., Decision]
+) -> pb.ListSnapshotsReply:
     await cluster.master.admit()
-    machine = cluster.machine
-    if schedule != machine.read(lambda state: state.snapshots.schedule):
-        cluster.master.formats.require(Feature.SNAPSHOTS)
-        machine.change(lambda _: Decision((NewFormatUsed(), ScheduleSet(schedule))))
+    machine, share = cluster.machine, share_number(cluster.machine, principal, name)
+    if machine.read(partial(decide, share=share)).events:
+        cluster.master.formats.require(Feature.SHARE_SNAPSHOTS if share else Feature.SNAPSHOTS)
+        machine.change(partial(decide, share=share))
         await machine.log.wait_durable(machine.sequence)
-    return machine.read(_listing)
+    return machine.read(partial(_listing, shares=[share]))
 
 
 @stream_operation(m.SNAPSHOTS_DIFF, _READS_ALL)
@@ -90,19 +138,23 @@ async def diff(
     """The paths that differ between two snapshots. Raises NotFoundError, RefusedError, StaleError."""
     _check_root(principal)
     await cluster.master.admit()
-    machine = cluster.machine
+    machine, share = cluster.machine, share_number(cluster.machine, principal, request.share)
     async with AsyncExitStack() as stack:
-        old = _row_at(cluster, _named(cluster, request.old), request.path) if request.old else None
+        earlier = _named(cluster, request.old, share) if request.old else None
+        old = _row_at(cluster, earlier, request.path, share) if earlier else None
         if request.new:
-            later = _named(cluster, request.new)
+            later = _named(cluster, request.new, share)
         else:
-            later = await stack.enter_async_context(cluster.snapshots.temporary())
-        new = _row_at(cluster, later, request.path)
+            later = await stack.enter_async_context(cluster.snapshots.temporary(_own(cluster, share)))
+        new = _row_at(cluster, later, request.path, share)
         if old is None and new is None:
             raise NotFoundError(f"{_shown(request.path)}: no such file or directory in these snapshots")
-        reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
         with_retention = request.retention and machine.keeper.identity.retention.is_used
-        for pair, change in _changes(machine, old, new, request):
+        changed = await stack.enter_async_context(changed_names(machine, earlier, later))
+        if changed is not None and not await _may_skip(machine, changed, old, new, request):
+            changed = None
+        reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
+        for pair, change in _changes(machine, old, new, request, changed):
             compared += not pair.leaves
             if with_retention and pair.new is not None and not pair.leaves:
                 retained = machine.read(partial(retained_now, path=pair.path, shown=pair.new))
@@ -117,6 +169,21 @@ async def diff(
                 reply = pb.DiffReply()
         reply.compared, reply.end = compared, True
         yield reply
+
+
+async def _may_skip(
+    machine: Machine, changed: ChangedNames, old: Inode | None, new: Inode | None, request: pb.DiffRequest
+) -> bool:
+    """Whether a diff needs no unchanged paths. It finds the moves that the request asks for.
+
+    Locks are reported for all files. And a file that comes with a directory may have another name that stays.
+    """
+    top = real_inode(new.inode) if new else 0
+    if request.retention and machine.read(lambda state: state.retention.is_pinned(top)):
+        return False
+    if request.follow_moves or request.details:
+        await changed.follow_moves(*((old, new) if request.follow_moves else (None, None)))
+    return not (request.details and changed.has_other_moves)
 
 
 async def _compare_content(
@@ -139,12 +206,19 @@ async def _compare_content(
 
 
 def _changes(
-    machine: Machine, old: Inode | None, new: Inode | None, request: pb.DiffRequest
+    machine: Machine,
+    old: Inode | None,
+    new: Inode | None,
+    request: pb.DiffRequest,
+    changed: ChangedNames | None,
 ) -> Iterator[tuple[PathPair, pb.PathChange | None]]:
-    """Every path of two trees, with what a diff says about it."""
+    """The compared paths of two trees, with what a diff says about each."""
     details = request.details
+    for inode, path in changed.moved() if changed else ():
+        departure = PathPair(path, changed.old_row(inode) if changed else None, None, has_moved=True)
+        yield departure, machine.read(partial(_change, pair=departure, request=request))
     last_path = None  # of the last change; a directory is named again only if something in it was named
-    for pair in pairs(machine, old, new):
+    for pair in pairs(machine, old, new, changed):
         holds_last = last_path is not None and (last_path + b"/").startswith(posixpath.join(pair.path, b""))
         if (details and holds_last) if pair.leaves else pair.differs:
             last_path = pair.path
@@ -181,13 +255,20 @@ async def restore(
     """Make a path what it is in a snapshot. Raises NotFoundError, RefusedError, and as TreeCopy.run."""
     _check_root(principal)
     await cluster.master.admit_to_names()
-    wanted = _row_at(cluster, _named(cluster, request.name), request.path)
+    machine, share = cluster.machine, share_number(cluster.machine, principal, request.share)
+    snapshot = _named(cluster, request.name, share)
+    wanted = _row_at(cluster, snapshot, request.path, share)
     if wanted is None:
         raise NotFoundError(f"{_shown(request.path)}: the snapshot {request.name} has no such path")
-    copy = _copy_to(cluster, request.path, is_restore=True)
-    before = await cluster.snapshots.take(_free_name(cluster, "before-restore"))
+    top = machine.read(lambda state: path_of(state, state.shares.all[share].inode)) if share else b""
+    copy, owner = _copy_to(cluster, top + _clean(request.path), is_restore=True), _own(cluster, share)
+    name = _free_name(cluster, "before-restore", owner)
+    before = await cluster.snapshots.take(name, wanted=Wanted(owner, is_needed=True))
     yield pb.CopyProgress(before=before.name)
-    async with aclosing(copy.run(_row_at(cluster, before, request.path), wanted)) as reports:
+    async with (
+        changed_names(machine, before, snapshot) as changed,
+        aclosing(copy.run(_row_at(cluster, before, request.path, share), wanted, changed)) as reports,
+    ):
         async for report in reports:
             report.before = before.name
             yield report
@@ -211,8 +292,9 @@ async def clone(
         raise ExistsError(f"{_shown(request.target)} exists: a clone needs a new name")
     async with AsyncExitStack() as stack:
         if source < MADE_UP:
-            frozen = await stack.enter_async_context(cluster.snapshots.temporary())
-            source = Shown(source, slot_of(frozen.number)).number
+            share = _own(cluster, machine.read(lambda state: share_with(state, source)))
+            frozen = await stack.enter_async_context(cluster.snapshots.temporary(share))
+            source = number_in(frozen.number, source)
         row = machine.read(lambda state: existing_inode(state, source))
         async for report in await stack.enter_async_context(aclosing(copy.run(None, row))):
             yield report
@@ -247,28 +329,41 @@ def _copy_to(cluster: Cluster, path: bytes, *, is_restore: bool) -> TreeCopy:
     return TreeCopy(cluster.machine, cluster.master, parent, _clean(path), is_restore=is_restore)
 
 
-def _named(cluster: Cluster, name: str) -> Snapshot:
-    return cluster.machine.read(lambda state: snapshot_named(state, name))
+def _named(cluster: Cluster, name: str, share: int) -> Snapshot:
+    return cluster.machine.read(lambda state: snapshot_shown(state, name, share))
 
 
-def _free_name(cluster: Cluster, prefix: str) -> str:
+def _own(cluster: Cluster, share: int) -> int:
+    """The share, if it can have a snapshot now; else the cluster."""
+    is_marked = share not in cluster.machine.keeper.identity.shares.unmarked
+    return share if is_marked and cluster.master.formats.allows(Feature.SHARE_SNAPSHOTS) else CLUSTER
+
+
+def _free_name(cluster: Cluster, prefix: str, share: int) -> str:
     name = time_name(prefix, cluster.machine.now_ns())
-    taken = cluster.machine.read(lambda state: state.snapshots.by_name)
+    taken = cluster.machine.read(lambda state: state.snapshots.of(share).by_name)
     return next(each for each in (name, *[f"{name}-{n + 2}" for n in range(len(taken))]) if each not in taken)
 
 
-def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes) -> Inode | None:
-    """What a snapshot has at a path. Raises StaleError if the snapshot was deleted."""
-    root = Shown(ROOT_INODE, slot_of(snapshot.number)).number
+def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes, share: int) -> Inode | None:
+    """What a snapshot has at a path below a share's top, or the root. Raises StaleError if it was deleted."""
+
+    def find(state: SqliteState) -> Inode | None:
+        top = share_numbered(state, share).inode if share else ROOT_INODE
+        if snapshot.number in state.snapshots.by_number and state.kept.row_in(snapshot, top) is None:
+            return None
+        return row_at(state, _clean(path), number_in(snapshot.number, top))
+
     try:
-        return cluster.machine.read(lambda state: row_at(state, _clean(path), root))
+        return cluster.machine.read(find)
     except NotDirectoryError:
         return None
 
 
 def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.PathChange:
-    change = pb.PathChange(path=pair.path, leaves=pair.leaves)
+    change = pb.PathChange(path=pair.path, leaves=pair.leaves, old_path=pair.old_path)
     if pair.old is not None:
+        change.moved = real_inode(pair.old.inode) if pair.has_moved and not pair.leaves else 0
         fill_attributes(change.old, pair.old)
     if pair.new is not None:
         fill_attributes(change.new, pair.new)
@@ -284,17 +379,35 @@ def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.P
     return change
 
 
-def _message(snapshot: Snapshot, lock: Lock) -> pb.Snapshot:
-    names = set(Snapshot._fields).intersection(pb.Snapshot.DESCRIPTOR.fields_by_name)
-    return pb.Snapshot(**{name: getattr(snapshot, name) for name in names}, lock=lock_message(lock))
+def _message(snapshot: Snapshot, lock: Lock, share: str) -> pb.Snapshot:
+    number, name, period, taken_ns, sequence, _, _, note = snapshot
+    return pb.Snapshot(
+        number=number,
+        name=name,
+        period=period,
+        taken_ns=taken_ns,
+        sequence=sequence,
+        lock=lock_message(lock),
+        share=share,
+        note=note,
+    )
 
 
-def _listing(state: SqliteState) -> pb.ListSnapshotsReply:
-    snapshots = state.snapshots
-    listed = [
-        _message(each, snapshot_lock(state, each))
-        for each in snapshots.by_name.values()
-        if each.period != TEMPORARY
-    ]
-    purging = len(snapshots.deleted) + len(snapshots.by_name) - len(listed)
-    return pb.ListSnapshotsReply(snapshots=listed, schedule=snapshots.schedule, purging=purging)
+def _listing(state: SqliteState, shares: list[int], prefix: str = "") -> pb.ListSnapshotsReply:
+    """The snapshots of as many of these shares as fit a page, with the settings of the first."""
+    reply, first = pb.ListSnapshotsReply(), shares[0] if shares else CLUSTER
+    own = state.snapshots.of(first)
+    reply.schedule, reply.limit = own.schedule, limit_of(state, first)
+    reply.purging = len(own.deleted) + len(own.in_order) - listed_count(state, first)
+    reply.of_shares = 0 if first else len(state.snapshots.by_number) - len(own.in_order)
+    for share in shares:
+        if len(reply.snapshots) >= _LISTED_PAGE:
+            reply.next_share = share
+            break
+        name = state.shares.all[share].name if share else ""
+        reply.snapshots.extend(
+            _message(each, snapshot_lock(state, each), name)
+            for each in state.snapshots.of(share).in_order
+            if each.name.startswith(prefix) and each.period != TEMPORARY
+        )
+    return reply

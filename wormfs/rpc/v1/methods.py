@@ -249,6 +249,7 @@ SNAPSHOTS_CREATE_SNAPSHOT = Method("wormfs.v1.Snapshots/CreateSnapshot", snapsho
 SNAPSHOTS_LIST_SNAPSHOTS = Method("wormfs.v1.Snapshots/ListSnapshots", snapshots_pb2.ListSnapshotsRequest, snapshots_pb2.ListSnapshotsReply)
 SNAPSHOTS_DELETE_SNAPSHOT = Method("wormfs.v1.Snapshots/DeleteSnapshot", snapshots_pb2.DeleteSnapshotRequest, types_pb2.Empty)
 SNAPSHOTS_SET_SCHEDULE = Method("wormfs.v1.Snapshots/SetSchedule", snapshots_pb2.SetScheduleRequest, snapshots_pb2.ListSnapshotsReply)
+SNAPSHOTS_SET_LIMIT = Method("wormfs.v1.Snapshots/SetLimit", snapshots_pb2.SetSnapshotLimitRequest, snapshots_pb2.ListSnapshotsReply)
 SNAPSHOTS_DIFF = Method("wormfs.v1.Snapshots/Diff", snapshots_pb2.DiffRequest, snapshots_pb2.DiffReply, server_streaming=True)
 SNAPSHOTS_DIFF_FILE = Method("wormfs.v1.Snapshots/DiffFile", snapshots_pb2.DiffFileRequest, snapshots_pb2.DiffFileReply)
 SNAPSHOTS_RESTORE = Method("wormfs.v1.Snapshots/Restore", snapshots_pb2.RestoreRequest, snapshots_pb2.CopyProgress, server_streaming=True)

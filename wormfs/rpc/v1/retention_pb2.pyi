@@ -85,7 +85,7 @@ class SetRuleRequest(_message.Message):
     def __init__(self, path: _Optional[bytes] = ..., mode: _Optional[_Union[RetentionMode, str]] = ..., period_s: _Optional[int] = ..., quiet_s: _Optional[int] = ..., confirmed: _Optional[bool] = ...) -> None: ...
 
 class ChangeLockRequest(_message.Message):
-    __slots__ = ("action", "path", "snapshot", "mode", "until_ns", "period_s", "confirmed", "recursive", "after")
+    __slots__ = ("action", "path", "snapshot", "mode", "until_ns", "period_s", "confirmed", "recursive", "after", "share")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +95,7 @@ class ChangeLockRequest(_message.Message):
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     RECURSIVE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     action: LockAction
     path: bytes
     snapshot: str
@@ -104,7 +105,8 @@ class ChangeLockRequest(_message.Message):
     confirmed: bool
     recursive: bool
     after: bytes
-    def __init__(self, action: _Optional[_Union[LockAction, str]] = ..., path: _Optional[bytes] = ..., snapshot: _Optional[str] = ..., mode: _Optional[_Union[RetentionMode, str]] = ..., until_ns: _Optional[int] = ..., period_s: _Optional[int] = ..., confirmed: _Optional[bool] = ..., recursive: _Optional[bool] = ..., after: _Optional[bytes] = ...) -> None: ...
+    share: str
+    def __init__(self, action: _Optional[_Union[LockAction, str]] = ..., path: _Optional[bytes] = ..., snapshot: _Optional[str] = ..., mode: _Optional[_Union[RetentionMode, str]] = ..., until_ns: _Optional[int] = ..., period_s: _Optional[int] = ..., confirmed: _Optional[bool] = ..., recursive: _Optional[bool] = ..., after: _Optional[bytes] = ..., share: _Optional[str] = ...) -> None: ...
 
 class ChangeLockReply(_message.Message):
     __slots__ = ("changed", "lock", "problems", "next")

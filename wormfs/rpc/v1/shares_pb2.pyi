@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Share(_message.Message):
-    __slots__ = ("number", "name", "path", "unmarked_directories", "problem", "encrypted", "users", "payer", "is_public")
+    __slots__ = ("number", "name", "path", "unmarked_directories", "problem", "encrypted", "users", "payer", "is_public", "snapshot_count", "snapshot_schedule")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,8 @@ class Share(_message.Message):
     USERS_FIELD_NUMBER: _ClassVar[int]
     PAYER_FIELD_NUMBER: _ClassVar[int]
     IS_PUBLIC_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_COUNT_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     path: bytes
@@ -26,7 +28,9 @@ class Share(_message.Message):
     users: _containers.RepeatedCompositeFieldContainer[ShareUser]
     payer: str
     is_public: bool
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., path: _Optional[bytes] = ..., unmarked_directories: _Optional[int] = ..., problem: _Optional[str] = ..., encrypted: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[ShareUser, _Mapping]]] = ..., payer: _Optional[str] = ..., is_public: _Optional[bool] = ...) -> None: ...
+    snapshot_count: int
+    snapshot_schedule: str
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., path: _Optional[bytes] = ..., unmarked_directories: _Optional[int] = ..., problem: _Optional[str] = ..., encrypted: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[ShareUser, _Mapping]]] = ..., payer: _Optional[str] = ..., is_public: _Optional[bool] = ..., snapshot_count: _Optional[int] = ..., snapshot_schedule: _Optional[str] = ...) -> None: ...
 
 class ShareUser(_message.Message):
     __slots__ = ("identity", "read_only", "uid", "gid", "manage")
@@ -95,7 +99,9 @@ class RotateKeyReply(_message.Message):
     def __init__(self, number: _Optional[int] = ...) -> None: ...
 
 class RemoveShareRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "keep_snapshots")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    KEEP_SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    keep_snapshots: bool
+    def __init__(self, name: _Optional[str] = ..., keep_snapshots: _Optional[bool] = ...) -> None: ...

@@ -17,7 +17,7 @@ class StreamPlace(_message.Message):
     def __init__(self, change: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
 
 class StreamHead(_message.Message):
-    __slots__ = ("cluster_id", "snapshot", "since", "path", "start", "has_retention", "has_compliance")
+    __slots__ = ("cluster_id", "snapshot", "since", "path", "start", "has_retention", "has_compliance", "share")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class StreamHead(_message.Message):
     START_FIELD_NUMBER: _ClassVar[int]
     HAS_RETENTION_FIELD_NUMBER: _ClassVar[int]
     HAS_COMPLIANCE_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     snapshot: _snapshots_pb2.Snapshot
     since: _snapshots_pb2.Snapshot
@@ -32,7 +33,8 @@ class StreamHead(_message.Message):
     start: StreamPlace
     has_retention: bool
     has_compliance: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ..., has_retention: _Optional[bool] = ..., has_compliance: _Optional[bool] = ...) -> None: ...
+    share: str
+    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ..., has_retention: _Optional[bool] = ..., has_compliance: _Optional[bool] = ..., share: _Optional[str] = ...) -> None: ...
 
 class StreamChange(_message.Message):
     __slots__ = ("change", "base", "link")

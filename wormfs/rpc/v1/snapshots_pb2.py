@@ -26,7 +26,7 @@ from wormfs.rpc.v1 import retention_pb2 as wormfs_dot_v1_dot_retention__pb2
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/snapshots.proto\x12\twormfs.v1\x1a\x19wormfs/v1/retention.proto\x1a\x15wormfs/v1/types.proto\"\x84\x01\n\x08Snapshot\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06period\x18\x03 \x01(\t\x12\x10\n\x08taken_ns\x18\x04 \x01(\x03\x12\x10\n\x08sequence\x18\x05 \x01(\x04\x12&\n\x04lock\x18\x06 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\"`\n\x15\x43reateSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\x11\n\tconfirmed\x18\x03 \x01(\x08\"\x16\n\x14ListSnapshotsRequest\"_\n\x12ListSnapshotsReply\x12&\n\tsnapshots\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Snapshot\x12\x10\n\x08schedule\x18\x02 \x01(\t\x12\x0f\n\x07purging\x18\x03 \x01(\r\"%\n\x15\x44\x65leteSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"&\n\x12SetScheduleRequest\x12\x10\n\x08schedule\x18\x01 \x01(\t\"w\n\x0b\x44iffRequest\x12\x0b\n\x03old\x18\x01 \x01(\t\x12\x0b\n\x03new\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\x0c\x12\x0f\n\x07\x64\x65tails\x18\x04 \x01(\x08\x12\x1c\n\x14may_leave_out_xattrs\x18\x05 \x01(\x08\x12\x11\n\tretention\x18\x06 \x01(\x08\"$\n\x05Xattr\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\"\xf5\x01\n\nPathChange\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\"\n\x03old\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\"\n\x03new\x18\x03 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\x0e\n\x06target\x18\x04 \x01(\x0c\x12 \n\x06xattrs\x18\x05 \x03(\x0b\x32\x10.wormfs.v1.Xattr\x12\x17\n\x0fxattrs_left_out\x18\n \x01(\x08\x12\r\n\x05stays\x18\x07 \x01(\x08\x12\x0e\n\x06leaves\x18\x06 \x01(\x08\x12\x14\n\x0csame_content\x18\x08 \x01(\x08\x12\x11\n\trewritten\x18\t \x01(\x08\"y\n\tDiffReply\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.PathChange\x12\x10\n\x08\x63ompared\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x08\x12%\n\x08retained\x18\x04 \x03(\x0b\x32\x13.wormfs.v1.Retained\"M\n\x0f\x44iffFileRequest\x12\x11\n\told_inode\x18\x01 \x01(\x04\x12\x11\n\tnew_inode\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\"7\n\tByteRange\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x02 \x01(\x04\"I\n\rDiffFileReply\x12$\n\x06ranges\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ByteRange\x12\x12\n\nnext_bytes\x18\x02 \x01(\x04\",\n\x0eRestoreRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\".\n\x0c\x43loneRequest\x12\x0e\n\x06source\x18\x01 \x01(\x0c\x12\x0e\n\x06target\x18\x02 \x01(\x0c\"`\n\x0c\x43opyProgress\x12\x10\n\x08\x63ompared\x18\x01 \x01(\x04\x12\x0f\n\x07\x63hanged\x18\x02 \x01(\x04\x12\x10\n\x08problems\x18\x03 \x03(\t\x12\x0e\n\x06\x62\x65\x66ore\x18\x04 \x01(\t\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x08\"\xae\x01\n\x10\x43loneStepRequest\x12!\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Caller\x12\x0e\n\x06source\x18\x02 \x01(\x04\x12\x0e\n\x06parent\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x04 \x01(\x0c\x12\x0f\n\x07replace\x18\x05 \x01(\x08\x12\r\n\x05inode\x18\x06 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x07 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x08 \x01(\x0c\"I\n\x0e\x43loneStepReply\x12\r\n\x05inode\x18\x01 \x01(\x04\x12\x12\n\nnext_index\x18\x02 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x03 \x01(\x0c\x32\xb0\x04\n\tSnapshots\x12G\n\x0e\x43reateSnapshot\x12 .wormfs.v1.CreateSnapshotRequest\x1a\x13.wormfs.v1.Snapshot\x12O\n\rListSnapshots\x12\x1f.wormfs.v1.ListSnapshotsRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x44\n\x0e\x44\x65leteSnapshot\x12 .wormfs.v1.DeleteSnapshotRequest\x1a\x10.wormfs.v1.Empty\x12K\n\x0bSetSchedule\x12\x1d.wormfs.v1.SetScheduleRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x36\n\x04\x44iff\x12\x16.wormfs.v1.DiffRequest\x1a\x14.wormfs.v1.DiffReply0\x01\x12@\n\x08\x44iffFile\x12\x1a.wormfs.v1.DiffFileRequest\x1a\x18.wormfs.v1.DiffFileReply\x12?\n\x07Restore\x12\x19.wormfs.v1.RestoreRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x12;\n\x05\x43lone\x12\x17.wormfs.v1.CloneRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/snapshots.proto\x12\twormfs.v1\x1a\x19wormfs/v1/retention.proto\x1a\x15wormfs/v1/types.proto\"\xdf\x01\n\x08Snapshot\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06period\x18\x03 \x01(\t\x12\x10\n\x08taken_ns\x18\x04 \x01(\x03\x12\x10\n\x08sequence\x18\x05 \x01(\x04\x12&\n\x04lock\x18\x06 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\r\n\x05share\x18\x07 \x01(\t\x12\x0c\n\x04note\x18\x08 \x01(\t\x12\x18\n\x0b\x66rees_bytes\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x12\n\ncounted_ns\x18\n \x01(\x03\x42\x0e\n\x0c_frees_bytes\"}\n\x15\x43reateSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\x11\n\tconfirmed\x18\x03 \x01(\x08\x12\r\n\x05share\x18\x04 \x01(\t\x12\x0c\n\x04note\x18\x05 \x01(\t\"r\n\x14ListSnapshotsRequest\x12\r\n\x05share\x18\x01 \x01(\t\x12\x12\n\nall_shares\x18\x02 \x01(\x08\x12\x13\n\x0b\x66irst_share\x18\x03 \x01(\r\x12\x0e\n\x06prefix\x18\x04 \x01(\t\x12\x12\n\nwith_sizes\x18\x05 \x01(\x08\"\x95\x01\n\x12ListSnapshotsReply\x12&\n\tsnapshots\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Snapshot\x12\x10\n\x08schedule\x18\x02 \x01(\t\x12\x0f\n\x07purging\x18\x03 \x01(\r\x12\r\n\x05limit\x18\x04 \x01(\r\x12\x12\n\nnext_share\x18\x05 \x01(\r\x12\x11\n\tof_shares\x18\x06 \x01(\r\"4\n\x15\x44\x65leteSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\"5\n\x12SetScheduleRequest\x12\x10\n\x08schedule\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\"7\n\x17SetSnapshotLimitRequest\x12\r\n\x05share\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\"\x9c\x01\n\x0b\x44iffRequest\x12\x0b\n\x03old\x18\x01 \x01(\t\x12\x0b\n\x03new\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\x0c\x12\x0f\n\x07\x64\x65tails\x18\x04 \x01(\x08\x12\x1c\n\x14may_leave_out_xattrs\x18\x05 \x01(\x08\x12\x11\n\tretention\x18\x06 \x01(\x08\x12\r\n\x05share\x18\x07 \x01(\t\x12\x14\n\x0c\x66ollow_moves\x18\x08 \x01(\x08\"$\n\x05Xattr\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\"\x96\x02\n\nPathChange\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\"\n\x03old\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\"\n\x03new\x18\x03 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\x0e\n\x06target\x18\x04 \x01(\x0c\x12 \n\x06xattrs\x18\x05 \x03(\x0b\x32\x10.wormfs.v1.Xattr\x12\x17\n\x0fxattrs_left_out\x18\n \x01(\x08\x12\r\n\x05stays\x18\x07 \x01(\x08\x12\x0e\n\x06leaves\x18\x06 \x01(\x08\x12\x14\n\x0csame_content\x18\x08 \x01(\x08\x12\x11\n\trewritten\x18\t \x01(\x08\x12\r\n\x05moved\x18\x0b \x01(\x04\x12\x10\n\x08old_path\x18\x0c \x01(\x0c\"y\n\tDiffReply\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.PathChange\x12\x10\n\x08\x63ompared\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x08\x12%\n\x08retained\x18\x04 \x03(\x0b\x32\x13.wormfs.v1.Retained\"M\n\x0f\x44iffFileRequest\x12\x11\n\told_inode\x18\x01 \x01(\x04\x12\x11\n\tnew_inode\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\"7\n\tByteRange\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x02 \x01(\x04\"I\n\rDiffFileReply\x12$\n\x06ranges\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ByteRange\x12\x12\n\nnext_bytes\x18\x02 \x01(\x04\";\n\x0eRestoreRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\r\n\x05share\x18\x03 \x01(\t\".\n\x0c\x43loneRequest\x12\x0e\n\x06source\x18\x01 \x01(\x0c\x12\x0e\n\x06target\x18\x02 \x01(\x0c\"`\n\x0c\x43opyProgress\x12\x10\n\x08\x63ompared\x18\x01 \x01(\x04\x12\x0f\n\x07\x63hanged\x18\x02 \x01(\x04\x12\x10\n\x08problems\x18\x03 \x03(\t\x12\x0e\n\x06\x62\x65\x66ore\x18\x04 \x01(\t\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x08\"\xae\x01\n\x10\x43loneStepRequest\x12!\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Caller\x12\x0e\n\x06source\x18\x02 \x01(\x04\x12\x0e\n\x06parent\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x04 \x01(\x0c\x12\x0f\n\x07replace\x18\x05 \x01(\x08\x12\r\n\x05inode\x18\x06 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x07 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x08 \x01(\x0c\"I\n\x0e\x43loneStepReply\x12\r\n\x05inode\x18\x01 \x01(\x04\x12\x12\n\nnext_index\x18\x02 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x03 \x01(\x0c\x32\xff\x04\n\tSnapshots\x12G\n\x0e\x43reateSnapshot\x12 .wormfs.v1.CreateSnapshotRequest\x1a\x13.wormfs.v1.Snapshot\x12O\n\rListSnapshots\x12\x1f.wormfs.v1.ListSnapshotsRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x44\n\x0e\x44\x65leteSnapshot\x12 .wormfs.v1.DeleteSnapshotRequest\x1a\x10.wormfs.v1.Empty\x12K\n\x0bSetSchedule\x12\x1d.wormfs.v1.SetScheduleRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12M\n\x08SetLimit\x12\".wormfs.v1.SetSnapshotLimitRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x36\n\x04\x44iff\x12\x16.wormfs.v1.DiffRequest\x1a\x14.wormfs.v1.DiffReply0\x01\x12@\n\x08\x44iffFile\x12\x1a.wormfs.v1.DiffFileRequest\x1a\x18.wormfs.v1.DiffFileReply\x12?\n\x07Restore\x12\x19.wormfs.v1.RestoreRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x12;\n\x05\x43lone\x12\x17.wormfs.v1.CloneRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,41 +34,43 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.snapshots_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SNAPSHOT']._serialized_start=91
-  _globals['_SNAPSHOT']._serialized_end=223
-  _globals['_CREATESNAPSHOTREQUEST']._serialized_start=225
-  _globals['_CREATESNAPSHOTREQUEST']._serialized_end=321
-  _globals['_LISTSNAPSHOTSREQUEST']._serialized_start=323
-  _globals['_LISTSNAPSHOTSREQUEST']._serialized_end=345
-  _globals['_LISTSNAPSHOTSREPLY']._serialized_start=347
-  _globals['_LISTSNAPSHOTSREPLY']._serialized_end=442
-  _globals['_DELETESNAPSHOTREQUEST']._serialized_start=444
-  _globals['_DELETESNAPSHOTREQUEST']._serialized_end=481
-  _globals['_SETSCHEDULEREQUEST']._serialized_start=483
-  _globals['_SETSCHEDULEREQUEST']._serialized_end=521
-  _globals['_DIFFREQUEST']._serialized_start=523
-  _globals['_DIFFREQUEST']._serialized_end=642
-  _globals['_XATTR']._serialized_start=644
-  _globals['_XATTR']._serialized_end=680
-  _globals['_PATHCHANGE']._serialized_start=683
-  _globals['_PATHCHANGE']._serialized_end=928
-  _globals['_DIFFREPLY']._serialized_start=930
-  _globals['_DIFFREPLY']._serialized_end=1051
-  _globals['_DIFFFILEREQUEST']._serialized_start=1053
-  _globals['_DIFFFILEREQUEST']._serialized_end=1130
-  _globals['_BYTERANGE']._serialized_start=1132
-  _globals['_BYTERANGE']._serialized_end=1187
-  _globals['_DIFFFILEREPLY']._serialized_start=1189
-  _globals['_DIFFFILEREPLY']._serialized_end=1262
-  _globals['_RESTOREREQUEST']._serialized_start=1264
-  _globals['_RESTOREREQUEST']._serialized_end=1308
-  _globals['_CLONEREQUEST']._serialized_start=1310
-  _globals['_CLONEREQUEST']._serialized_end=1356
-  _globals['_COPYPROGRESS']._serialized_start=1358
-  _globals['_COPYPROGRESS']._serialized_end=1454
-  _globals['_CLONESTEPREQUEST']._serialized_start=1457
-  _globals['_CLONESTEPREQUEST']._serialized_end=1631
-  _globals['_CLONESTEPREPLY']._serialized_start=1633
-  _globals['_CLONESTEPREPLY']._serialized_end=1706
-  _globals['_SNAPSHOTS']._serialized_start=1709
-  _globals['_SNAPSHOTS']._serialized_end=2269
+  _globals['_SNAPSHOT']._serialized_end=314
+  _globals['_CREATESNAPSHOTREQUEST']._serialized_start=316
+  _globals['_CREATESNAPSHOTREQUEST']._serialized_end=441
+  _globals['_LISTSNAPSHOTSREQUEST']._serialized_start=443
+  _globals['_LISTSNAPSHOTSREQUEST']._serialized_end=557
+  _globals['_LISTSNAPSHOTSREPLY']._serialized_start=560
+  _globals['_LISTSNAPSHOTSREPLY']._serialized_end=709
+  _globals['_DELETESNAPSHOTREQUEST']._serialized_start=711
+  _globals['_DELETESNAPSHOTREQUEST']._serialized_end=763
+  _globals['_SETSCHEDULEREQUEST']._serialized_start=765
+  _globals['_SETSCHEDULEREQUEST']._serialized_end=818
+  _globals['_SETSNAPSHOTLIMITREQUEST']._serialized_start=820
+  _globals['_SETSNAPSHOTLIMITREQUEST']._serialized_end=875
+  _globals['_DIFFREQUEST']._serialized_start=878
+  _globals['_DIFFREQUEST']._serialized_end=1034
+  _globals['_XATTR']._serialized_start=1036
+  _globals['_XATTR']._serialized_end=1072
+  _globals['_PATHCHANGE']._serialized_start=1075
+  _globals['_PATHCHANGE']._serialized_end=1353
+  _globals['_DIFFREPLY']._serialized_start=1355
+  _globals['_DIFFREPLY']._serialized_end=1476
+  _globals['_DIFFFILEREQUEST']._serialized_start=1478
+  _globals['_DIFFFILEREQUEST']._serialized_end=1555
+  _globals['_BYTERANGE']._serialized_start=1557
+  _globals['_BYTERANGE']._serialized_end=1612
+  _globals['_DIFFFILEREPLY']._serialized_start=1614
+  _globals['_DIFFFILEREPLY']._serialized_end=1687
+  _globals['_RESTOREREQUEST']._serialized_start=1689
+  _globals['_RESTOREREQUEST']._serialized_end=1748
+  _globals['_CLONEREQUEST']._serialized_start=1750
+  _globals['_CLONEREQUEST']._serialized_end=1796
+  _globals['_COPYPROGRESS']._serialized_start=1798
+  _globals['_COPYPROGRESS']._serialized_end=1894
+  _globals['_CLONESTEPREQUEST']._serialized_start=1897
+  _globals['_CLONESTEPREQUEST']._serialized_end=2071
+  _globals['_CLONESTEPREPLY']._serialized_start=2073
+  _globals['_CLONESTEPREPLY']._serialized_end=2146
+  _globals['_SNAPSHOTS']._serialized_start=2149
+  _globals['_SNAPSHOTS']._serialized_end=2788
 # @@protoc_insertion_point(module_scope)

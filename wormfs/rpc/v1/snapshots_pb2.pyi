@@ -9,72 +9,116 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Snapshot(_message.Message):
-    __slots__ = ("number", "name", "period", "taken_ns", "sequence", "lock")
+    __slots__ = ("number", "name", "period", "taken_ns", "sequence", "lock", "share", "note", "frees_bytes", "counted_ns")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PERIOD_FIELD_NUMBER: _ClassVar[int]
     TAKEN_NS_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    FREES_BYTES_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_NS_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     period: str
     taken_ns: int
     sequence: int
     lock: _retention_pb2.RetentionLock
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ...) -> None: ...
+    share: str
+    note: str
+    frees_bytes: int
+    counted_ns: int
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., share: _Optional[str] = ..., note: _Optional[str] = ..., frees_bytes: _Optional[int] = ..., counted_ns: _Optional[int] = ...) -> None: ...
 
 class CreateSnapshotRequest(_message.Message):
-    __slots__ = ("name", "lock", "confirmed")
+    __slots__ = ("name", "lock", "confirmed", "share", "note")
     NAME_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
     name: str
     lock: _retention_pb2.RetentionLock
     confirmed: bool
-    def __init__(self, name: _Optional[str] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., confirmed: _Optional[bool] = ...) -> None: ...
+    share: str
+    note: str
+    def __init__(self, name: _Optional[str] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., confirmed: _Optional[bool] = ..., share: _Optional[str] = ..., note: _Optional[str] = ...) -> None: ...
 
 class ListSnapshotsRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("share", "all_shares", "first_share", "prefix", "with_sizes")
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    ALL_SHARES_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SHARE_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    WITH_SIZES_FIELD_NUMBER: _ClassVar[int]
+    share: str
+    all_shares: bool
+    first_share: int
+    prefix: str
+    with_sizes: bool
+    def __init__(self, share: _Optional[str] = ..., all_shares: _Optional[bool] = ..., first_share: _Optional[int] = ..., prefix: _Optional[str] = ..., with_sizes: _Optional[bool] = ...) -> None: ...
 
 class ListSnapshotsReply(_message.Message):
-    __slots__ = ("snapshots", "schedule", "purging")
+    __slots__ = ("snapshots", "schedule", "purging", "limit", "next_share", "of_shares")
     SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     PURGING_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_SHARE_FIELD_NUMBER: _ClassVar[int]
+    OF_SHARES_FIELD_NUMBER: _ClassVar[int]
     snapshots: _containers.RepeatedCompositeFieldContainer[Snapshot]
     schedule: str
     purging: int
-    def __init__(self, snapshots: _Optional[_Iterable[_Union[Snapshot, _Mapping]]] = ..., schedule: _Optional[str] = ..., purging: _Optional[int] = ...) -> None: ...
+    limit: int
+    next_share: int
+    of_shares: int
+    def __init__(self, snapshots: _Optional[_Iterable[_Union[Snapshot, _Mapping]]] = ..., schedule: _Optional[str] = ..., purging: _Optional[int] = ..., limit: _Optional[int] = ..., next_share: _Optional[int] = ..., of_shares: _Optional[int] = ...) -> None: ...
 
 class DeleteSnapshotRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "share")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    share: str
+    def __init__(self, name: _Optional[str] = ..., share: _Optional[str] = ...) -> None: ...
 
 class SetScheduleRequest(_message.Message):
-    __slots__ = ("schedule",)
+    __slots__ = ("schedule", "share")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     schedule: str
-    def __init__(self, schedule: _Optional[str] = ...) -> None: ...
+    share: str
+    def __init__(self, schedule: _Optional[str] = ..., share: _Optional[str] = ...) -> None: ...
+
+class SetSnapshotLimitRequest(_message.Message):
+    __slots__ = ("share", "limit")
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    share: str
+    limit: int
+    def __init__(self, share: _Optional[str] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class DiffRequest(_message.Message):
-    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs", "retention")
+    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs", "retention", "share", "follow_moves")
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     DETAILS_FIELD_NUMBER: _ClassVar[int]
     MAY_LEAVE_OUT_XATTRS_FIELD_NUMBER: _ClassVar[int]
     RETENTION_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    FOLLOW_MOVES_FIELD_NUMBER: _ClassVar[int]
     old: str
     new: str
     path: bytes
     details: bool
     may_leave_out_xattrs: bool
     retention: bool
-    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ..., retention: _Optional[bool] = ...) -> None: ...
+    share: str
+    follow_moves: bool
+    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ..., retention: _Optional[bool] = ..., share: _Optional[str] = ..., follow_moves: _Optional[bool] = ...) -> None: ...
 
 class Xattr(_message.Message):
     __slots__ = ("name", "value")
@@ -85,7 +129,7 @@ class Xattr(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class PathChange(_message.Message):
-    __slots__ = ("path", "old", "new", "target", "xattrs", "xattrs_left_out", "stays", "leaves", "same_content", "rewritten")
+    __slots__ = ("path", "old", "new", "target", "xattrs", "xattrs_left_out", "stays", "leaves", "same_content", "rewritten", "moved", "old_path")
     PATH_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
@@ -96,6 +140,8 @@ class PathChange(_message.Message):
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     SAME_CONTENT_FIELD_NUMBER: _ClassVar[int]
     REWRITTEN_FIELD_NUMBER: _ClassVar[int]
+    MOVED_FIELD_NUMBER: _ClassVar[int]
+    OLD_PATH_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     old: _types_pb2.Attributes
     new: _types_pb2.Attributes
@@ -106,7 +152,9 @@ class PathChange(_message.Message):
     leaves: bool
     same_content: bool
     rewritten: bool
-    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., xattrs_left_out: _Optional[bool] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ...) -> None: ...
+    moved: int
+    old_path: bytes
+    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., xattrs_left_out: _Optional[bool] = ..., stays: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ..., moved: _Optional[int] = ..., old_path: _Optional[bytes] = ...) -> None: ...
 
 class DiffReply(_message.Message):
     __slots__ = ("changes", "compared", "end", "retained")
@@ -147,12 +195,14 @@ class DiffFileReply(_message.Message):
     def __init__(self, ranges: _Optional[_Iterable[_Union[ByteRange, _Mapping]]] = ..., next_bytes: _Optional[int] = ...) -> None: ...
 
 class RestoreRequest(_message.Message):
-    __slots__ = ("name", "path")
+    __slots__ = ("name", "path", "share")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     name: str
     path: bytes
-    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ...) -> None: ...
+    share: str
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ..., share: _Optional[str] = ...) -> None: ...
 
 class CloneRequest(_message.Message):
     __slots__ = ("source", "target")

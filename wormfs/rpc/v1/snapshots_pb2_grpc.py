@@ -56,6 +56,11 @@ class SnapshotsStub:
                 request_serializer=wormfs_dot_v1_dot_snapshots__pb2.SetScheduleRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_snapshots__pb2.ListSnapshotsReply.FromString,
                 _registered_method=True)
+        self.SetLimit = channel.unary_unary(
+                '/wormfs.v1.Snapshots/SetLimit',
+                request_serializer=wormfs_dot_v1_dot_snapshots__pb2.SetSnapshotLimitRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_snapshots__pb2.ListSnapshotsReply.FromString,
+                _registered_method=True)
         self.Diff = channel.unary_stream(
                 '/wormfs.v1.Snapshots/Diff',
                 request_serializer=wormfs_dot_v1_dot_snapshots__pb2.DiffRequest.SerializeToString,
@@ -110,6 +115,13 @@ class SnapshotsServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def SetLimit(self, request, context):
+        """how many snapshots a share may have
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Diff(self, request, context):
         """the paths that differ between two snapshots
         """
@@ -159,6 +171,11 @@ def add_SnapshotsServicer_to_server(servicer, server):
             'SetSchedule': grpc.unary_unary_rpc_method_handler(
                     servicer.SetSchedule,
                     request_deserializer=wormfs_dot_v1_dot_snapshots__pb2.SetScheduleRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_snapshots__pb2.ListSnapshotsReply.SerializeToString,
+            ),
+            'SetLimit': grpc.unary_unary_rpc_method_handler(
+                    servicer.SetLimit,
+                    request_deserializer=wormfs_dot_v1_dot_snapshots__pb2.SetSnapshotLimitRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_snapshots__pb2.ListSnapshotsReply.SerializeToString,
             ),
             'Diff': grpc.unary_stream_rpc_method_handler(
@@ -290,6 +307,33 @@ class Snapshots:
             target,
             '/wormfs.v1.Snapshots/SetSchedule',
             wormfs_dot_v1_dot_snapshots__pb2.SetScheduleRequest.SerializeToString,
+            wormfs_dot_v1_dot_snapshots__pb2.ListSnapshotsReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SetLimit(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Snapshots/SetLimit',
+            wormfs_dot_v1_dot_snapshots__pb2.SetSnapshotLimitRequest.SerializeToString,
             wormfs_dot_v1_dot_snapshots__pb2.ListSnapshotsReply.FromString,
             options,
             channel_credentials,

@@ -225,6 +225,12 @@ ROUTES = {
         Route("DELETE /snapshots/{name}", m.SNAPSHOTS_DELETE_SNAPSHOT, "Delete a snapshot", slow=True),
         Route("GET /snapshots/{old}/diff", m.SNAPSHOTS_DIFF, "List what changed since a snapshot"),
         Route("POST /snapshots/{name}/restore", m.SNAPSHOTS_RESTORE, "Restore a path", _DIRECTORY),
+        Route(
+            "PUT /snapshot-limit",
+            m.SNAPSHOTS_SET_LIMIT,
+            "Set a share's limit",
+            {"share": "photos", "limit": 500},
+        ),
         Route("POST /clones", m.SNAPSHOTS_CLONE, "Clone a tree", {"source": "/vm/base", "target": "/vm/new"}),
         Route(
             "PUT /snapshot-schedule", m.SNAPSHOTS_SET_SCHEDULE, "Set the schedule", {"schedule": "daily=7"}

@@ -1,0 +1,29 @@
+"""Paces the master's long walks."""
+
+import trio
+
+from wormfs.metadata.machine.machine import Machine
+
+WORK_S = 0.005
+"""After so much work the master serves others."""
+
+
+class Pacer:
+    """Lets the master serve users during a long walk: they get half of the time while they need it."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._rested_s = trio.current_time()
+
+    async def rest_if_due(self) -> bool:
+        """Call this after each step. True if it rested."""
+        worked_s = trio.current_time() - self._rested_s
+        if worked_s < WORK_S:
+            return False
+        requests = self._machine.request_count
+        await trio.sleep(WORK_S / 5)
+        if self._machine.request_count != requests:
+            await trio.sleep(min(worked_s, 10 * WORK_S))
+        await self._machine.log.confirm()
+        self._rested_s = trio.current_time()
+        return True
