@@ -7,13 +7,13 @@ from contextlib import suppress
 import pytest
 
 from tests.csi.driver import MIB, capability, claim, refused
-from tests.support.clusters.harness import run
+from tests.support.clusters.harness import run, wait_until
 from wormfs.client.calls import Target
 from wormfs.core.errors import InvalidError, RefusedError, WormError
 from wormfs.csi.controller import Controller
 from wormfs.csi.node import NodePlugin
 from wormfs.csi.node_keys import NodeKey
-from wormfs.csi.volumes import Volumes, open_volumes
+from wormfs.csi.volumes import VolumeRecord, Volumes, open_volumes
 from wormfs.fs.remote import RemoteBackend
 from wormfs.fs.tree import open_tree
 from wormfs.rpc import methods as m
@@ -234,11 +234,30 @@ def test_a_claim_at_its_limit_of_snapshots_blocks_no_other(server, controller):
     with refused("RESOURCE_EXHAUSTED", "its limit is 2"):
         controller.call("CreateSnapshot", name="g3", source_volume_id="greedy")
     taken.append(controller.call("CreateSnapshot", name="m1", source_volume_id="modest"))
+    controller.call("CreateVolume", **claim("twin", volume="greedy"))
+    server.wormfs(
+        "snapshot", "create", "csi:forged@modest", "--share", "twin", "--note", VolumeRecord(MIB, {}).note
+    )
+    assert list(controller.call("ListSnapshots", source_volume_id="modest").entries) == taken[2:]
+    server.wormfs("snapshot", "remove", "--all", "--share", "twin")
     assert server.wormfs("ls", "/kubernetes/modest/files/.snapshots").count("csi:") == 1
     for each in taken:
         controller.call("DeleteSnapshot", snapshot_id=each.snapshot.snapshot_id)
-    for name in ("greedy", "modest"):
+    for name in ("greedy", "modest", "twin"):
         controller.call("DeleteVolume", volume_id=name)
+
+
+def test_the_scheduled_snapshots_of_a_deleted_volume_expire(server):
+    target = Target((server.local,), 60)
+    controller = Controller(target, b"/planned")
+    controller.create_volume(pb.CreateVolumeRequest(**claim("planned")))
+    with open_tree(target) as tree, open_volumes(target, b"/planned") as volumes:
+        tree.write_file(tree.resolve("/planned/planned/files").inode, b"file", [b"content"])
+        volumes.ask(m.SNAPSHOTS_SET_SCHEDULE, share="planned", schedule="1s=2")
+        wait_until(lambda: volumes.share("planned").snapshot_count, "the first snapshot")
+        controller.delete_volume(pb.VolumeId(volume_id="planned"))
+        deleted = tree.resolve("/planned/.deleted").inode
+        wait_until(lambda: volumes.remove_retired() or not tree.page(deleted, b"").names, "all have expired")
 
 
 def test_a_deleted_volume_comes_back_under_its_name_after_any_crash(server, crashes_after):

@@ -136,11 +136,7 @@ class ShareModel(Model):
     async def check_diff(self):
         share = self.random.choice([0, *self.state.shares.all])
         root = self.root_of(share)
-        fitting = [
-            each
-            for each in self.state.snapshots.showing(share)
-            if (row := self.state.kept.row_in(each, root)) and row.share == share
-        ]
+        fitting = [each for each in self.state.snapshots.showing(share) if self.state.kept.row_in(each, root)]
         if not fitting:
             return
         old, new = self.random.choices(fitting, k=2)

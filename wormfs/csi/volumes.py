@@ -13,6 +13,7 @@ A *static* volume is any other share, by its name. The driver only grants it to 
 
 import json
 import logging
+import posixpath
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -30,6 +31,7 @@ from wormfs.core.errors import (
     NotEmptyError,
     NotFoundError,
     NoXattrError,
+    RetainedError,
     UnavailableError,
     WormError,
 )
@@ -50,6 +52,7 @@ log = logging.getLogger(__name__)
 
 _RECORD = b"trusted.wormfs.csi"
 _DELETED = b"/.deleted"
+_FOR_CLONE = "csi-clone:"
 _POLL_S = 0.1
 _STALLED_S = 30.0
 
@@ -134,7 +137,15 @@ class Volumes:
         """The snapshots of the cluster and of all shares whose names begin so."""
         request = snapshots_pb2.ListSnapshotsRequest(all_shares=True, prefix=prefix)
         listed = list_snapshots(partial(call_master, self._target), request).snapshots
-        return [each for each in listed if each.name.startswith(prefix)]  # an older master lists all
+        ours = {"", *self.shares(), *[each.name for each in self._retired()]}
+
+        def is_ours(taken: snapshots_pb2.Snapshot) -> bool:
+            """Another share can have a snapshot of any name."""
+            volume = taken.name.partition("@")[2]
+            fits = not volume or taken.share in ("", volume) or taken.share.startswith(RETIRED_PREFIX)
+            return fits and taken.share in ours
+
+        return [each for each in listed if each.name.startswith(prefix) and is_ours(each)]
 
     def snapshot(self, name: str) -> snapshots_pb2.Snapshot | None:
         """The snapshot with a name that the driver has made up."""
@@ -337,8 +348,9 @@ class Volumes:
         tree.sync()
 
     def _retired(self) -> list[shares_pb2.Share]:
+        listed, root = self.ask(m.CLUSTER_LIST_SHARES).shares, posixpath.join(self._root, b"")
         return [
-            each for each in self.ask(m.CLUSTER_LIST_SHARES).shares if each.name.startswith(RETIRED_PREFIX)
+            each for each in listed if each.name.startswith(RETIRED_PREFIX) and each.path.startswith(root)
         ]
 
     def _set_aside(self, share: shares_pb2.Share) -> None:
@@ -362,12 +374,27 @@ class Volumes:
             above, after = tree.resolve(deleted).inode, b""
             while names := tree.page(above, after).names:
                 for after in names:
-                    with suppress(NotFoundError, NotEmptyError, BusyError):  # another call may be faster
-                        if share := shares.get(path := deleted + b"/" + after):
-                            if share.snapshot_count or tree.page(tree.resolve(path).inode, b"").names:
+                    with suppress(NotFoundError, NotEmptyError, BusyError, RetainedError):
+                        if share := shares.get(deleted + b"/" + after):
+                            if not (self._is_empty(share.path) and self._ends_snapshots(share)):
                                 continue
                             self.ask(m.CLUSTER_REMOVE_SHARE, name=share.name)
                         tree.run(tree.backend.rmdir, above, after)
+
+    def _is_empty(self, path: bytes) -> bool:
+        return not self._tree.page(self._tree.resolve(path).inode, b"").names
+
+    def _ends_snapshots(self, share: shares_pb2.Share) -> bool:
+        """Delete a retired share's snapshots if its schedule has left only empty ones. False: some stay."""
+        if not (share.snapshot_count and share.snapshot_schedule):
+            return not share.snapshot_count
+        listed = self.ask(m.SNAPSHOTS_LIST_SNAPSHOTS, share=share.name).snapshots
+        top = b"%s/%s/" % (share.path, LIST_NAME)
+        if not all(each.period and self._is_empty(top + each.name.encode()) for each in listed):
+            return False
+        for each in self.ask(m.SNAPSHOTS_SET_SCHEDULE, share=share.name).snapshots:
+            self.ask(m.SNAPSHOTS_DELETE_SNAPSHOT, name=each.name, share=share.name)
+        return True
 
     def _has(self, feature: Feature) -> bool:
         return feature in reported_features(self.ask(m.CLUSTER_GET_CLUSTER_MAP).features)
@@ -380,8 +407,10 @@ class Volumes:
         """Take a snapshot of a volume; of the whole cluster while an upgrade is not finalized."""
         if not volume or not self._has(Feature.SHARE_SNAPSHOTS):
             return self.ask(m.SNAPSHOTS_CREATE_SNAPSHOT, name=name)
-        note = self.get(volume).note
-        return self.ask(m.SNAPSHOTS_CREATE_SNAPSHOT, name=name, share=self.share(volume).name, note=note)
+        own = {"share": self.share(volume).name, "note": self.get(volume).note}
+        return self.ask(
+            m.SNAPSHOTS_CREATE_SNAPSHOT, name=name, beyond_limit=name.startswith(_FOR_CLONE), **own
+        )
 
     def delete_snapshot(self, name: str) -> None:
         """Delete a snapshot, if there is one."""
@@ -391,7 +420,7 @@ class Volumes:
 
 
 def _snapshot_for_clone(volume: str) -> str:
-    return f"csi-clone:{volume}"
+    return _FOR_CLONE + volume
 
 
 @contextmanager

@@ -210,3 +210,16 @@ def test_a_thousand_restores_leave_numbers_for_snapshots():
         assert inode_step(next_inode) > 100_000_000
         next_inode += inode_step(next_inode) + 1_000_000
     assert next_inode < REAL_END
+
+
+async def test_a_diff_finds_the_changes_that_a_removed_share_has_recorded(tmp_path):
+    async with shared(tmp_path) as world:
+        await take(world, "whole")
+        await take(world, "own", "photos")
+        world.served.machine.execute(fs.UnlinkRequest(parent=world.photos, name=b"inside"))
+        await world.cluster.snapshots.delete("own", 1)
+        await remove_share(world.cluster, ADMIN, shares_pb2.RemoveShareRequest(name="photos"))
+        await create_share(world.cluster, ADMIN, shares_pb2.CreateShareRequest(name="new", path=b"/photos"))
+        world.mark()
+        replies = admin.diff(world.cluster, ADMIN, pb.DiffRequest(old="whole", share="new"))
+        assert [each.path async for reply in replies for each in reply.changes] == [b"", b"inside"]

@@ -73,9 +73,10 @@ def snapshot_named(view: StateView, name: str, share: int = CLUSTER) -> Snapshot
         raise NotFoundError(
             f"the share {owner} has no snapshot {name!r}: `wormfs snapshot list --share {owner}` shows all"
         )
-    for other in view.shares.all.values():
-        if name in view.snapshots.of(other.number).by_name:
-            raise NotFoundError(f"the cluster has no snapshot {name!r}: for that of a share, add --share")
+    if len(view.snapshots.by_number) > len(view.snapshots.by_name):
+        raise NotFoundError(
+            f"there is no snapshot {name!r} of the whole cluster: for one of a share, add --share"
+        )
     raise NotFoundError(f"there is no snapshot {name!r}: `wormfs snapshot list` shows all")
 
 

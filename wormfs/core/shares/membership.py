@@ -17,7 +17,7 @@ A removed share leaves its number on its inodes. Numbers are never used again: t
 
 from wormfs.core.auth.identities import check_name
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, InvalidError, NotFoundError
-from wormfs.core.events import Event, InodesMarked, ScheduleSet, ShareMade, ShareRemoved, ShareRenamed
+from wormfs.core.events import Event, InodesMarked, ShareMade, ShareRemoved, ShareRenamed
 from wormfs.core.inheritance import setting_directory
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode, Share
@@ -128,11 +128,11 @@ def decide_remove_share(share: Share) -> Decision:
 
 
 def decide_retire_share(view: StateView, share: Share) -> Decision:
-    """Free the name of a share that must stay for its snapshots. It takes no more by a schedule."""
+    """Free the name of a share that must stay for its snapshots. Its schedule goes on, so those expire."""
     taken = {each.name for each in view.shares.all.values() if each != share}
     names = (f"{RETIRED_PREFIX}{share.number + more}" for more in range(len(taken) + 1))
     name = next(each for each in names if each not in taken)
-    return Decision((ShareRenamed(share.number, name), ScheduleSet("", share.number)))
+    return Decision((ShareRenamed(share.number, name),))
 
 
 def _misfit(view: StateView, row: Inode, share: int) -> str:
@@ -141,7 +141,8 @@ def _misfit(view: StateView, row: Inode, share: int) -> str:
     if other and row.nlink > 1:  # else this is its only name, and the one in the other share is gone
         name = view.shares.all[other].name
         return f"also has a name in the share {name}: copy the file, then remove one of its names"
-    if other and any(each.last_inode >= row.inode for each in view.snapshots.of(other).in_order[-1:]):
+    kept = view.snapshots.of(other)
+    if other and any(each.last_inode >= row.inode for each in (*kept.in_order[-1:], *kept.deleted)):
         return f"may be in snapshots of the share {view.shares.all[other].name}: replace it by a copy"
     if not row.is_file or row.share in keys.inherited.get(share, ()):
         return ""

@@ -3,9 +3,10 @@
 import sqlite3
 from bisect import insort
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from heapq import merge
 
+from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_sets import CLUSTER, SnapshotSet
 from wormfs.metadata.state.head import StateHead
@@ -28,9 +29,14 @@ class SnapshotRows:
         self.deleted: list[Snapshot] = []
         self.version = 0
         """Changes when a snapshot comes or goes."""
+        self._changed_at = NUMBER_MAX  # the last log entry that has changed the tables
 
     def load(self) -> None:
         """Read the tables. The head must be loaded."""
+        if self._head.applied >= self._changed_at:  # 100,000 rows would cost each rollback half a second
+            self.version += 1
+            return
+        self._changed_at = self._head.applied
         numbers, texts = self._head.numbers, self._head.texts
         self.sets = {
             CLUSTER: SnapshotSet(last_number=numbers["last_snapshot"], schedule=texts["snapshot_schedule"])
@@ -49,6 +55,10 @@ class SnapshotRows:
         for share, snapshots in alive.items():
             self.sets[share] = self.of(share).holding(snapshots)
         self.version += 1
+
+    def _change(self, statement: str, values: Sequence[object]) -> None:
+        self._changed_at = self._head.applied + 1
+        self._execute(statement, values)
 
     def of(self, share: int) -> SnapshotSet:
         """The snapshots that belong to a share."""
@@ -95,8 +105,9 @@ class SnapshotRows:
         self.sets[share] = new
         if share:
             row = share, new.last_number, new.schedule, new.limit
-            self._execute("INSERT OR REPLACE INTO share_snapshots VALUES (?, ?, ?, ?)", row)
+            self._change("INSERT OR REPLACE INTO share_snapshots VALUES (?, ?, ?, ?)", row)
         else:
+            self._changed_at = self._head.applied + 1
             self._head.set_text("snapshot_schedule", new.schedule)
 
     def set_schedule(self, schedule: str, share: int = CLUSTER) -> None:
@@ -109,16 +120,17 @@ class SnapshotRows:
 
     def remove_share(self, share: int) -> None:
         """Forget the settings of a share that has no snapshots."""
-        self._execute("DELETE FROM share_snapshots WHERE share = ?", (share,))
-        if deleted := self.sets.pop(share, _NONE).deleted:
-            self.sets[share] = SnapshotSet(deleted=deleted)
+        self._change("DELETE FROM share_snapshots WHERE share = ?", (share,))
+        for snapshot in self.sets.pop(share, _NONE).deleted:
+            self.deleted.remove(snapshot)
+            self._add_deleted(snapshot)
 
     def put(self, snapshot: Snapshot) -> None:
         """Add the newest snapshot."""
         number, share, old = snapshot.number, snapshot.share, self.of(snapshot.share)
-        self._execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, 0)", snapshot[:6])
+        self._change("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, 0)", snapshot[:6])
         if share or snapshot.note:
-            self._execute("INSERT INTO snapshot_details VALUES (?, ?, ?)", (number, share, snapshot.note))
+            self._change("INSERT INTO snapshot_details VALUES (?, ?, ?)", (number, share, snapshot.note))
         self._head.raise_to("last_share_snapshot" if share else "last_snapshot", number)
         self._store(share, old.holding([*old.in_order, snapshot])._replace(last_number=number))
         self.by_number[number] = snapshot
@@ -126,27 +138,27 @@ class SnapshotRows:
 
     def delete(self, number: int) -> None:
         """Hide a snapshot. Its rows must be purged."""
-        self._execute("UPDATE snapshots SET deleted = 1 WHERE number = ?", (number,))
+        self._change("UPDATE snapshots SET deleted = 1 WHERE number = ?", (number,))
         gone = self.by_number.pop(number)
         old = self.of(gone.share)
         self.sets[gone.share] = old.holding([each for each in old.in_order if each != gone])
         self._add_deleted(gone)
         self.version += 1
 
+    def _purged_in(self, snapshot: Snapshot) -> int:
+        """The files of a removed share may be in any share now, so its snapshots count as the cluster's."""
+        return snapshot.share if snapshot.share in self.sets else CLUSTER
+
     def _add_deleted(self, snapshot: Snapshot) -> None:
-        old = self.of(snapshot.share)
-        self.sets[snapshot.share] = old._replace(deleted=tuple(sorted([*old.deleted, snapshot])))
+        old = self.sets[share := self._purged_in(snapshot)]
+        self.sets[share] = old._replace(deleted=tuple(sorted([*old.deleted, snapshot])))
         insort(self.deleted, snapshot)
 
     def forget(self, number: int) -> None:
         """Remove a deleted snapshot that has no undo records left."""
-        self._execute("DELETE FROM snapshots WHERE number = ?", (number,))
-        self._execute("DELETE FROM snapshot_details WHERE number = ?", (number,))
+        self._change("DELETE FROM snapshots WHERE number = ?", (number,))
+        self._change("DELETE FROM snapshot_details WHERE number = ?", (number,))
         gone = next(each for each in self.deleted if each.number == number)
         self.deleted.remove(gone)
-        old = self.of(gone.share)
-        self.sets[gone.share] = new = old._replace(
-            deleted=tuple([each for each in old.deleted if each != gone])
-        )
-        if gone.share and new == _NONE:
-            del self.sets[gone.share]
+        old = self.sets[share := self._purged_in(gone)]
+        self.sets[share] = old._replace(deleted=tuple([each for each in old.deleted if each != gone]))

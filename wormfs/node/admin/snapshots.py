@@ -53,6 +53,7 @@ _READS_ALL = Permission.READ | Permission.OPERATE
 _CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.ADMINISTER
 _LISTED_PAGE = 500
 """A page has all snapshots of its last share, and so up to 3,500."""
+_SCANNED_PAGE = 20_000
 _REPLY_BYTES = 1 << 20
 _XATTRS_BYTES = 2 << 20
 
@@ -61,11 +62,13 @@ _XATTRS_BYTES = 2 << 20
 async def create(cluster: Cluster, principal: Principal, request: pb.CreateSnapshotRequest) -> pb.Snapshot:
     """Take a snapshot. Raises as SnapshotKeeper.take."""
     lock = lock_record(request.lock)
-    if lock != NO_LOCK:
+    if lock != NO_LOCK or request.beyond_limit:
         authorize(principal, Permission.ADMINISTER)
         check_confirmed(lock.mode, confirmed=request.confirmed)
     await cluster.master.admit()
-    wanted = Wanted(share_number(cluster.machine, principal, request.share), request.note)
+    wanted = Wanted(
+        share_number(cluster.machine, principal, request.share), request.note, request.beyond_limit
+    )
     name = request.name or _free_name(cluster, "manual", wanted.share)
     return _message(await cluster.snapshots.take(name, lock=lock, wanted=wanted), lock, request.share)
 
@@ -400,11 +403,13 @@ def _listing(state: SqliteState, shares: list[int], prefix: str = "") -> pb.List
     reply.schedule, reply.limit = own.schedule, limit_of(state, first)
     reply.purging = len(own.deleted) + len(own.in_order) - listed_count(state, first)
     reply.of_shares = 0 if first else len(state.snapshots.by_number) - len(own.in_order)
+    scanned = 0
     for share in shares:
-        if len(reply.snapshots) >= _LISTED_PAGE:
+        if len(reply.snapshots) >= _LISTED_PAGE or scanned >= _SCANNED_PAGE:
             reply.next_share = share
             break
         name = state.shares.all[share].name if share else ""
+        scanned += len(state.snapshots.of(share).in_order)
         reply.snapshots.extend(
             _message(each, snapshot_lock(state, each), name)
             for each in state.snapshots.of(share).in_order

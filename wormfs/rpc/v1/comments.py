@@ -1675,6 +1675,7 @@ COMMENTS = {
     'CreateSnapshotRequest.confirmed': 'needed for a lock in compliance mode',
     'CreateSnapshotRequest.share': 'its name; empty: all files',
     'CreateSnapshotRequest.note': 'one line of up to 1,024 bytes',
+    'CreateSnapshotRequest.beyond_limit': 'for administrators who need it only for a moment: the limit does not refuse it',
     'ListSnapshotsRequest': 'Asks for snapshots.',
     'ListSnapshotsRequest.share': 'those of the share with this name; empty: those of the whole cluster',
     'ListSnapshotsRequest.all_shares': 'instead of `share`: those of the cluster, and then those of each share, in pages',

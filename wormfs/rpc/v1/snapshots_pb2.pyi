@@ -33,18 +33,20 @@ class Snapshot(_message.Message):
     def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., share: _Optional[str] = ..., note: _Optional[str] = ..., frees_bytes: _Optional[int] = ..., counted_ns: _Optional[int] = ...) -> None: ...
 
 class CreateSnapshotRequest(_message.Message):
-    __slots__ = ("name", "lock", "confirmed", "share", "note")
+    __slots__ = ("name", "lock", "confirmed", "share", "note", "beyond_limit")
     NAME_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
+    BEYOND_LIMIT_FIELD_NUMBER: _ClassVar[int]
     name: str
     lock: _retention_pb2.RetentionLock
     confirmed: bool
     share: str
     note: str
-    def __init__(self, name: _Optional[str] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., confirmed: _Optional[bool] = ..., share: _Optional[str] = ..., note: _Optional[str] = ...) -> None: ...
+    beyond_limit: bool
+    def __init__(self, name: _Optional[str] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., confirmed: _Optional[bool] = ..., share: _Optional[str] = ..., note: _Optional[str] = ..., beyond_limit: _Optional[bool] = ...) -> None: ...
 
 class ListSnapshotsRequest(_message.Message):
     __slots__ = ("share", "all_shares", "first_share", "prefix", "with_sizes")
