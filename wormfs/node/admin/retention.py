@@ -9,7 +9,6 @@ from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, RetainedError, StaleError
 from wormfs.core.model.records import Inode
 from wormfs.core.model.retention import SECOND_NS, Lock, Rule, left_ns, snapshot_subject
-from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import check_name, directory, existing_inode
 from wormfs.core.namespace.own_names import is_own_name
 from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
@@ -241,17 +240,6 @@ def retention_figures(machine: Machine) -> pb.RetentionFigures:
     counts = {name: state.head.numbers[name] for name in ("sealed_files", "locked_snapshots", "legal_holds")}
     clock_s = state.retention.tick.clock_ns // SECOND_NS
     return pb.RetentionFigures(rules=len(state.retention.rules), clock_s=clock_s, **counts)
-
-
-def retained_now(state: SqliteState, path: bytes, shown: Inode) -> pb.Retained | None:
-    """The rule or the lock that an inode of a snapshot has today. The top also has an inherited rule."""
-    row = state.inodes.get(real_inode(shown.inode))
-    if row is not None and row.is_dir:
-        rule = own_rule(state, row.inode if path else ruling_directory(state, row.inode))
-        return None if rule is None else pb.Retained(path=path, rule=rule_message(rule))
-    if row is None or not is_sealed(row) or not (is_sealed(shown) or shown.change == row.change):
-        return None  # a lock does not cover what the file held before it was sealed
-    return pb.Retained(path=path, lock=lock_message(lock_of(state, row)))
 
 
 def page_of_files(

@@ -1,21 +1,19 @@
 """Snapshots, and the copies that come out of them: clones and restored paths."""
 
 import posixpath
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 
 from wormfs.core.auth.access import Permission, Principal, authorize
-from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
-from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, number_in, parts_of, real_inode
+from wormfs.core.model.snapshot_inodes import MADE_UP, number_in, parts_of
 from wormfs.core.model.snapshot_sets import CLUSTER
-from wormfs.core.namespace.changes import check_content, directory, existing_inode
+from wormfs.core.namespace.changes import directory, existing_inode
 from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshots import (
     TEMPORARY,
@@ -28,22 +26,17 @@ from wormfs.core.namespace.snapshots import (
     stored_schedule,
     time_name,
 )
-from wormfs.core.namespace.xattrs import inline_values, xattrs_bytes
 from wormfs.core.retention.actions import check_confirmed
 from wormfs.core.shares.membership import share_numbered, share_with
 from wormfs.core.state import Decision
-from wormfs.master.pacer import Pacer
-from wormfs.master.snapshots.changed_names import ChangedNames, changed_names
-from wormfs.master.snapshots.comparing import PathPair, changed_ranges, has_same_content, pairs
+from wormfs.master.snapshots.changed_names import changed_names
+from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.master.snapshots.tree_copy import TreeCopy
-from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
 from wormfs.node.admin.operations import Cluster, operation, stream_operation
 from wormfs.node.admin.paths import row_at, sees_share, share_number
-from wormfs.node.admin.retention import retained_now
 from wormfs.rpc import methods as m
 from wormfs.rpc.retention_messages import lock_message, lock_record
 from wormfs.rpc.v1 import snapshots_pb2 as pb
@@ -54,8 +47,6 @@ _CHANGES_ALL = Permission.READ | Permission.WRITE | Permission.ADMINISTER
 _LISTED_PAGE = 500
 """A page has all snapshots of its last share, and so up to 3,500."""
 _SCANNED_PAGE = 20_000
-_REPLY_BYTES = 1 << 20
-_XATTRS_BYTES = 2 << 20
 
 
 @operation(m.SNAPSHOTS_CREATE_SNAPSHOT, Permission.OPERATE)
@@ -152,84 +143,10 @@ async def diff(
         new = _row_at(cluster, later, request.path, share)
         if old is None and new is None:
             raise NotFoundError(f"{_shown(request.path)}: no such file or directory in these snapshots")
-        with_retention = request.retention and machine.keeper.identity.retention.is_used
-        changed = await stack.enter_async_context(changed_names(machine, earlier, later))
-        if changed is not None and not await _may_skip(machine, changed, old, new, request):
-            changed = None
-        reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
-        for pair, change in _changes(machine, old, new, request, changed):
-            compared += not pair.leaves
-            if with_retention and pair.new is not None and not pair.leaves:
-                retained = machine.read(partial(retained_now, path=pair.path, shown=pair.new))
-                reply.retained.extend([] if retained is None else [retained])
-            if change is not None:
-                if old is not None and not request.details:
-                    await _compare_content(machine, pacer, parts_of(old.inode).slot, pair, change)
-                reply.changes.append(change)
-            if await pacer.rest_if_due() or (change is not None and reply.ByteSize() > _REPLY_BYTES):
-                reply.compared = compared
-                yield reply
-                reply = pb.DiffReply()
-        reply.compared, reply.end = compared, True
-        yield reply
-
-
-async def _may_skip(
-    machine: Machine, changed: ChangedNames, old: Inode | None, new: Inode | None, request: pb.DiffRequest
-) -> bool:
-    """Whether a diff needs no unchanged paths. It finds the moves that the request asks for.
-
-    Locks are reported for all files. And a file that comes with a directory may have another name that stays.
-    """
-    top = real_inode(new.inode) if new else 0
-    if request.retention and machine.read(lambda state: state.retention.is_pinned(top)):
-        return False
-    if request.follow_moves or request.details:
-        await changed.follow_moves(*((old, new) if request.follow_moves else (None, None)))
-    return not (request.details and changed.has_other_moves)
-
-
-async def _compare_content(
-    machine: Machine, pacer: Pacer, old_slot: int, pair: PathPair, change: pb.PathChange
-) -> None:
-    """Tell what equal sizes and times leave open: any program can put a file's mtime back."""
-    old, new = pair.old, pair.new
-    if new is None or not new.is_file:
-        return
-
-    def looks_alike(row: Inode) -> bool:
-        return row.is_file and (row.size_bytes, row.mtime_ns) == (new.size_bytes, new.mtime_ns)
-
-    if old is not None and looks_alike(old):
-        change.same_content = await has_same_content(machine, pacer, old, new)
-    if old is None or real_inode(old.inode) != real_inode(new.inode):
-        before = machine.read(lambda state: state.inodes.get(Shown(real_inode(new.inode), old_slot).number))
-        if before is not None and before.change != new.change and looks_alike(before):
-            change.rewritten = not await has_same_content(machine, pacer, before, new)
-
-
-def _changes(
-    machine: Machine,
-    old: Inode | None,
-    new: Inode | None,
-    request: pb.DiffRequest,
-    changed: ChangedNames | None,
-) -> Iterator[tuple[PathPair, pb.PathChange | None]]:
-    """The compared paths of two trees, with what a diff says about each."""
-    details = request.details
-    for inode, path in changed.moved() if changed else ():
-        departure = PathPair(path, changed.old_row(inode) if changed else None, None, has_moved=True)
-        yield departure, machine.read(partial(_change, pair=departure, request=request))
-    last_path = None  # of the last change; a directory is named again only if something in it was named
-    for pair in pairs(machine, old, new, changed):
-        holds_last = last_path is not None and (last_path + b"/").startswith(posixpath.join(pair.path, b""))
-        if (details and holds_last) if pair.leaves else pair.differs:
-            last_path = pair.path
-            yield pair, machine.read(partial(_change, pair=pair, request=request))
-        elif details and not pair.is_dir and pair.new is not None and pair.new.nlink > 1:
-            yield pair, pb.PathChange(path=pair.path, stays=True, new={"inode": pair.new.inode})
-        else:
-            yield pair, None
+        async for reply in await stack.enter_async_context(
+            aclosing(differences(machine, earlier, later, old, new, request))
+        ):
+            yield reply
 
 
 @operation(m.SNAPSHOTS_DIFF_FILE, _READS_ALL)
@@ -238,17 +155,7 @@ async def diff_file(cluster: Cluster, principal: Principal, request: pb.DiffFile
     _check_root(principal)
     await cluster.master.admit()
 
-    def compare(state: SqliteState) -> pb.DiffFileReply:
-        new = existing_inode(state, request.new_inode)
-        old = existing_inode(state, request.old_inode) if request.old_inode else None
-        for row in (new, old or new):
-            check_content(row)
-            if row.inode < MADE_UP or row.stripe_size_bytes != new.stripe_size_bytes:
-                raise InvalidError("only files in snapshots can be compared, with stripes of one size")
-        ranges, next_bytes = changed_ranges(state, old, new, min(request.offset_bytes, new.size_bytes))
-        return pb.DiffFileReply(ranges=[each._asdict() for each in ranges], next_bytes=next_bytes)
-
-    return cluster.machine.read(compare)
+    return cluster.machine.read(partial(file_differences, request=request))
 
 
 @stream_operation(m.SNAPSHOTS_RESTORE, _CHANGES_ALL)
@@ -361,25 +268,6 @@ def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes, share: int) -> In
         return cluster.machine.read(find)
     except NotDirectoryError:
         return None
-
-
-def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.PathChange:
-    change = pb.PathChange(path=pair.path, leaves=pair.leaves, old_path=pair.old_path)
-    if pair.old is not None:
-        change.moved = real_inode(pair.old.inode) if pair.has_moved and not pair.leaves else 0
-        fill_attributes(change.old, pair.old)
-    if pair.new is not None:
-        fill_attributes(change.new, pair.new)
-        if request.details:
-            change.target = existing_inode(state, pair.new.inode).link_target
-            sizes = state.inodes.xattr_sizes(pair.new.inode)
-            change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
-            for name in () if change.xattrs_left_out else sorted(sizes.keys() - INLINE_FIELDS):
-                change.xattrs.add(name=name, value=state.inodes.xattr(pair.new.inode, name))
-            for name, value in inline_values(pair.new).items():
-                change.xattrs.add(name=name, value=value)
-            change.new.mode = mode_without_acl(pair.new)  # the receiver may know no ACLs
-    return change
 
 
 def _message(snapshot: Snapshot, lock: Lock, share: str) -> pb.Snapshot:
