@@ -584,6 +584,7 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.master.figures": {"unsaved_below": "dirty_below"},
     "wormfs.master.nodes": {"ROOM_FRESH_S": "SPACE_FRESH_S"},
     "wormfs.master.service": {"ALLOCATED_MAX": "wormfs.master.placing:ALLOCATED_MAX"},
+    "wormfs.node.admin.retention": {"retained_now": "wormfs.master.snapshots.diffing:retained_now"},
     "wormfs.master.snapshots.comparing": {"Pair": "PathPair", "WORK_S": "wormfs.master.pacer:WORK_S"},
     "wormfs.master.speculative_replies": {
         "EarlyAnswer": "SpeculativeReply",

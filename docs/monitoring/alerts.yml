@@ -244,6 +244,14 @@ groups:
           summary: "A webhook of the bucket notifications of {{ $labels.job }} fails, lags, or has lost events"
           description: "`wormfs status` names the webhook and the cause."
 
+      - alert: WormFSMirrorBehind
+        expr: max by (job) (wormfs_cluster_problems{problem="MirrorBehind"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A mirror of {{ $labels.job }} is behind, fails, or is writable at both sites"
+          description: "`wormfs mirror list` names the share and the cause."
+
       - alert: WormFSReceiverFailing
         expr: max by (job) (wormfs_alert_receivers_failing) > 0
         for: 1m

@@ -170,6 +170,16 @@ tests:
         exp_samples: [{labels: '{alertname="WormFSWebhookFailing"}', value: 1}]
       - {expr: ALERTS, eval_time: 2m, exp_samples: []}
 
+  - name: a late mirror is an alert until it has caught up
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_cluster_problems{job="wormfs", instance="a", problem="MirrorBehind"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSMirrorBehind"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
   - name: a full class is an alert until it has space again
     interval: 15s
     input_series:

@@ -175,6 +175,8 @@ EXPORTS = ("ExportDown",)
 """alerts_test.yml has the rule, and exports/test_command.py the fault."""
 WEBHOOKS = ("WebhookFailing",)
 """alerts_test.yml has the rule, and s3/test_notifications.py the fault."""
+MIRRORS = ("MirrorBehind",)
+"""alerts_test.yml has the rule, and mirrors/test_link.py the fault."""
 BUGS = ("WorkerFailing",)
 """alerts_test.yml has the rule, and unit/node/test_failing_workers.py the fault."""
 CLASSES = ("ClassFull",)
@@ -198,6 +200,7 @@ def test_each_rule_has_a_fault_here() -> None:
         + OF_THE_STORM
         + TOO_SLOW
         + WEBHOOKS
+        + MIRRORS
         + CLASSES
     ).split()
     assert {rule["alert"].removeprefix("WormFS") for rule in rules if "alert" in rule} == set(tested)

@@ -54,6 +54,8 @@ FOR_OTHERS = {
     "Proofs": "Prove",
     "Monitoring": "BeginBackup Deliver GetActivity GetMetrics GetReport ListAlerts NoteBackup ShareLedger "
     "SilenceAlert TestAlert GetWorkers",
+    "Mirrors": "AddMirror CreateMirrorToken FailBackMirror ListMirrors PromoteMirror RemoveMirror RemovePeer "
+    "SetMirror SwitchMirror VerifyMirror",
     "Oidc": "BeginLogin CheckToken FinishLogin",
     "OwnDisks": "AddDisk DetachDisk",
     "People": "Admit CallFor LogOut",

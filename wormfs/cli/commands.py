@@ -49,9 +49,10 @@ GROUPS = (
         },
     ),
     CommandGroup(
-        "snapshots and the trash",
+        "snapshots, mirrors and the trash",
         {
             "snapshot": ("snapshot", "keep files as they are now; compare, restore and back up"),
+            "mirror": ("mirror", "keep shares at a second site, seconds behind; take over there"),
             "undelete": ("undelete", "bring back a deleted file or tree, from the trash or a snapshot"),
             "trash": ("trash", "list and empty the trash; set how long it keeps deleted files"),
             "clone": ("clone", "make a writable copy of a tree that shares its data"),

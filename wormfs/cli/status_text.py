@@ -4,6 +4,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 from wormfs.cli.job_text import job_text
+from wormfs.cli.mirror_text import summary_text
 from wormfs.cli.output import table, time_text
 from wormfs.cli.savings_text import savings_text, snapshots_text
 from wormfs.cli.terminal import PLAIN, Paint, wrapped
@@ -83,8 +84,7 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     _say_metadata(say, reply)
     if reply.waiting_features:
         say("upgrade", f"waiting for `wormfs upgrade finalize`: {', '.join(reply.waiting_features)}")
-    if reply.s3_gateways:
-        say("S3", ", ".join(dict.fromkeys(each.endpoint for each in reply.s3_gateways)))
+    _say_services(say, reply)
     if reply.backup_ns:
         say("backup", _backup_text(reply))
     for report in reply.jobs:
@@ -93,6 +93,13 @@ def _figures(reply: cluster_pb2.StatusReply, say: Callable[[str, str], None]) ->
     repair = _repair_text(reply)
     if repair:
         say("repair", repair)
+
+
+def _say_services(say: Callable[[str, str], None], reply: cluster_pb2.StatusReply) -> None:
+    if reply.s3_gateways:
+        say("S3", ", ".join(dict.fromkeys(each.endpoint for each in reply.s3_gateways)))
+    if reply.mirrors:
+        say("mirrors", summary_text(reply.mirrors))
 
 
 def _growth_text(reply: cluster_pb2.StatusReply) -> str:

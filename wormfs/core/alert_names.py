@@ -23,6 +23,7 @@ AlertName = Literal[
     "JobStuck",
     "KeyMissing",
     "MetadataDamaged",
+    "MirrorBehind",
     "NoMaster",
     "NoRedundancy",
     "NodeInMaintenance",

@@ -527,7 +527,10 @@ def _long_file_inlined(_state: State, _event: ev.LongFileInlined, _at: At) -> No
 
 @_applies(ev.SnapshotTaken)
 def _snapshot_taken(state: State, event: ev.SnapshotTaken, at: At) -> None:
-    instant = at.time_ns, at.sequence, state.inodes.next_number - 1
+    last_inode = (
+        state.snapshots.by_number[event.like].last_inode if event.like else state.inodes.next_number - 1
+    )
+    instant = at.time_ns, at.sequence, last_inode
     state.snapshots.put(Snapshot(event.number, event.name, event.period, *instant, event.share, event.note))
 
 
@@ -561,6 +564,31 @@ def _share_made(state: State, event: ev.ShareMade, _at: At) -> None:
 @_applies(ev.ShareRenamed)
 def _share_renamed(state: State, event: ev.ShareRenamed, _at: At) -> None:
     state.shares.put(state.shares.all[event.number]._replace(name=event.name))
+
+
+@_applies(ev.MirrorSet)
+def _mirror_set(state: State, event: ev.MirrorSet, _at: At) -> None:
+    state.mirrors.put(event.mirror)
+
+
+@_applies(ev.MirrorRemoved)
+def _mirror_removed(state: State, event: ev.MirrorRemoved, _at: At) -> None:
+    state.mirrors.delete(event.share)
+
+
+@_applies(ev.MirrorSettingsSet)
+def _mirror_settings_set(state: State, event: ev.MirrorSettingsSet, _at: At) -> None:
+    state.mirrors.put_settings(event.share, event.packed)
+
+
+@_applies(ev.PeerSet)
+def _peer_set(state: State, event: ev.PeerSet, _at: At) -> None:
+    state.mirrors.put_peer(event.peer)
+
+
+@_applies(ev.PeerRemoved)
+def _peer_removed(state: State, event: ev.PeerRemoved, _at: At) -> None:
+    state.mirrors.delete_peer(event.id)
 
 
 @_applies(ev.InodesMarked)

@@ -12,6 +12,7 @@ from wormfs.core.auth.tokens import Certificate, Token
 from wormfs.core.features import Feature
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.jobs import Job
+from wormfs.core.model.mirrors import Mirror, Peer
 from wormfs.core.model.records import HostedDay, InlineChecksum, InlineRange, RangePatches, Span, Stripe
 from wormfs.core.types import Policy
 
@@ -650,6 +651,8 @@ class SnapshotTaken(Event):
     period: str
     share: int = 0
     note: str = ""
+    like: int = 0
+    """It shows the same as the snapshot with this number, which is the next higher one. 0: the present."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -777,6 +780,42 @@ class ShareRenamed(Event):
 
     number: int
     name: str
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorSet(Event):
+    """A share has a mirror, or its mirror has changed."""
+
+    mirror: Mirror
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorRemoved(Event):
+    """A share has no mirror any more."""
+
+    share: int
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorSettingsSet(Event):
+    """The target of a mirror has received other settings."""
+
+    share: int
+    packed: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class PeerSet(Event):
+    """A peer of mirrors is new, or has changed."""
+
+    peer: Peer
+
+
+@dataclass(frozen=True, slots=True)
+class PeerRemoved(Event):
+    """A peer of mirrors is refused from now on."""
+
+    id: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,6 +83,7 @@ class Feature(StrEnum):
     TRASH = "trash", (0, 6), Needs.FINALIZE, "the trash"
     LONG_DELEGATED = "long-delegated", (0, 6), Needs.FINALIZE, "long files that share flushes and packs"
     SHARE_SNAPSHOTS = "share-snapshots", (0, 6), Needs.FINALIZE, "snapshots of one share"
+    MIRRORS = "mirrors", (0, 6), Needs.FINALIZE, "mirrors"
 
 
 ALL_FEATURES = frozenset(Feature)

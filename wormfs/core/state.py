@@ -11,6 +11,7 @@ from wormfs.core.features import Feature
 from wormfs.core.model.bookings import Ledger, LedgerView
 from wormfs.core.model.encryption import InlineData
 from wormfs.core.model.jobs import Job
+from wormfs.core.model.mirrors import Mirrors, MirrorsView
 from wormfs.core.model.records import (
     Allocation,
     Amount,
@@ -425,7 +426,7 @@ class Snapshots(SnapshotsView, Protocol):
     """Snapshots, as `apply` may change them."""
 
     def put(self, snapshot: Snapshot) -> None:
-        """Add the newest snapshot."""
+        """Add a snapshot."""
 
     def delete(self, number: int) -> None:
         """Hide a snapshot."""
@@ -718,6 +719,10 @@ class StateView(Protocol):
         """Stripes and inline ranges of files."""
 
     @property
+    def mirrors(self) -> MirrorsView:
+        """Mirrors of shares, and their peers."""
+
+    @property
     def relocation(self) -> RelocationView:
         """Which patches name a pack."""
 
@@ -812,6 +817,10 @@ class State(StateView, Protocol):
     @property
     def content(self) -> ContentTable:
         """Stripes and inline ranges of files."""
+
+    @property
+    def mirrors(self) -> Mirrors:
+        """Mirrors of shares, and their peers."""
 
     @property
     def relocation(self) -> Relocation:

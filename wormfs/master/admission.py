@@ -32,6 +32,9 @@ WAIT_S = 15.0
 """Less than a mount's deadline, and than the time in which a flushing mount must answer a recall."""
 _PAUSE_S = 0.2
 
+MIRROR_LABEL = "mirrors"
+"""Of the sessions with which a master reads and writes for mirrors. They end with it."""
+
 
 class SpaceWaits:
     """The trash gives way long before that, so only a writer that outruns it gets here."""

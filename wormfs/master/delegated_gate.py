@@ -17,6 +17,7 @@ from wormfs.core.placement.policies import policy_below
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.capabilities import Capabilities
 from wormfs.master.format_gate import FormatGate
+from wormfs.master.mirror_gate import MirrorGate
 from wormfs.master.nodes import Nodes
 from wormfs.master.placing import is_outdated
 from wormfs.master.share_gate import check_change
@@ -47,11 +48,13 @@ class DelegatedGate:
         unpaid: UnpaidShares,
         formats: FormatGate,
         nodes: Nodes,
+        mirrors: MirrorGate,
     ) -> None:
         self._machine = admission.machine
         self._notes = admission.notes
         self._capabilities = capabilities
         self.unpaid = unpaid
+        self.mirrors = mirrors
         self.formats = formats
         self._nodes = nodes
         self._in_shortage: Counter[str] = Counter()  # bytes, by identity
@@ -97,6 +100,8 @@ class DelegatedGate:
         grants = self._notes[command.caller.session_id].grants
         if grants is not None:
             self._machine.read(lambda state: self._check(state, grants, command))
+        if self.mirrors.is_used and not self._machine.remembered(command):
+            self.mirrors.check(*change_of(command), command.caller.session_id, is_answered=True)
         stripes = command.commit_write.stripes
         if (
             stripes

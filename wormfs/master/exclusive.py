@@ -66,6 +66,7 @@ class Exclusive:
         self._takeover = Takeover(admission, recalls)
         self._quotas = quotas
         self._unpaid = gate.unpaid
+        self._mirrors = gate.mirrors
         self._formats = gate.formats
         self._numbers = numbers
         self._inline = inline
@@ -178,6 +179,7 @@ class Exclusive:
         )
         if (
             share in self._unpaid.reasons
+            or self._mirrors.is_closed(share, session)
             or len(row.inline_xattrs) > acls_left_bytes
             or self._in_use(request, {row.inode})
             or not _may_hold(state, row.inode)
@@ -365,20 +367,22 @@ class Exclusive:
         while sessions := [each for each in sessions if each in holders]:
             await self._recalls.wait_answered([self._recall(each, ()) for each in sessions])
 
+    def holders_in(self, share: int) -> list[int]:
+        """The sessions that may have exclusive leases in a share; with 0, anywhere."""
+        grants = {each: self._admission.notes[each].grants for each in self._leases.exclusive.sessions}
+        return [each for each, own in grants.items() if not share or own is None or share in own]
+
     async def wait_delegated_commands(self, share: int = 0) -> None:
         """Return when the state has every change that mounts have answered so far. They keep their leases.
 
         `share`: mounts that may not use the one with this number are left alone. Raises NotMasterError.
         """
-
-        def holders() -> list[int]:
-            grants = {each: self._admission.notes[each].grants for each in self._leases.exclusive.sessions}
-            return [each for each, own in grants.items() if not share or own is None or share in own]
-
         # The answer to an older recall may be on its way already, ahead of further commands.
-        older = map(self._leases.exclusive_recall, holders())
+        older = map(self._leases.exclusive_recall, self.holders_in(share))
         await self._recalls.wait_answered([recall.recall_id for recall in older if recall is not None])
-        await self._recalls.wait_answered([self._recall(holder, _NO_INODES) for holder in holders()])
+        await self._recalls.wait_answered(
+            [self._recall(holder, _NO_INODES) for holder in self.holders_in(share)]
+        )
 
     async def wait_queued(self, session: int) -> None:
         """Return when a session's delegated commands so far are performed. Raises NotMasterError."""

@@ -38,6 +38,7 @@ from wormfs.core.state import Touch
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.format_gate import FormatGate
+from wormfs.master.mirror_gate import MirrorGate
 from wormfs.master.recalls import Recalls
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Outcome
@@ -57,6 +58,7 @@ class Requests:
         exclusive: Exclusive,
         formats: FormatGate,
         unpaid: UnpaidShares,
+        mirrors: MirrorGate,
     ) -> None:
         self._machine = admission.machine
         self._leases = admission.leases
@@ -65,6 +67,7 @@ class Requests:
         self._gates = recalls.gates
         self._formats = formats
         self._unpaid = unpaid
+        self._mirrors = mirrors
         self._recalls = recalls
         self._holder_ahead = exclusive.holder_ahead
         self._recall_exclusive = exclusive.recall_for
@@ -78,6 +81,7 @@ class Requests:
         connection_of = self._admission.connections.get
         exclusive_inode = operation.takes_write_lease or operation.ends_caches
         writes = operation.writes
+        mirrors = self._mirrors
 
         async def handle(context: RequestContext, request: Any, _: DataBuffer | None) -> Any:
             if writes is not None and writes(request):
@@ -90,6 +94,9 @@ class Requests:
             known = connection_of(session) is connection and (not session) == (connection is None)
             current = known and admission.has_served
             if not current or leases.in_grace or leases.expired_sessions:
+                await admission.admit(session, connection)
+            if mirrors.holding:
+                await mirrors.wait(operation, request, session)
                 await admission.admit(session, connection)
             exclusive = exclusive_inode(request) if exclusive_inode is not None else 0
             if self._recall_exclusive(session, request) or self._meets_leases(session, request, exclusive):
@@ -118,11 +125,12 @@ class Requests:
     ) -> tuple[Any, Iterable[int]]:
         """Step 3, without a task switch. Returns the reply, and the recalls that it must wait for."""
         self._unpaid.check(operation, request)
+        for_user = self._mirrors.is_used and self._mirrors.check(operation, request, session)
         if operation.needs_write_lease:
             self._check_lease(session, request)
         self._formats.widen_mode(session, request)
         try:
-            outcome: Outcome = self._machine.execute(request)
+            outcome: Outcome = self._machine.execute(request, for_user=for_user)
         except NotFoundError:
             if session and operation.finds_name:
                 self._leases.read(session, (request.parent,))

@@ -34,6 +34,7 @@ from wormfs.master.exclusive import Exclusive
 from wormfs.master.figures import Figures
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.inline_buffer import InlineBuffer
+from wormfs.master.mirror_gate import MirrorGate, as_receiver
 from wormfs.master.nodes import Nodes
 from wormfs.master.object_gate import serving_objects
 from wormfs.master.pack_writers import PackWriters
@@ -93,6 +94,7 @@ class MasterService:
         self.inline = InlineBuffer(self.leases)
         self.changes = ChangeFeed(machine)
         self._unpaid = unpaid = UnpaidShares(machine)
+        self.mirrors = mirrors = MirrorGate(admission, recalls, lease_s)
         self._pack_writers = PackWriters(nodes, admission)
         self._allocator = StripeAllocator(admission, nodes, formats, unpaid, random)
         self._gate = gate = ShareGate(admission, nodes, capability_keys)
@@ -104,7 +106,7 @@ class MasterService:
             capability_keys,
             lambda: machine.keeper.identity.retention.is_used,
         )
-        delegated_gate = DelegatedGate(admission, gate.capabilities, unpaid, formats, nodes)
+        delegated_gate = DelegatedGate(admission, gate.capabilities, unpaid, formats, nodes, mirrors)
         self._exclusive = exclusive = Exclusive(
             admission, recalls, quotas, delegated_gate, gate.numbers, self.inline
         )
@@ -114,7 +116,7 @@ class MasterService:
         self.sessions = SessionService(admission, recalls, nodes, gate, quotas, queues, self._speculative)
         self.locks, self.removed = self.sessions.locks, self.sessions.removed
         self.clients = ClientList(admission, self.locks)
-        self._requests = Requests(admission, recalls, exclusive, formats, unpaid)
+        self._requests = Requests(admission, recalls, exclusive, formats, unpaid, mirrors)
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._open_plain = self._requests.handler(content.OPEN_FILE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
@@ -200,6 +202,11 @@ class MasterService:
         """As `admit`, and end all exclusive leases: the state then has every change that was answered."""
         await self.admit()
         await self._exclusive.recall_all()
+
+    async def end_exclusive(self, share: int) -> None:
+        """As `admit_to_names`, for the mounts that may use a share."""
+        await self.admit()
+        await self._exclusive.recall_sessions(self._exclusive.holders_in(share))
 
     async def admit_to_delegated(self) -> None:
         """As `admit`, and wait until the state has all changes of names that mounts have answered so far."""
@@ -410,7 +417,8 @@ class MasterService:
     async def recall_writer(self, inode: int) -> None:
         """Have the session that writes a file flush its bytes. It asks for new placements after that."""
         if inode in self.leases.writers:
-            await self._maintain(attributes.GET_ATTR, filesystem_pb2.GetAttrRequest(inode=inode))
+            with as_receiver():
+                await self._maintain(attributes.GET_ATTR, filesystem_pb2.GetAttrRequest(inode=inode))
 
     async def _maintain(self, operation: Operation[Any, Any], request: Any) -> None:
         """As `perform`, for work that takes no space from quotas."""

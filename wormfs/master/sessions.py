@@ -20,7 +20,7 @@ from wormfs.core.errors import (
 from wormfs.core.leases import hard_sessions
 from wormfs.core.shares.membership import share_named
 from wormfs.core.wording import printable
-from wormfs.master.admission import Notes, SessionAdmission
+from wormfs.master.admission import MIRROR_LABEL, Notes, SessionAdmission
 from wormfs.master.delegated_queue import DelegatedQueues
 from wormfs.master.format_gate import client_features
 from wormfs.master.locks import LockService
@@ -107,7 +107,7 @@ class SessionService:
         for row in rows:
             if hard_sessions.is_hard(row.label):
                 self._leases.sessions[row.session_id].keep_s = HARD_KEEP_S
-            if row.label.endswith(hard_sessions.EXPIRED):
+            if row.label.endswith(hard_sessions.EXPIRED) or row.label == MIRROR_LABEL:
                 self._leases.sessions[row.session_id].expires_s = trio.current_time()
         async with trio.open_nursery() as self._nursery:
             task_status.started()

@@ -12,8 +12,9 @@ import trio
 from wormfs.core.auth.rights import ApiKey
 from wormfs.core.auth.s3_keys import S3Credential, credential_of, s3_keys
 from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
-from wormfs.core.events import ApiKeySet, ShareKeySet
+from wormfs.core.events import ApiKeySet, PeerSet, ShareKeySet
 from wormfs.core.features import Feature
+from wormfs.core.model.mirrors import Peer
 from wormfs.core.model.records import WrappedKey
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key, with_inherited
@@ -109,6 +110,14 @@ class ShareKeyService:
         """Decrypt the secret of an S3 key. Raises NoKeyError, ConfigError."""
         return self._cluster_keys.decrypt(f"S3 key {credential.access_key}", credential.wrapped).decode()
 
+    def wrap_peer_secret(self, peer: str, secret: bytes) -> bytes:
+        """Encrypt the secret that this cluster has in common with a peer of mirrors. Raises NoKeyError."""
+        return self._cluster_keys.encrypt(f"mirror peer {peer}", secret)
+
+    def peer_secret(self, peer: Peer) -> bytes:
+        """Decrypt it. Raises NoKeyError, ConfigError."""
+        return self._cluster_keys.decrypt(f"mirror peer {peer.id}", peer.secret)
+
     def _rewrap(self, key: ApiKey) -> None:
         old = credential_of(key)
         new = self.wrap_s3_secret(old.access_key, self.s3_secret(old))
@@ -118,6 +127,7 @@ class ShareKeyService:
         """The cluster keys that encrypt something."""
         credentials = map(credential_of, s3_keys(self._machine.cluster.access))
         wrapped = [*(key.wrapped for key in self._all()), *(each.wrapped for each in credentials)]
+        wrapped += [each.secret for each in self._machine.keeper.identity.mirrors.peers.values()]
         return {*map(wrapped_by, wrapped), *self.config.key_numbers()}
 
     def _new_key(self, number: int) -> bytes:
@@ -150,6 +160,9 @@ class ShareKeyService:
             self._set(key._replace(wrapped=self._cluster_keys.wrap(key.number, secret)))
         for s3_key in s3_keys(self._machine.cluster.access):
             self._rewrap(s3_key)
+        for peer in list(self._machine.keeper.identity.mirrors.peers.values()):
+            again = PeerSet(peer._replace(secret=self.wrap_peer_secret(peer.id, self.peer_secret(peer))))
+            self._machine.change(lambda _: Decision((again,)))  # noqa: B023
         self.config.encrypt_again()
         return newest
 

@@ -55,6 +55,7 @@ from wormfs.workers.health import Health
 from wormfs.workers.inline_drain import InlineDrain
 from wormfs.workers.jobs import Jobs
 from wormfs.workers.lifecycle import Lifecycle
+from wormfs.workers.mirroring.keeper import MirrorKeeper
 from wormfs.workers.old_inline import OldInline
 from wormfs.workers.packing import Packer
 from wormfs.workers.repacking import Repacker
@@ -231,7 +232,8 @@ class MasterRole:
         jobs = Jobs(machine, nodes, links, repair)
         disk_watch = DiskWatch(machine, nodes, links, repair, jobs, parts.config.disk_health)
         catalog = Catalog(machine, nodes, links, every_s=parts.config.catalog_every_s)
-        share_marker = ShareMarker(machine, master)
+        share_marker, snapshots = ShareMarker(machine, master), SnapshotKeeper(machine, master)
+        own_host = parts.config.listen.rpartition(":")[0]
         return Cluster(
             machine=machine,
             nodes=nodes,
@@ -246,7 +248,8 @@ class MasterRole:
             catalog=catalog,
             disk_watch=disk_watch,
             share_marker=share_marker,
-            snapshots=SnapshotKeeper(machine, master),
+            snapshots=snapshots,
+            mirrors=MirrorKeeper(machine, nodes, master, snapshots, parts.seeds, own_host),
             trash=TrashKeeper(
                 machine, nodes, master, self._replication.low_followers if self._replication else dict
             ),
@@ -321,6 +324,8 @@ class MasterRole:
         cluster.hosting.start(nursery)
         nursery.start_soon(cluster.share_marker.run)
         nursery.start_soon(cluster.snapshots.run)
+        assert cluster.mirrors is not None
+        nursery.start_soon(cluster.mirrors.run)
         nursery.start_soon(RetentionKeeper(machine, master).run)
         nursery.start_soon(cluster.savings.run)
         nursery.start_soon(OldInline(machine, master, partial(replica_digests, cluster)).run)

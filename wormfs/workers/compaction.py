@@ -21,6 +21,7 @@ from wormfs.core.layout.overlays import worth_compacting
 from wormfs.core.model.patches import OVERLAY_PAGES, overlay_index, page_of
 from wormfs.core.model.records import Inode
 from wormfs.core.shares.share_keys import newest_key
+from wormfs.master.mirror_gate import COMPACTION_LABEL
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -106,7 +107,7 @@ class Compactor:
         cold = sorted(before & self._seen)
         if not cold:
             return
-        async with open_filesystem(self._addresses, label="compaction of patches", options=_OPTIONS) as fs:
+        async with open_filesystem(self._addresses, label=COMPACTION_LABEL, options=_OPTIONS) as fs:
             for page in cold:
                 try:
                     with item(f"inode {page.inode}", passes=(WormError,)):

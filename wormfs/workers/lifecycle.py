@@ -68,7 +68,7 @@ class Lifecycle:
         read = self._machine.read
         document = read(lambda state: state.inodes.xattr(share.inode, DOCUMENT_XATTRS["lifecycle"]))
         rules = parse_lifecycle(document) if document else []
-        if not rules:
+        if not rules or share.number in self._machine.keeper.identity.mirrors.read_only:
             return
         revision = read(lambda state: BucketTree(state, share.inode, None).bucket.revision)
         expiry = Expiry(rules, self._now_ns(), int(self._day_s * 1e9))

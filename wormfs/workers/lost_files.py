@@ -17,7 +17,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in, real_inode
-from wormfs.core.namespace.snapshots import TEMPORARY, full_name
+from wormfs.core.namespace.snapshots import HIDDEN, full_name
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.retention.rules import is_sealed
 from wormfs.metadata.keeper import StateKeeper
@@ -170,7 +170,7 @@ class LostFiles:
         found: dict[tuple[bytes, bytes], LostFile] = {}
         for snapshot in (None, *snapshots):
             await self._rest()
-            if snapshot is not None and (inode > snapshot.last_inode or snapshot.period == TEMPORARY):
+            if snapshot is not None and (inode > snapshot.last_inode or snapshot.period in HIDDEN):
                 continue
             at = len(changed) if snapshot is None else bisect_left(changed, snapshot.number)
             if at not in versions:

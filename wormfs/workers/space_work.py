@@ -12,13 +12,14 @@ import trio
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.pacing import REST_MAX_S
+from wormfs.master.mirror_gate import PACKING_LABEL
 from wormfs.metadata.machine.machine import Machine
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
 
-SESSION_LABEL = "packing and dedup"
+SESSION_LABEL = PACKING_LABEL
 FILES_AT_ONCE = 100
 """Looking at so many files takes some milliseconds, in which the master answers nobody."""
 REST = 4.0

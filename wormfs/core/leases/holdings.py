@@ -116,6 +116,10 @@ class ShownLeases:
     def __iter__(self) -> Iterator[int]:
         return (number for numbers in self._numbers.values() for number in numbers)
 
+    def of(self, inode: int) -> Collection[int]:
+        """The made-up numbers of a real inode."""
+        return self._numbers.get(inode, ())
+
     def add(self, inodes: Iterable[int]) -> None:
         """Note those of these inodes that are made up."""
         for inode in inodes:

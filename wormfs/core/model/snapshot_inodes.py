@@ -30,7 +30,9 @@ REAL_END = 1 << 44
 SLOTS = (1 << 14) - 1
 CLUSTER_SLOTS = range(1, 1 << 13)
 """For new snapshots of the whole cluster. Those that release 0.5.0 took may have any slot."""
-SHARE_SLOTS = range(CLUSTER_SLOTS.stop, SLOTS + 1)
+SHARE_SLOTS = range(CLUSTER_SLOTS.stop, SLOTS)
+MIRROR_SLOT = SLOTS
+"""Names whichever snapshot the target of a mirror shows now. Its directories have the depth BY_TIME."""
 BY_TIME = 15
 TIME_FORMAT = "@GMT-%Y.%m.%d-%H.%M.%S"
 """The names in `.by-time`: SMB names a previous version so (MS-SMB 2.2.1.1.1)."""
@@ -84,6 +86,11 @@ def number_with(slot: int, after: int) -> int:
 def number_in(snapshot: int, inode: int) -> int:
     """The made-up number of a real inode in the snapshot with this number, at depth 0."""
     return Shown(inode, slot_of(snapshot)).number
+
+
+def in_mirror(directory: int) -> int:
+    """The made-up number of a real directory in what its share shows as the target of a mirror."""
+    return Shown(directory, MIRROR_SLOT, BY_TIME).number
 
 
 @lru_cache(maxsize=4096)  # each lookup in `.by-time` asks for all snapshots

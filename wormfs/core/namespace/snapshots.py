@@ -20,6 +20,7 @@ from typing import NamedTuple
 from wormfs.core.errors import BusyError, ExistsError, InvalidError, NoSpaceError, NotFoundError
 from wormfs.core.events import (
     Event,
+    MirrorRemoved,
     NewFormatUsed,
     ScheduleSet,
     SnapshotDeleted,
@@ -28,9 +29,17 @@ from wormfs.core.events import (
     SnapshotPurged,
     SnapshotTaken,
 )
+from wormfs.core.model.mirrors import MIRRORED, MirrorRole
 from wormfs.core.model.records import Share, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock, StoredLock, with_date
-from wormfs.core.model.snapshot_inodes import CLUSTER_SLOTS, REAL_END, SHARE_SLOTS, number_with, slot_of
+from wormfs.core.model.snapshot_inodes import (
+    CLUSTER_SLOTS,
+    REAL_END,
+    SHARE_SLOTS,
+    SLOTS,
+    number_with,
+    slot_of,
+)
 from wormfs.core.model.snapshot_sets import CLUSTER
 from wormfs.core.namespace.retained import check_deletable
 from wormfs.core.shares.membership import share_numbered
@@ -48,6 +57,8 @@ _BEYOND_LIMIT = 1_000
 NOTE_MAX_BYTES = 1024
 TEMPORARY = "temporary"
 """The `period` of a snapshot that the master needs while it clones a tree. `.snapshots` does not list it."""
+HIDDEN = (TEMPORARY, MIRRORED)
+"""The periods of the snapshots that no list shows."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:+@-]{0,127}")
 KEPT_MAX = 1_000
 """Of all periods together. The rest of SNAPSHOTS_MAX is for people."""
@@ -93,8 +104,8 @@ def full_name(view: StateView, snapshot: Snapshot) -> str:
 
 
 def listed_count(view: StateView, share: int) -> int:
-    """How many snapshots a share has, without temporary ones."""
-    return sum([each.period != TEMPORARY for each in view.snapshots.of(share).in_order])
+    """How many snapshots a share has, without hidden ones."""
+    return sum([each.period not in HIDDEN for each in view.snapshots.of(share).in_order])
 
 
 def limit_of(view: StateView, share: int) -> int:
@@ -108,6 +119,7 @@ class Wanted(NamedTuple):
     share: int = CLUSTER
     note: str = ""
     is_needed: bool = False  # by a restore, say: it may exceed the limit
+    of_working_tree: bool = False  # else the snapshot of a mirror's target is of what its users see
 
 
 PLAIN = Wanted()
@@ -132,13 +144,20 @@ def decide_take(
         raise InvalidError(f"a note is one line of at most {NOTE_MAX_BYTES} bytes")
     if share:
         check_marked(view, share_numbered(view, share))
+    if period == MIRRORED and share not in view.mirrors.all:
+        raise NotFoundError("the mirror was removed meanwhile")
     if name in view.snapshots.of(share).by_name:
         raise ExistsError(f"there is a snapshot {name} already")
-    _check_count(view, share, may_exceed=wanted.is_needed or bool(period))
+    if period not in HIDDEN:
+        _check_count(view, share, may_exceed=wanted.is_needed or bool(period))
     if view.inodes.next_number > REAL_END:
         raise NoSpaceError("inode numbers are too high for snapshots: the metadata was restored too often")
-    number = number_with(_free_slot(view, share), view.snapshots.last_number)
-    events = NewFormatUsed(), SnapshotTaken(number, name, period, share, wanted.note)
+    # A mirror's snapshot leaves a number for each slot free below its own. A later snapshot with such a
+    # number finds the same undo records, and so shows the same files.
+    like = 0 if wanted.of_working_tree else view.mirrors.shown(share)
+    after = like - SLOTS if like else view.snapshots.last_number + (SLOTS if period == MIRRORED else 0)
+    number = number_with(_free_slot(view, share), after)
+    events = NewFormatUsed(), SnapshotTaken(number, name, period, share, wanted.note, like)
     if lock == NO_LOCK:
         return Decision(events)
     release_ns = with_date(StoredLock(), view.retention.tick, now_ns, lock.mode, lock.until_ns).release_ns
@@ -178,14 +197,24 @@ def decide_delete(view: StateView, name: str, share: int = CLUSTER) -> Decision:
 
 
 def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
-    """What else to log when a share is removed. Raises BusyError if it has snapshots that people know of."""
-    own = view.snapshots.of(share.number).in_order
+    """What else to log when a share is removed. Raises BusyError for listed snapshots, or a target."""
+    ended = ended_with(view, share.number)
     if count := listed_count(view, share.number):
         raise BusyError(
             f"the share {share.name} has {counted(count, 'snapshot')}: remove them first with "
             f"`wormfs snapshot remove --all --share {share.name}`"
         )
-    return tuple([SnapshotDeleted(each.number) for each in own])
+    own = view.snapshots.of(share.number).in_order
+    return *ended, *[SnapshotDeleted(each.number) for each in own if each.period != MIRRORED]
+
+
+def ended_with(view: StateView, share: int) -> tuple[Event, ...]:
+    """What to log to end a share's mirror, if it has one. Raises BusyError unless the share is its source."""
+    if (mirror := view.mirrors.all.get(share)) is not None and mirror.role != MirrorRole.SOURCE:
+        name = view.shares.all[share].name
+        raise BusyError(f"the share {name} is the target of a mirror: `wormfs mirror remove {name}` first")
+    own = [each.number for each in view.snapshots.of(share).in_order if each.period == MIRRORED]
+    return *map(SnapshotDeleted, own), *([MirrorRemoved(share)] if mirror else [])
 
 
 def decide_set_schedule(view: StateView, schedule: str, share: int) -> Decision:
@@ -287,7 +316,7 @@ def turns(schedule: dict[str, int], now_ns: int) -> list[int]:
 def due(schedule: dict[str, int], snapshots: Iterable[Snapshot], now_ns: int) -> Due:
     """What to take and delete now. Old snapshots go only when the new one is there."""
     found = Due([], [])
-    ordered = sorted(snapshots)
+    ordered = sorted(snapshots, key=lambda each: (each.sequence, each.number))
     for period, count in schedule.items():
         own = [each for each in ordered if each.period == period]
         if all(_turn(period, each.taken_ns) != _turn(period, now_ns) for each in own):

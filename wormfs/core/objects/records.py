@@ -43,6 +43,8 @@ NULL_VERSION = "null"
 VERSION_ID = re.compile(r"[0-9a-f]{16}")
 ANY_VERSION_ID = re.compile(r"null|[0-9a-f]{16}(-[0-9a-f]{1,16})?")
 """With the suffix: a file in a key's history that is not the version of that name (tree.py)."""
+ANY_CHANGE = -1
+"""In a record that a mirror has brought: it counts until its file is written."""
 _CHANGE_BITS = (1 << 20) - 1
 
 
@@ -50,7 +52,7 @@ class ObjectRecord(NamedTuple):
     """Of an object, a part, an upload, a delete marker, or a directory that S3 made."""
 
     change: int = 0
-    """`etag`, `checksum` and the parts count only while the inode has this change number."""
+    """`etag`, `checksum` and the parts count only while the inode has this change number, or ANY_CHANGE."""
     etag: str = ""
     checksum: str = ""
     """`CRC32:base64`; of a composite one `SHA256:base64-3`; of an upload `CRC32:FULL_OBJECT`."""
@@ -163,10 +165,16 @@ def valid_record(row: Inode, packed: bytes | None) -> ObjectRecord:
     record = unpack_record(packed)
     if record.version and not VERSION_ID.fullmatch(record.version):
         record = record._replace(version="")
-    if record.change == row.change or row.is_dir:
+    if record.change in (row.change, ANY_CHANGE) or row.is_dir:
         return record
     etag, is_rewritten = inode_etag(row.inode, row.change), record.is_rewritten or not packed
     return record._replace(change=0, etag=etag, checksum="", upload="", is_rewritten=is_rewritten)
+
+
+def for_mirror(packed: bytes, change: int) -> bytes:
+    """The record of an inode with this change number, for its copy at a mirror's other site."""
+    record = unpack_record(packed)
+    return pack_record(record._replace(change=ANY_CHANGE if record.change in (change, ANY_CHANGE) else 0))
 
 
 def inode_etag(inode: int, change: int) -> str:
@@ -186,4 +194,4 @@ def etag_and_owner(inode: int, change: int, packed: bytes | None) -> tuple[str, 
     if packed and (head := _PLAIN_HEAD.match(packed)) and int(head[1]) == change:
         return head[2].decode(), head[3].decode()
     record = unpack_record(packed)
-    return record.etag if record.change == change else inode_etag(inode, change), record.owner
+    return record.etag if record.change in (change, ANY_CHANGE) else inode_etag(inode, change), record.owner

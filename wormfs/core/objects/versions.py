@@ -140,9 +140,16 @@ def _bring_back(editor: BucketEditor, key: bytes) -> None:
 
 def decide_set_aside(view: StateView, at: At, *, top: int, parent: int, name: bytes) -> Decision:
     """Move a received version to SUPERSEDED_NAME in `top`. Raises RetainedError for other files."""
+    row = existing_child(view, parent, name)
+    record = unpack_record(view.inodes.xattr(row.inode, RECORD_XATTR))
+    if not record.has_object_lock or record.change == row.change:  # or S3 has written this very inode
+        raise _sealed()
+    return decide_supersede(view, at, top=top, parent=parent, name=name)
+
+
+def decide_supersede(view: StateView, at: At, *, top: int, parent: int, name: bytes) -> Decision:
+    """Move any file to SUPERSEDED_NAME in `top`, with its lock. Raises RetainedError."""
     row, draft = existing_child(view, parent, name), Draft(view, at)
-    record, new_name = unpack_record(view.inodes.xattr(row.inode, RECORD_XATTR)), b"%d" % row.inode
-    is_original = record.change == row.change  # S3 has written this very inode
     if view.names.get(top, SUPERSEDED_NAME) is None:
         draft.add(
             decide_make_node(
@@ -150,14 +157,15 @@ def decide_set_aside(view: StateView, at: At, *, top: int, parent: int, name: by
             )
         )
     holder = directory(draft.view, existing_child(draft.view, top, SUPERSEDED_NAME).inode)
-    if (
-        not row.is_file
-        or not record.has_object_lock
-        or is_original
-        or draft.names.get(holder.inode, new_name)
-    ):
-        raise RetainedError("the file is sealed: `wormfs retention show` says until when")
+    names = (b"%d" % row.inode + (b"-%d" % each if each else b"") for each in range(row.nlink))
+    new_name = next((each for each in names if not draft.names.get(holder.inode, each)), None)
+    if not row.is_file or new_name is None:
+        raise _sealed()
     check_same_share(draft.view, directory(view, parent), holder)
     touched = Touch(parent, (name,)), Touch(holder.inode, (new_name,)), Touch(row.inode)
     draft.append([EntryRenamed(parent, name, holder.inode, new_name, row.inode, 0, False)], touched)
     return draft.decision()
+
+
+def _sealed() -> RetainedError:
+    return RetainedError("the file is sealed: `wormfs retention show` says until when")

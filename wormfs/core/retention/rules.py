@@ -148,6 +148,18 @@ def decide_release(view: StateView, at: At, *, inode: int, bypass_governance: bo
     )
 
 
+def decide_follow_lock(view: StateView, at: At, *, inode: int, lock: Lock) -> Decision:
+    """Give a file the lock that it has at a mirror's source. No date in compliance mode gets earlier."""
+    row, old, tick = _file(view, inode), view.retention.lock(inode), view.retention.tick
+    mode, until_ns = (
+        (lock.mode, min(lock.until_ns, UNTIL_MAX_NS)) if lock.until_ns > at.time_ns else (Mode.NONE, 0)
+    )
+    if old.lock.mode == Mode.COMPLIANCE and locks.left_ns(old, tick, at.time_ns):
+        mode, until_ns = Mode.COMPLIANCE, max(until_ns, old.lock.until_ns)
+    new = locks.with_date(old, tick, at.time_ns, mode, until_ns)
+    return _changed(view, row, old, locks.with_hold(new, on=lock.legal_hold))
+
+
 def _file(view: StateView, inode: int) -> Inode:
     check_real(inode)
     row = existing_inode(view, inode)

@@ -8,6 +8,7 @@ from wormfs.core.auth.tokens import is_token
 NODE_PORT = 7400
 GRPC_PORT = 7401
 ADMIN_PORT = 7443
+MIRROR_PORT = 7450
 S3_PORT = 7480
 METRICS_PORT = 7490
 ETCD_PORT = 2379

@@ -8,7 +8,7 @@ import json
 import os
 import posixpath
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from functools import partial
@@ -46,6 +46,8 @@ from wormfs.rpc.v1 import filesystem_pb2, snapshots_pb2
 from wormfs.rpc.v1.retention_pb2 import Retained, RetentionLock
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
 
+Place = tuple[int, int]
+"""A StreamPlace, as `order_of` gives it."""
 RECEIPT_S = 2.0
 """A receive that is killed repeats at most so much of its work."""
 
@@ -203,40 +205,64 @@ async def write_all(
         base = posixpath.join(owner.top, LIST_NAME, receipt.base_name.encode()) + owner.below(path)
         base_inode = (await filesystem.resolve(base)).attributes.inode if receipt.base_name else 0
         writer = TreeWriter(filesystem, top, base_inode, set_aside)
-        start = done = (receipt.change, receipt.offset_bytes)
 
-        async def save() -> None:
-            await writer.sync()
+        async def save(done: Place) -> None:
             saved = receipt.packed(change=done[0], offset_bytes=done[1])
             await filesystem.setxattr(top, OWN_XATTR, saved, beyond_limits=True)
             await filesystem.fsync_directory(top)
             receipt.change, receipt.offset_bytes = done
 
-        await save()
-        await writer.remove_superseded()
-        saved_s = trio.current_time()
-        while True:
-            try:
-                record = await trio.to_thread.run_sync(reader.read, abandon_on_cancel=True)
-            except WormError:
-                with suppress(WormError):  # the stream's error says more
-                    await save()
-                raise
-            if record.end:
-                return await save()
-            if record.HasField("retention"):
-                await save()  # no change of a sealed file could be repeated
-                await trio.to_thread.run_sync(adopt, record.retention.retained)
-                continue
-            after = order_of(record.after)
-            # The record that makes a file moves the place no further: it repeats until bytes follow.
-            if after > start or (after == start and _makes_file(record)):
-                await writer.follow(record)
-                done = after
+        async def read() -> StreamRecord:
+            record = await trio.to_thread.run_sync(reader.read, abandon_on_cancel=True)
             read_so_far(reader.read_bytes)
-            if trio.current_time() > saved_s + RECEIPT_S:
+            return record
+
+        await save(start := (receipt.change, receipt.offset_bytes))
+        await writer.remove_superseded()
+        await follow_stream(writer, read, start, save, lambda each: trio.to_thread.run_sync(adopt, each))
+
+
+async def follow_stream(
+    writer: TreeWriter,
+    read: Callable[[], Awaitable[StreamRecord]],
+    start: Place,
+    note: Callable[[Place], Awaitable[None]],
+    adopt: Callable[[Sequence[Retained]], Awaitable[None]],
+) -> None:
+    """Follow the records behind the head, from `start` on. Raises WormError.
+
+    `note` stores a place up to which all is durable. `adopt` gets the rules and locks.
+    """
+    done, saved_s = start, trio.current_time()
+
+    async def save() -> None:
+        nonlocal saved_s
+        await writer.sync()
+        await note(done)
+        saved_s = trio.current_time()
+
+    while True:
+        try:
+            record = await read()
+        except WormError:
+            with suppress(WormError):  # the stream's error says more
                 await save()
-                saved_s = trio.current_time()
+            raise
+        if record.end:
+            return await save()
+        if record.HasField("retention"):
+            await save()  # no change of a sealed file could be repeated
+            await adopt(record.retention.retained)
+            continue
+        after = order_of(record.after)
+        # The record that makes a file moves the place no further: it repeats until bytes follow.
+        if after > start or (after == start and _makes_file(record)):
+            if writer.needs_barrier(record):
+                await save()
+            await writer.follow(record)
+            done = after
+        if trio.current_time() > saved_s + RECEIPT_S:
+            await save()
 
 
 def finish(

@@ -3,20 +3,22 @@
 import os
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, aclosing, closing, contextmanager
 from functools import partial
-from typing import IO, BinaryIO
+from typing import IO, BinaryIO, NamedTuple
 
 import trio
 
 from wormfs.client.calls import Target
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.gateway import GrpcConnection
-from wormfs.core.errors import DataLossError, NotDirectoryError, NotFoundError
+from wormfs.core.errors import DataLossError, NotDirectoryError, NotFoundError, WormError
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
+from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.snapshot_inodes import real_inode
+from wormfs.core.objects.records import RECORD_XATTR, for_mirror
+from wormfs.core.pacing import BatchLimit, batches
 from wormfs.fs.replication.changes import changes_between
 from wormfs.fs.replication.retention import RetentionSpool
 from wormfs.fs.replication.stream import (
@@ -31,22 +33,72 @@ from wormfs.fs.replication.stream import (
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamChange, StreamHead, StreamPlace, StreamRecord, StreamXattr
+from wormfs.system.scratch import Scratch
 
 WHOLE_BYTES = 128 << 10
 """Shorter files are sent whole: that costs less than the question what changed in them."""
+_MIRRORED_BYTES = 1 << 20
+"""A mirror's records are shorter, so that its bandwidth limit holds from second to second."""
+_BLOCK_BYTES = 4096
+_AT_ONCE = BatchLimit(items=32, length_bytes=32 * WHOLE_BYTES)
+"""So many short files are read at a time: each may need a seek of a disk."""
+_SCHEMA = """
+CREATE TABLE bases (inode INTEGER PRIMARY KEY, path BLOB, shown INTEGER, stripe_size_bytes INTEGER);
+CREATE TABLE first_names (inode INTEGER PRIMARY KEY, path BLOB);
+"""
+RangesOf = Callable[[pb.DiffFileRequest], Awaitable[pb.DiffFileReply]]
 
 
-@dataclass(slots=True)
+class _Base(NamedTuple):
+    """A file in the old snapshot, of which the receiver has the bytes."""
+
+    path: bytes = b""
+    inode: int = 0
+
+
 class SpooledChanges:
-    """All that a stream is to say, but the content of files. The changes wait in a temporary file."""
+    """All that a stream is to say, but the content of files. It waits in temporary files."""
 
-    head: StreamHead
-    spool: IO[bytes]
-    retention: RetentionSpool | None = None
-    bases: dict[int, tuple[bytes, int]] = field(default_factory=dict)
-    """By real inode, the path and the inode of each long file that changed or moved, in the old snapshot."""
-    first_names: dict[int, bytes] = field(default_factory=dict)
-    """By inode, of files with several names: one that the receiver has."""
+    def __init__(
+        self, head: StreamHead, spool: IO[bytes], retention: RetentionSpool, scratch: Scratch
+    ) -> None:
+        self.head, self.spool, self.retention = head, spool, retention
+        self._scratch = scratch
+        self.count = 0
+
+    def add(self, change: pb.PathChange) -> None:
+        """The next change of the diff. Raises NotDirectoryError, ScratchError, OSError."""
+        old = change.old
+        if change.stays:
+            self._scratch.run(
+                "INSERT OR REPLACE INTO first_names VALUES (?, ?)", (change.new.inode, change.path)
+            )
+            return
+        if not change.path and not stat.S_ISDIR(change.new.mode):
+            raise NotDirectoryError(f"{os.fsdecode(self.head.path)} must be a directory in these snapshots")
+        if stat.S_ISREG(old.mode) and old.size_bytes > (0 if self.head.for_mirror else WHOLE_BYTES):
+            row = real_inode(old.inode), change.old_path or change.path, old.inode, old.stripe_size_bytes
+            self._scratch.run("INSERT OR REPLACE INTO bases VALUES (?, ?, ?, ?)", row)
+        spool_message(self.spool, change)
+        self.count += 1
+
+    def base_of(self, change: pb.PathChange) -> _Base:
+        """The same file in the old snapshot. For a mirror else the one that it has replaced."""
+        query = "SELECT path, shown FROM bases WHERE inode = ? AND stripe_size_bytes = ?"
+        for each in (change.new, change.old) if self.head.for_mirror else (change.new,):
+            if self.head.HasField("since") and each.inode:
+                for found in self._scratch.run(query, (real_inode(each.inode), change.new.stripe_size_bytes)):
+                    return _Base(*found)
+        return _Base()
+
+    def first_name(self, change: pb.PathChange) -> bytes:
+        """Of a file with several names, one that the receiver has by then. Ask in the stream's order."""
+        if change.new.nlink <= 1 or stat.S_ISDIR(change.new.mode):
+            return change.path
+        self._scratch.run("INSERT OR IGNORE INTO first_names VALUES (?, ?)", (change.new.inode, change.path))
+        return bytes(
+            self._scratch.run("SELECT path FROM first_names WHERE inode = ?", (change.new.inode,))[0][0]
+        )
 
 
 def snapshot_named(gateway: GrpcConnection, name: str, share: str = "") -> pb.Snapshot:
@@ -75,6 +127,32 @@ def stream_head(
     return head
 
 
+def diff_request(head: StreamHead, *, with_retention: bool) -> pb.DiffRequest:
+    """Asks for the changes of a stream."""
+    return pb.DiffRequest(
+        old=head.since.name,
+        new=head.snapshot.name,
+        path=head.path,
+        share=head.share,
+        details=True,
+        may_leave_out_xattrs=True,
+        retention=with_retention,
+        follow_moves=head.for_mirror,
+        for_mirror=head.for_mirror,
+    )
+
+
+@contextmanager
+def empty_spool(head: StreamHead) -> Iterator[SpooledChanges]:
+    """For the changes of a stream. Raises ScratchError, OSError."""
+    with (
+        tempfile.TemporaryFile() as spool,
+        tempfile.TemporaryFile() as locks,
+        closing(Scratch(_SCHEMA)) as scratch,
+    ):
+        yield SpooledChanges(head, spool, RetentionSpool(head, locks), scratch)
+
+
 @contextmanager
 def spool_changes(
     gateway: GrpcConnection,
@@ -84,36 +162,223 @@ def spool_changes(
     with_retention: bool,
 ) -> Iterator[SpooledChanges]:
     """Compare the head's snapshots. `compared` gets the count of paths so far. Raises WormError."""
-    request = pb.DiffRequest(
-        old=head.since.name, new=head.snapshot.name, path=head.path, details=True, may_leave_out_xattrs=True
-    )
-    request.share, request.retention = head.share, with_retention
     if not with_retention:
         head.snapshot.ClearField("lock")
-    with tempfile.TemporaryFile() as spool, tempfile.TemporaryFile() as locks:
-        retention = RetentionSpool(head, locks)
-        found = SpooledChanges(head, spool, retention)
-        for change in changes_between(gateway, request, compared, retention.add):
-            if change.stays:
-                found.first_names[change.new.inode] = change.path
-                continue
-            if not change.path and not stat.S_ISDIR(change.new.mode):
-                raise NotDirectoryError(f"{os.fsdecode(head.path)} must be a directory in these snapshots")
-            if stat.S_ISREG(change.old.mode) and change.old.size_bytes > WHOLE_BYTES:
-                found.bases[real_inode(change.old.inode)] = change.path, change.old.inode
-            spool_message(spool, change)
+    with empty_spool(head) as found:
+        request = diff_request(head, with_retention=with_retention)
+        for change in changes_between(gateway, request, compared, found.retention.add):
+            found.add(change)
         yield found
 
 
-def _for_stream(change: pb.PathChange) -> pb.PathChange:
+def for_stream(change: pb.PathChange, *, is_mirrored: bool) -> pb.PathChange:
+    """A change without what means nothing in another cluster."""
     sent = pb.PathChange()
     sent.CopyFrom(change)
     del sent.xattrs[:]
     sent.xattrs.extend(each for each in change.xattrs if each.name != OWN_XATTR)
+    for each in sent.xattrs if is_mirrored else ():
+        if each.name == RECORD_XATTR and stat.S_ISREG(change.new.mode):
+            each.value = for_mirror(each.value, change.new.change)
     for side in ("old", "new"):
         if sent.HasField(side):
             getattr(sent, side).inode = 0
     return sent
+
+
+class _Item(NamedTuple):
+    """A change, and where its records begin."""
+
+    change: pb.PathChange
+    place: StreamPlace
+    first_name: bytes
+
+    @property
+    def is_short(self) -> bool:
+        return self.change.new.size_bytes <= WHOLE_BYTES and not self.change.xattrs_left_out
+
+
+class StreamSource:
+    """Makes the records of a stream. Raises WormError, OSError."""
+
+    def __init__(self, filesystem: FileSystem, changes: SpooledChanges, ranges_of: RangesOf) -> None:
+        self._fs = filesystem
+        self._changes = changes
+        self._ranges_of = ranges_of
+        self._is_mirrored = changes.head.for_mirror
+
+    async def send(self, write: Callable[[list[StreamRecord]], Awaitable[None]]) -> None:
+        """Give all records from the head's `start` on to `write`, some at a time."""
+        waiting, waiting_bytes = [StreamRecord(head=self._changes.head)], 0
+
+        async def add(record: StreamRecord) -> None:
+            nonlocal waiting, waiting_bytes
+            waiting.append(record)
+            waiting_bytes += record.ByteSize()
+            if record.end or waiting_bytes >= WHOLE_BYTES:
+                await write(waiting)
+                waiting, waiting_bytes = [], 0
+
+        for batch in batches(self._items(), lambda each: each.change.ByteSize(), _AT_ONCE):
+            ready = await self._read_short(batch)
+            for item in batch:
+                if item.is_short:
+                    for record in ready.pop(item.place.change):
+                        await add(record)
+                    continue
+                async with aclosing(self._records(item)) as records:
+                    async for record in records:
+                        await add(record)
+        for record in self._changes.retention.records():
+            await add(record)
+        await add(StreamRecord(end=True))
+
+    def _items(self) -> Iterator[_Item]:
+        start = self._changes.head.start
+        for number, change in enumerate(map(pb.PathChange.FromString, spooled(self._changes.spool))):
+            first_name = self._changes.first_name(change)
+            if number >= start.change:
+                yield _Item(
+                    change, start if number == start.change else StreamPlace(change=number), first_name
+                )
+
+    async def _read_short(self, batch: list[_Item]) -> dict[int, list[StreamRecord]]:
+        ready: dict[int, list[StreamRecord]] = {}
+        failures: list[WormError] = []
+
+        async def read(item: _Item) -> None:
+            try:
+                ready[item.place.change] = [each async for each in self._records(item)]
+            except WormError as error:
+                failures.append(error)
+
+        async with trio.open_nursery() as nursery:
+            for item in batch:
+                if item.is_short and item.change.new.size_bytes:
+                    nursery.start_soon(read, item)
+                elif item.is_short:
+                    await read(item)
+        if failures:
+            raise failures[0]
+        return ready
+
+    async def _records(self, item: _Item) -> AsyncGenerator[StreamRecord, None]:
+        change, place, first_name = item
+        sent, after = for_stream(change, is_mirrored=self._is_mirrored), StreamPlace(change=place.change + 1)
+        is_dir = stat.S_ISDIR(change.new.mode or change.old.mode)
+        if not change.HasField("new"):
+            if change.leaves or change.moved or not is_dir:  # a directory goes after its entries
+                yield StreamRecord(after=after, begin=StreamChange(change=sent))
+        elif first_name != change.path:
+            yield StreamRecord(after=after, begin=StreamChange(change=sent, link=first_name))
+        elif is_dir and not change.leaves:
+            yield StreamRecord(after=after, begin=StreamChange(change=sent))
+        else:
+            base = self._changes.base_of(change) if stat.S_ISREG(change.new.mode) else _Base()
+            if not is_dir and not place.offset_bytes:
+                in_place = self._is_mirrored and _stays_in_place(change)
+                yield StreamRecord(
+                    after=place, begin=StreamChange(change=sent, base=base.path, in_place=in_place)
+                )
+            if stat.S_ISREG(change.new.mode) and change.new.size_bytes:
+                async with aclosing(self._content(change, place, base.inode)) as records:
+                    async for record in records:
+                        yield record
+            if change.xattrs_left_out:
+                async for record in self._finish_in_pieces(change, sent, place):
+                    yield record
+            else:
+                yield StreamRecord(after=after, finish=sent)
+
+    async def _finish_in_pieces(
+        self, change: pb.PathChange, sent: pb.PathChange, place: StreamPlace
+    ) -> AsyncIterator[StreamRecord]:
+        """For an inode with more extended attributes than a record holds. Each record has its own place."""
+        inode, end_bytes = change.new.inode, change.new.size_bytes
+        names = [name for name in await self._fs.listxattrs(inode) if name not in (OWN_XATTR, *INLINE_FIELDS)]
+        places = [StreamPlace(change=place.change, offset_bytes=end_bytes + 1 + n) for n in range(len(names))]
+        places.append(StreamPlace(change=place.change + 1))
+        yield StreamRecord(after=places[0], finish=sent)
+        for name, after in zip(names, places[1:], strict=True):
+            if order_of(after) > order_of(place):
+                xattr = pb.Xattr(name=name, value=await self._fs.getxattr(inode, name))
+                yield StreamRecord(after=after, xattr=StreamXattr(path=change.path, xattr=xattr))
+
+    async def _content(
+        self, change: pb.PathChange, place: StreamPlace, base: int
+    ) -> AsyncGenerator[StreamRecord, None]:
+        async with AsyncExitStack() as stack:
+            handle = await self._open(stack, change.new.inode)
+            old = await self._open(stack, base) if base and self._is_mirrored else None
+            async for offset, length_bytes in self._pieces(change, place.offset_bytes, base):
+                data = await read_fully(self._fs, handle, offset, length_bytes)
+                if len(data) < length_bytes:
+                    raise DataLossError(f"{os.fsdecode(change.path)}: no bytes at {offset + len(data)}")
+                before = None if old is None else await read_fully(self._fs, old, offset, length_bytes)
+                for start, end in [(0, length_bytes)] if before is None else _differing(before, data):
+                    record = StreamRecord(after=StreamPlace(change=place.change, offset_bytes=offset + end))
+                    record.content.path, record.content.offset_bytes = change.path, offset + start
+                    if (piece := data[start:end]) == bytes(end - start):
+                        record.content.zero_bytes = end - start
+                    else:
+                        record.content.data = piece
+                    yield record
+
+    async def _open(self, stack: AsyncExitStack, inode: int) -> Handle:
+        handle = await self._fs.open(inode, os.O_RDONLY)
+        stack.push_async_callback(self._fs.release, handle)
+        return handle
+
+    async def _pieces(
+        self, change: pb.PathChange, start_bytes: int, base: int
+    ) -> AsyncIterator[tuple[int, int]]:
+        """The offsets and lengths of what may differ from the base."""
+        request = pb.DiffFileRequest(old_inode=base, new_inode=change.new.inode, offset_bytes=start_bytes)
+        step = _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES
+        while True:
+            page = pb.DiffFileReply(ranges=[pb.ByteRange(length_bytes=change.new.size_bytes)])
+            if base or change.new.size_bytes > WHOLE_BYTES:
+                page = await self._ranges_of(request)
+            for each in page.ranges:
+                end = each.offset_bytes + each.length_bytes
+                for offset in range(max(each.offset_bytes, start_bytes), end, step):
+                    yield offset, min(step, end - offset)
+            if not page.next_bytes:
+                return
+            request.offset_bytes = page.next_bytes
+
+
+async def read_fully(filesystem: FileSystem, handle: Handle, offset: int, length_bytes: int) -> bytes:
+    """Shorter only at the end of the file."""
+    data = b""
+    while len(data) < length_bytes and (
+        more := await filesystem.read(handle, offset + len(data), length_bytes - len(data))
+    ):
+        data += more
+    return data
+
+
+def _stays_in_place(change: pb.PathChange) -> bool:
+    """Whether the receiver can write into the file that it has. One with several names is made anew."""
+    old, new = change.old, change.new
+    is_same = stat.S_ISREG(new.mode) and real_inode(old.inode) == real_inode(new.inode)
+    return is_same and old.nlink == new.nlink == 1 and not old.flags & SEALED
+
+
+def _differing(old: bytes, new: bytes) -> Iterator[tuple[int, int]]:
+    """The runs of blocks in which `new` differs. Beyond its end `old` counts as zeros.
+
+    Stripes tell too little: compaction and packing store equal bytes anew, and programs rewrite whole files.
+    """
+    old, start = old.ljust(len(new), b"\0"), None
+    for at in range(0, len(new), _BLOCK_BYTES) if old != new else ():
+        if old[at : at + _BLOCK_BYTES] != new[at : at + _BLOCK_BYTES]:
+            start = at if start is None else start
+        elif start is not None:
+            yield start, at
+            start = None
+    if start is not None:
+        yield start, len(new)
 
 
 class SnapshotSender:
@@ -130,104 +395,16 @@ class SnapshotSender:
         self._changes = changes
         self._advance = advance
         self._writer = StreamWriter(output)
-        self._waiting = [StreamRecord(head=changes.head)]
-        self._waiting_bytes = 0
 
     async def run(self, target: Target) -> None:
         """Write all of it, from the head's `start` on. Raises WormError, OSError."""
-        changes, start = self._changes, self._changes.head.start
+        ask = partial(self._gateway.call, methods.SNAPSHOTS_DIFF_FILE)
         async with open_filesystem(target.addresses, label="snapshot send") as filesystem:
-            for number, change in enumerate(map(pb.PathChange.FromString, spooled(changes.spool))):
-                first_name = change.path
-                if change.new.nlink > 1 and not stat.S_ISDIR(change.new.mode):
-                    first_name = changes.first_names.setdefault(change.new.inode, change.path)
-                if number >= start.change:
-                    place = start if number == start.change else StreamPlace(change=number)
-                    await self._send_change(filesystem, change, place, first_name)
-            for record in changes.retention.records() if changes.retention else ():
-                await self._add(record)
-            await self._add(StreamRecord(end=True), flush=True)
+            await StreamSource(filesystem, self._changes, partial(trio.to_thread.run_sync, ask)).send(
+                self._write
+            )
 
-    async def _add(self, record: StreamRecord, *, flush: bool = False) -> None:
-        """Write in a thread: the session must go on while the receiver is slow."""
-        self._waiting.append(record)
-        self._waiting_bytes += record.ByteSize()
-        if flush or self._waiting_bytes >= WHOLE_BYTES:
-            await trio.to_thread.run_sync(self._writer.write, self._waiting)
-            self._advance(self._waiting_bytes)
-            self._waiting, self._waiting_bytes = [], 0
-
-    async def _send_change(
-        self, filesystem: FileSystem, change: pb.PathChange, place: StreamPlace, first_name: bytes
-    ) -> None:
-        sent, after = _for_stream(change), StreamPlace(change=place.change + 1)
-        is_dir = stat.S_ISDIR(change.new.mode or change.old.mode)
-        if not change.HasField("new"):
-            if change.leaves or not is_dir:  # a directory goes after its entries
-                await self._add(StreamRecord(after=after, begin=StreamChange(change=sent)))
-        elif first_name != change.path:
-            await self._add(StreamRecord(after=after, begin=StreamChange(change=sent, link=first_name)))
-        elif is_dir and not change.leaves:
-            await self._add(StreamRecord(after=after, begin=StreamChange(change=sent)))
-        else:
-            base_path, base = self._changes.bases.get(real_inode(change.new.inode), (b"", 0))
-            if not is_dir and not place.offset_bytes:
-                await self._add(StreamRecord(after=place, begin=StreamChange(change=sent, base=base_path)))
-            if stat.S_ISREG(change.new.mode) and change.new.size_bytes:
-                handle = await filesystem.open(change.new.inode, os.O_RDONLY)
-                try:
-                    await self._send_content(filesystem, handle, change, place, base)
-                finally:
-                    await filesystem.release(handle)
-            if change.xattrs_left_out:
-                await self._finish_in_pieces(filesystem, change, place)
-            else:
-                await self._add(StreamRecord(after=after, finish=sent))
-
-    async def _finish_in_pieces(
-        self, filesystem: FileSystem, change: pb.PathChange, place: StreamPlace
-    ) -> None:
-        """For an inode with more extended attributes than a record holds. Each record has its own place."""
-        inode, end_bytes = change.new.inode, change.new.size_bytes
-        names = [
-            name for name in await filesystem.listxattrs(inode) if name not in (OWN_XATTR, *INLINE_FIELDS)
-        ]
-        places = [StreamPlace(change=place.change, offset_bytes=end_bytes + 1 + n) for n in range(len(names))]
-        places.append(StreamPlace(change=place.change + 1))
-        await self._add(StreamRecord(after=places[0], finish=_for_stream(change)))
-        for name, after in zip(names, places[1:], strict=True):
-            if order_of(after) > order_of(place):
-                xattr = pb.Xattr(name=name, value=await filesystem.getxattr(inode, name))
-                await self._add(StreamRecord(after=after, xattr=StreamXattr(path=change.path, xattr=xattr)))
-
-    async def _send_content(
-        self, filesystem: FileSystem, handle: Handle, change: pb.PathChange, place: StreamPlace, base: int
-    ) -> None:
-        request = pb.DiffFileRequest(old_inode=base, new_inode=handle.inode, offset_bytes=place.offset_bytes)
-        while True:
-            page = pb.DiffFileReply(ranges=[pb.ByteRange(length_bytes=change.new.size_bytes)])
-            if base or change.new.size_bytes > WHOLE_BYTES:
-                ask = partial(self._gateway.call, methods.SNAPSHOTS_DIFF_FILE, request)
-                page = await trio.to_thread.run_sync(ask)
-            for each in page.ranges:
-                offset, end = (
-                    max(each.offset_bytes, place.offset_bytes),
-                    each.offset_bytes + each.length_bytes,
-                )
-                while offset < end:
-                    data = bytes(await filesystem.read(handle, offset, min(end - offset, DATA_BYTES)))
-                    if not data:
-                        raise DataLossError(f"{os.fsdecode(change.path)}: no bytes at {offset}")
-                    record = StreamRecord(
-                        after=StreamPlace(change=place.change, offset_bytes=offset + len(data))
-                    )
-                    record.content.path, record.content.offset_bytes = change.path, offset
-                    if data == bytes(len(data)):
-                        record.content.zero_bytes = len(data)
-                    else:
-                        record.content.data = data
-                    await self._add(record)
-                    offset += len(data)
-            if not page.next_bytes:
-                return
-            request.offset_bytes = page.next_bytes
+    async def _write(self, records: list[StreamRecord]) -> None:
+        """In a thread: the session must go on while the receiver is slow."""
+        await trio.to_thread.run_sync(self._writer.write, records)
+        self._advance(sum([each.ByteSize() for each in records]))

@@ -2,13 +2,16 @@
 
 Each record may come a second time, after later ones: a receive that was cut off repeats its last seconds. The
 stream's paths never leave the directory: no symlink is followed, and `..` is no name.
+
+A mirror's stream first moves each directory that has moved into a holding directory, and later from there to
+its new path. Some of its records must not be repeated after later ones: see `needs_barrier`.
 """
 
 import os
 import stat
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, Protocol
 
 import trio
 
@@ -20,6 +23,8 @@ from wormfs.core.errors import (
     NotDirectoryError,
     NotEmptyError,
     NotFoundError,
+    NotPermittedError,
+    NoXattrError,
     RetainedError,
     WormError,
 )
@@ -28,11 +33,25 @@ from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.core.namespace.xattrs import inline_values
+from wormfs.core.objects.records import DOCUMENT_XATTRS
 from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replication.stream import OWN_XATTR
-from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamRecord
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
+
+_HOLDING = b".wormfs-moving-%d"
+
+
+class Overrides(Protocol):
+    """What a mirror may do beyond a client's rights. Inodes are real ones."""
+
+    async def free(self, parent: int, name: bytes, *, replaces: bool) -> None:
+        """Clear the flags of a directory and of its entry. `replaces`: also set a sealed entry aside."""
+
+    async def move(self, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
+        """Rename a directory, whatever flags and locks it has."""
 
 
 class TreeWriter:
@@ -54,23 +73,89 @@ class TreeWriter:
         self._base = base
         self._open: tuple[bytes, Handle] | None = None  # the file that is being written
         self._directory = (b"", top)  # the one that was used last
+        self._overrides: Overrides | None = None
+        self._holding = b""
+        self._removed: bytes | None = None  # the path of the last record, if that removed it
+        self._has_departures = False
+        self.may_repeat = True
+        """False: no earlier receive has followed these records, so new paths are free."""
+
+    def mirror(self, head: StreamHead, overrides: Overrides) -> None:
+        """Follow the stream of a mirror."""
+        self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
+
+    def needs_barrier(self, record: StreamRecord) -> bool:
+        """Whether the records so far must be durable, and known to be so, before this one is followed.
+
+        Else they could be repeated in a directory that has come to their path meanwhile.
+        """
+        change = record.begin.change
+        departs = bool(change.moved) and not change.HasField("new")
+        return not departs and (self._has_departures or (bool(change.moved) and change.path == self._removed))
 
     async def follow(self, record: StreamRecord) -> None:
         """Do what one record says. An error names the path."""
+        change = record.begin.change
+        path = change.path or record.content.path or record.finish.path or record.xattr.path
         try:
-            if record.HasField("begin"):
-                await self._begin(record.begin)
-            elif record.HasField("content"):
-                await self._write(record.content)
-            elif record.HasField("finish"):
-                await self._finish(record.finish)
-            elif record.HasField("xattr"):
-                await self._set_xattr(await self._find(self._top, record.xattr.path), record.xattr.xattr)
-            else:
-                raise DataLossError("a record of a newer program: upgrade WormFS")
+            try:
+                await self._follow(record)
+            except NotPermittedError:
+                if self._overrides is None:
+                    raise
+                await self._free(self._overrides, record, path)
+                await self._follow(record)
         except WormError as error:
-            path = record.begin.change.path or record.content.path or record.finish.path or record.xattr.path
             raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
+
+        is_gone = record.HasField("begin") and not change.HasField("new")
+        self._removed, self._has_departures = path if is_gone else None, is_gone and bool(change.moved)
+
+    async def _follow(self, record: StreamRecord) -> None:
+        if record.begin.change.moved:
+            await self._move(record.begin.change)
+        elif record.HasField("begin"):
+            await self._begin(record.begin)
+        elif record.HasField("content"):
+            await self._write(record.content)
+        elif record.HasField("finish"):
+            await self._finish(record.finish)
+        elif record.HasField("xattr"):
+            await self._set_xattr(await self._find(self._top, record.xattr.path), record.xattr.xattr)
+        else:
+            raise DataLossError("a record of a newer program: upgrade WormFS")
+
+    async def _free(self, overrides: Overrides, record: StreamRecord, path: bytes) -> None:
+        """The end of the stream gives all flags and locks back."""
+        begin = record.begin
+        replaces = record.HasField("begin") and not begin.in_place and not begin.change.moved
+        await overrides.free(*(await self._place(path) if path else (self._top, b"")), replaces=replaces)
+        if begin.link:
+            await overrides.free(*await self._place(begin.link), replaces=False)
+        if begin.change.moved:
+            await overrides.free(self._top, b"", replaces=False)
+
+    async def _move(self, change: PathChange) -> None:
+        """Into the holding directory, or out of it. A directory that is there already has moved before."""
+        if self._overrides is None:
+            raise DataLossError("the stream is one of a mirror")
+        await self._close()
+        departs, held = not change.HasField("new"), b"%d" % change.moved
+        if departs:
+            with suppress(ExistsError):
+                await self._fs.make_node(self._top, self._holding, stat.S_IFDIR | 0o700, 0, 0)
+        holding, is_held = 0, False
+        with suppress(NotFoundError):
+            holding = await self._find(self._top, self._holding)
+            is_held = bool(await self._find(holding, held))
+        if is_held != departs:
+            places = await self._place(change.path), (holding, held)
+            (parent, name), (new_parent, new_name) = places if departs else places[::-1]
+            try:
+                await self._fs.rename(parent, name, new_parent, new_name, RENAME_NOREPLACE)
+            except NotPermittedError:
+                await self._overrides.move(parent, name, new_parent, new_name)
+        self._directory = (b"", self._top)
 
     async def sync(self) -> None:
         """Make durable what the records so far have done."""
@@ -135,8 +220,12 @@ class TreeWriter:
             with suppress(ExistsError):
                 await fs.make_node(parent, name, new.mode, new.uid, new.gid)
             return
-        with suppress(NotFoundError):
-            await self._unlink(change.path)
+        if begin.in_place:
+            self._open = change.path, await fs.open(await self._find(parent, name), os.O_WRONLY)
+            return
+        if change.HasField("old") or self.may_repeat:
+            with suppress(NotFoundError):
+                await self._unlink(change.path)
         if begin.link:
             await fs.link(await self._find(self._top, begin.link), parent, name)
         elif stat.S_ISREG(new.mode):
@@ -179,6 +268,8 @@ class TreeWriter:
         is_new = self._open is not None and not change.HasField("old")
         written = self._open[1].inode if self._open is not None and self._open[0] == change.path else 0
         await self._close()
+        if self._overrides is not None and not change.path:
+            await self._clean_top({each.name for each in change.xattrs})
         if written or not change.path:  # not by its name, which a user may have given to another file
             found = await fs.getattr(written or self._top)
         else:
@@ -202,6 +293,15 @@ class TreeWriter:
         await fs.setattr(
             inode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns, **access
         )
+
+    async def _clean_top(self, sent: set[bytes]) -> None:
+        """Listings of extended attributes leave out a bucket's configuration."""
+        with suppress(NotFoundError):
+            await self._fs.rmdir(self._top, self._holding)
+        for name in set(DOCUMENT_XATTRS.values()) - sent:
+            with suppress(NoXattrError):
+                await self._fs.getxattr(self._top, name)
+                await self._fs.removexattr(self._top, name)
 
     async def _set_xattr(self, inode: int, xattr: Xattr) -> None:
         if xattr.name not in (OWN_XATTR, *INLINE_FIELDS):

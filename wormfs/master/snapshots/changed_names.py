@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, closing
 from functools import partial
 
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in, real_inode
 from wormfs.core.namespace.changes import existing_inode
@@ -117,8 +118,10 @@ class ChangedNames:
     def _add_inodes(self, state: SqliteState, page: list[Key]) -> bool:
         for _, inode, _ in page:
             before, after = self._rows(state, inode)
-            if before is None or after is None or before.change == after.change:
+            if before is None or after is None:
                 continue  # the undo records of its directories tell of an inode that came or went
+            if before.change == after.change and not (before.flags | after.flags) & SEALED:
+                continue  # a change of a lock leaves the change number as it is
             if after.is_dir:
                 self._scratch.run("INSERT OR IGNORE INTO directories VALUES (?)", (inode,))
                 self._mark(state, inode)

@@ -6,11 +6,13 @@ from contextlib import AsyncExitStack
 from functools import partial
 
 from wormfs.core.auth.acls import mode_without_acl
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
+from wormfs.core.model.inode_flags import KEPT
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode
 from wormfs.core.namespace.changes import check_content, existing_inode
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.xattrs import inline_values, xattrs_bytes
 from wormfs.core.retention.rules import is_sealed, lock_of, own_rule, ruling_directory
 from wormfs.master.pacer import Pacer
@@ -39,12 +41,20 @@ async def differences(
     async with AsyncExitStack() as stack:
         with_retention = request.retention and machine.keeper.identity.retention.is_used
         changed = await stack.enter_async_context(changed_names(machine, earlier, later))
+        if (
+            request.for_mirror and earlier is not None and changed is None
+        ):  # a resumed stream must be the same
+            raise UnavailableError("the master is counting the files after an upgrade")
         if changed is not None and not await _may_skip(machine, changed, old, new, request):
             changed = None
         reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
         for pair, change in _changes(machine, old, new, request, changed):
             compared += not pair.leaves
-            if with_retention and pair.new is not None and not pair.leaves:
+            if request.for_mirror and pair.path.partition(b"/")[0] == SUPERSEDED_NAME:
+                change = None  # noqa: PLW2901
+            elif request.for_mirror:
+                reply.retained.extend(machine.read(partial(_protection, pair=pair)))
+            elif with_retention and pair.new is not None and not pair.leaves:
                 retained = machine.read(partial(retained_now, path=pair.path, shown=pair.new))
                 reply.retained.extend([] if retained is None else [retained])
             if change is not None:
@@ -67,7 +77,11 @@ async def _may_skip(
     Locks are reported for all files. And a file that comes with a directory may have another name that stays.
     """
     top = real_inode(new.inode) if new else 0
-    if request.retention and machine.read(lambda state: state.retention.is_pinned(top)):
+    if (
+        request.retention
+        and not request.for_mirror
+        and machine.read(lambda state: state.retention.is_pinned(top))
+    ):
         return False
     if request.follow_moves or request.details:
         await changed.follow_moves(*((old, new) if request.follow_moves else (None, None)))
@@ -134,6 +148,14 @@ def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.P
                 change.xattrs.add(name=name, value=value)
             change.new.mode = mode_without_acl(pair.new)  # the receiver may know no ACLs
     return change
+
+
+def _protection(state: SqliteState, pair: PathPair) -> list[Retained]:
+    """The lock and the flags that a path has, if it has or had any."""
+    old, new = pair.old, pair.new
+    if new is None or pair.leaves or not (new.flags or (old and old.flags)):
+        return []
+    return [Retained(path=pair.path, lock=lock_message(lock_of(state, new)), flags=new.flags & KEPT)]
 
 
 def retained_now(state: SqliteState, path: bytes, shown: Inode) -> Retained | None:

@@ -9,12 +9,14 @@ import trio
 
 from wormfs.core.errors import NoSpaceError, NotFoundError
 from wormfs.core.features import Feature
+from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import parts_of, slot_of, time_name
 from wormfs.core.model.snapshot_sets import CLUSTER, SnapshotSet
 from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshots import (
+    HIDDEN,
     PLAIN,
     TEMPORARY,
     Due,
@@ -69,13 +71,14 @@ class SnapshotKeeper:
         self._master.formats.require(
             Feature.SHARE_SNAPSHOTS if wanted.share or wanted.note else Feature.SNAPSHOTS
         )
-        if period != TEMPORARY and (shortage := machine.keeper.short_of_space):  # `send` only reads
+        if period not in HIDDEN and (shortage := machine.keeper.short_of_space):  # `send` only reads
             raise NoSpaceError(shortage)
         decide = partial(
             decide_take, name=name, period=period, lock=lock, now_ns=machine.now_ns(), wanted=wanted
         )
         machine.read(decide)  # a bad name disturbs no mount
-        await self._master.admit_to_content(wanted.share)
+        if wanted.of_working_tree or not machine.keeper.identity.mirrors.shown(wanted.share):
+            await self._master.admit_to_content(wanted.share)
         machine.change(decide)
         taken = machine.read(lambda state: snapshot_named(state, name, wanted.share))
         await self._settle(taken)
@@ -103,6 +106,8 @@ class SnapshotKeeper:
         leases, touched = self._master.leases, []
         for inode in leases.shown:
             shown = parts_of(inode)
+            if not shown.slot and snapshot.period in HIDDEN:
+                continue
             if shown.slot and not (shown.slot == slot_of(snapshot.number) and leases.is_open(inode)):
                 continue
             if snapshot.share and state.kept.share_of(shown.inode) != snapshot.share:
@@ -112,13 +117,15 @@ class SnapshotKeeper:
         return touched
 
     @asynccontextmanager
-    async def temporary(self, share: int = CLUSTER) -> AsyncIterator[Snapshot]:
+    async def temporary(
+        self, share: int = CLUSTER, *, of_working_tree: bool = False
+    ) -> AsyncIterator[Snapshot]:
         """A snapshot that `.snapshots` does not list. `run` deletes it after the block. Raises as `take`."""
         self._temporary_count += 1
         name = f"{TEMPORARY}-{self._machine.epoch}-{self._temporary_count}"
         self._in_use.add(name)
         try:
-            yield await self.take(name, TEMPORARY, wanted=Wanted(share))
+            yield await self.take(name, TEMPORARY, wanted=Wanted(share, of_working_tree=of_working_tree))
         finally:
             self._in_use.discard(name)
             self._idle.pop(share, None)
@@ -149,7 +156,7 @@ class SnapshotKeeper:
         async def follow_some() -> None:
             for share in shares:
                 own = self._machine.keeper.identity.snapshots.of(share)
-                if not any(wanted := self._due(own, now_ns)):
+                if not any(wanted := self._due(share, own, now_ns)):
                     self._idle[share] = own, turns_of(own.schedule)
                 elif is_due(what := self._describe(share)):
                     with item(what, passes=()):
@@ -164,8 +171,10 @@ class SnapshotKeeper:
         found = self._machine.keeper.identity.shares.all.get(share)
         return "the whole cluster" if found is None else f"the share {found.name}"
 
-    def _due(self, own: SnapshotSet, now_ns: int) -> Due:
-        wanted = due(parse_schedule(own.schedule), own.in_order, now_ns)
+    def _due(self, share: int, own: SnapshotSet, now_ns: int) -> Due:
+        mirror = self._machine.keeper.identity.mirrors.all.get(share)
+        has_no_copy = mirror is not None and mirror.role == MirrorRole.TARGET and not mirror.synced_ns
+        wanted = due(parse_schedule("" if has_no_copy else own.schedule), own.in_order, now_ns)
         left = [each.name for each in own.in_order if each.period == TEMPORARY]
         wanted.delete.extend(name for name in left if name not in self._in_use)
         return wanted

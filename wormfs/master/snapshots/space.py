@@ -8,6 +8,7 @@ import logging
 from collections import Counter
 from collections.abc import Sequence
 from functools import partial
+from itertools import product
 from typing import NamedTuple
 
 import trio
@@ -74,14 +75,14 @@ class SnapshotSpace:
                 self._asked.pop(number).set()
 
 
-async def freed_bytes(machine: Machine, pacer: Pacer, number: int) -> int:
-    """For the snapshot with a number. Changes that are made meanwhile may or may not count."""
+async def freed_bytes(machine: Machine, pacer: Pacer, *numbers: int) -> int:
+    """For deleting the snapshots with these numbers. Changes that are made meanwhile may or may not count."""
     total_bytes, owners = 0, Counter[int]()
-    for table in (STRIPES, EXTENTS):
+    for table, number in product((STRIPES, EXTENTS), numbers):
         last: Key | None = ()
         while last is not None:
             last, page_bytes = machine.read(
-                partial(_page, table=table, number=number, last=last, owners=owners)
+                partial(_page, table=table, number=number, last=last, owners=owners, gone=numbers)
             )
             total_bytes += page_bytes
             await pacer.rest_if_due()
@@ -89,10 +90,10 @@ async def freed_bytes(machine: Machine, pacer: Pacer, number: int) -> int:
 
 
 def _page(
-    state: SqliteState, table: UndoTable, number: int, last: Key, owners: Counter[int]
+    state: SqliteState, table: UndoTable, number: int, last: Key, owners: Counter[int], gone: Sequence[int]
 ) -> tuple[Key | None, int]:
     page = records_before(state, table, range(number, number + 1), last, PAGE)
-    older = state.kept.older_than(number)
+    older = state.kept.older_than(number, gone)
     own = [row for row in page if row[-1] is not None and not state.kept.heir(table, row[1:3], number, older)]
     sizes = [row[-1] if table is EXTENTS else _stripe_bytes(state, row, owners) for row in own]
     return page[-1] if len(page) == PAGE else None, sum(sizes)

@@ -50,7 +50,9 @@ class TreeCopy:
         self._removes: bool | None = None  # None: nothing was to be removed yet
         self._not_empty: set[int] = set()  # directories that keep a reported path
         self._old_slot = 0
-        self._pairs = partial(pairs, machine)
+        self._changed: ChangedNames | None = None
+        self.left_alone = b"/"
+        """An entry of the top that is not compared."""
         self._progress = pb.CopyProgress()
 
     async def run(
@@ -61,7 +63,7 @@ class TreeCopy:
         `changed`: as for `pairs`, without moves. Raises StaleError if a snapshot is deleted meanwhile,
         NoSpaceError, UnavailableError.
         """
-        self._pairs = partial(pairs, self._machine, changed=changed)
+        self._changed = changed
         progress, pacer, reported_s = self._progress, Pacer(self._machine), 0.0
         self._old_slot = parts_of(old.inode).slot if old is not None else 0
         for pair, may_wait in self._walk(old, new):
@@ -79,6 +81,10 @@ class TreeCopy:
         await self._machine.log.wait_durable(self._machine.sequence)
         progress.end = True
         yield self._report()
+
+    def _pairs(self, old: Inode | None, new: Inode | None) -> Iterator[PathPair]:
+        found = pairs(self._machine, old, new, self._changed)
+        return (each for each in found if each.path.partition(b"/")[0] != self.left_alone)
 
     def _shown(self, pair: PathPair) -> str:
         return os.path.join(self._path, pair.path).rstrip(b"/").decode(errors="replace")

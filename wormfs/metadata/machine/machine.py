@@ -37,6 +37,7 @@ from wormfs.metadata.state.checks import WRONG_TOTALS
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.guarded import PageFetcher
+from wormfs.metadata.state.mirror_view import users_view
 from wormfs.metadata.state.restored import EPOCH_STEP
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.state.stripe_index import WRONG_INDEX
@@ -224,23 +225,28 @@ class Machine:
             return self.read(lambda state: first_cold_page(lambda: queries(state)))
         return None
 
-    def execute(self, request: Message, *, now_ns: int | None = None) -> Outcome:
-        """Answer a Metadata service request. Raises WormError subclasses; a retry repeats its reply."""
+    def execute(self, request: Message, *, now_ns: int | None = None, for_user: bool = False) -> Outcome:
+        """Answer a Metadata service request. Raises WormError subclasses; a retry repeats its reply.
+
+        `for_user`: a query sees the targets of mirrors as users do.
+        """
         self.request_count += 1
         try:
-            return self._execute(request, now_ns)
+            return self._execute(request, now_ns, for_user)
         except sqlite3.Error as error:
-            return self.keeper.put_right(error, lambda: self._execute(request, now_ns))
+            return self.keeper.put_right(error, lambda: self._execute(request, now_ns, for_user))
         except OverflowError as error:
             raise InvalidError("a number past 63 bits names nothing here") from error
 
-    def _execute(self, request: Message, now_ns: int | None) -> Outcome:
+    def _execute(self, request: Message, now_ns: int | None, for_user: bool) -> Outcome:
         operation = BY_REQUEST[type(request)]
         state = self.keeper.state
         if state.snapshots.last_number:
             operation.check_real(request)
         if operation.answer is not None:
-            return Outcome(operation.answer(state, request), state.head.applied)
+            return Outcome(
+                operation.answer(users_view(state) if for_user else state, request), state.head.applied
+            )
         if operation.decide is None:
             raise InvalidError(f"{operation.method.name} is not a request for the metadata machine")
         caller: types_pb2.Caller = request.caller  # type: ignore[attr-defined]

@@ -8,7 +8,7 @@ from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import NotFoundError, StaleError
 from wormfs.core.model.records import Inode
-from wormfs.core.model.snapshot_inodes import LIST_NAME, MADE_UP, REAL_END, Shown
+from wormfs.core.model.snapshot_inodes import LIST_NAME, MADE_UP, REAL_END, Shown, in_mirror, real_inode
 from wormfs.core.namespace.changes import (
     Granted,
     check_name,
@@ -51,8 +51,8 @@ def resolve_child(state: "SqliteState", parent: int, name: bytes) -> Inode:
     if name == b"..":
         return directory(state, holder.parent)
     found = state.names.get(parent, name)
-    if found is None and name == LIST_NAME and parent < REAL_END:
-        found = Shown(parent).number
+    if found is None and name == LIST_NAME and (parent < REAL_END or parent == in_mirror(real_inode(parent))):
+        found = Shown(real_inode(parent)).number
     row = None if found is None else state.inodes.get(found)
     if row is None:
         check_name(name)

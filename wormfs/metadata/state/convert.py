@@ -11,6 +11,7 @@ from wormfs.core.features import stored_features
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.inode_flags import shown_flags
 from wormfs.core.model.jobs import Job
+from wormfs.core.model.mirrors import Mirror, Peer
 from wormfs.core.model.records import (
     HostedDay,
     InlineChecksum,
@@ -161,6 +162,29 @@ def job_record(message: job_pb2.Job) -> Job:
     return Job(**values | {"disks": tuple(message.disks), "found": tuple(message.found)})
 
 
+def mirror_message(mirror: Mirror) -> event_pb2.MirrorRecord:
+    """A mirror."""
+    return event_pb2.MirrorRecord(**mirror._asdict())
+
+
+def mirror_record(message: event_pb2.MirrorRecord) -> Mirror:
+    """A mirror from its message."""
+    return Mirror._make(attrgetter(*Mirror._fields)(message))
+
+
+def peer_message(peer: Peer) -> event_pb2.PeerRecord:
+    """A peer of mirrors."""
+    return event_pb2.PeerRecord(**peer._asdict())
+
+
+def peer_record(message: event_pb2.PeerRecord) -> Peer:
+    """A peer from its message."""
+    peer = Peer._make(attrgetter(*Peer._fields)(message))
+    return peer._replace(
+        addresses=tuple(message.addresses), accounts=tuple(message.accounts), left_out=tuple(message.left_out)
+    )
+
+
 _item_values = attrgetter(*HourItem._fields)
 _FILL: dict[str, Callable[[Any, Any], object]] = {
     "rights": lambda message, rights: message.CopyFrom(rights_message(rights)),
@@ -171,6 +195,8 @@ _FILL: dict[str, Callable[[Any, Any], object]] = {
     "token": lambda message, token: message.CopyFrom(token_message(token)),
     "certificate": lambda message, certificate: message.CopyFrom(certificate_message(certificate)),
     "hosted_days": lambda messages, days: [messages.add(**day._asdict()) for day in days],
+    "mirror": lambda message, mirror: message.CopyFrom(mirror_message(mirror)),
+    "peer": lambda message, peer: message.CopyFrom(peer_message(peer)),
     "job": lambda message, job: message.CopyFrom(job_message(job)),
     "hour_items": lambda messages, items: [messages.add(**item._asdict()) for item in items],
     "disks": lambda messages, disks: messages.extend(disks),
@@ -204,6 +230,8 @@ _TO_RECORD: dict[str, Callable[[Any], Any]] = {
         map(HostedDay._make, map(attrgetter(*HostedDay._fields), messages))
     ),
     "job": job_record,
+    "mirror": mirror_record,
+    "peer": peer_record,
     "hour_items": lambda messages: tuple([HourItem._make(_item_values(each)) for each in messages]),
     "disks": tuple,
     "features": stored_features,

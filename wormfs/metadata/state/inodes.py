@@ -19,7 +19,7 @@ from wormfs.core.model.snapshot_inodes import (
     slot_of,
     time_name,
 )
-from wormfs.core.namespace.snapshots import TEMPORARY
+from wormfs.core.namespace.snapshots import HIDDEN
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import INLINE_XATTRS_VERSION
 from wormfs.metadata.state.undo_records import XATTRS, SqliteUndoRecords
@@ -77,7 +77,7 @@ def top_of(kept: SqliteUndoRecords, directory: int, snapshot: Snapshot | None) -
 
     It leaves out snapshots from before the directory was in its share: the share's users may not see them.
     """
-    if snapshot is None or snapshot.period == TEMPORARY:
+    if snapshot is None or snapshot.period in HIDDEN:
         return None
     then, now = kept.row_in(snapshot, directory), kept.last_row(directory)
     if then is None or now is None or not then.is_dir or then.share != now.share:

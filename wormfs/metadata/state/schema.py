@@ -600,6 +600,19 @@ CREATE TABLE IF NOT EXISTS share_snapshots ( -- core/model/snapshot_sets.py has 
 );
 """
 
+SCHEMA_MIRRORS = """
+-- These run at each start, and are empty without the feature mirrors. See core/model/mirrors.py.
+CREATE TABLE IF NOT EXISTS mirrors (
+    share    INTEGER PRIMARY KEY,
+    record   BLOB NOT NULL,                -- a MirrorRecord of event.proto
+    settings BLOB NOT NULL                 -- of a target: the ShareSettings of mirror_link.proto
+);
+CREATE TABLE IF NOT EXISTS mirror_peers (
+    id     TEXT PRIMARY KEY,
+    record BLOB NOT NULL                   -- a PeerRecord of event.proto
+) WITHOUT ROWID;
+"""
+
 SCHEMA_RETENTION = """
 -- core/model/retention.py explains the columns of rules and locks.
 CREATE TABLE IF NOT EXISTS retention_rules (
@@ -754,6 +767,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM snapshots ORDER BY number"),
     ("", "SELECT * FROM snapshot_details ORDER BY number"),
     ("", "SELECT * FROM share_snapshots ORDER BY share"),
+    ("", "SELECT * FROM mirrors ORDER BY share"),
+    ("", "SELECT * FROM mirror_peers ORDER BY id"),
     ("", "SELECT * FROM kept_inodes ORDER BY 1, 2"),
     ("", "SELECT * FROM kept_entries ORDER BY 1, 2, 3"),
     ("", "SELECT * FROM kept_xattrs ORDER BY 1, 2, 3"),
@@ -805,5 +820,6 @@ def migrate(connection: sqlite3.Connection) -> None:
         SCHEMA_TRASH,
         SCHEMA_UNCHECKED,
         SCHEMA_SHARE_SNAPSHOTS,
+        SCHEMA_MIRRORS,
     )
     connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

@@ -126,13 +126,13 @@ class SnapshotRows:
             self._add_deleted(snapshot)
 
     def put(self, snapshot: Snapshot) -> None:
-        """Add the newest snapshot."""
+        """Add a snapshot."""
         number, share, old = snapshot.number, snapshot.share, self.of(snapshot.share)
         self._change("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, 0)", snapshot[:6])
         if share or snapshot.note:
             self._change("INSERT INTO snapshot_details VALUES (?, ?, ?)", (number, share, snapshot.note))
         self._head.raise_to("last_share_snapshot" if share else "last_snapshot", number)
-        self._store(share, old.holding([*old.in_order, snapshot])._replace(last_number=number))
+        self._store(share, old.holding(sorted([*old.in_order, snapshot]))._replace(last_number=number))
         self.by_number[number] = snapshot
         self.version += 1
 

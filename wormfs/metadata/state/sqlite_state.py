@@ -21,6 +21,7 @@ from wormfs.metadata.state.content import SqliteContent
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.inodes import SqliteInodes
 from wormfs.metadata.state.ledger import LedgerRows
+from wormfs.metadata.state.mirrors import MirrorRows
 from wormfs.metadata.state.names import SqliteNames
 from wormfs.metadata.state.old_inline import OldInlineRows
 from wormfs.metadata.state.policies import SpaceSettingRows, SqlitePolicies
@@ -117,10 +118,12 @@ class SqliteState:
         )
         self.stripe_index: StripeIndex = StripeIndex(connection, self.head, self.policies.all)
         self.snapshots = SnapshotRows(connection, self.head)
+        self.mirrors = MirrorRows(connection)
         self.kept: SqliteUndoRecords = SqliteUndoRecords(
             connection,
             self.head,
             self.snapshots,
+            self.mirrors,
             self.stripe_index,
             lambda inode: self.inodes.get(inode),  # noqa: PLW0108  # made below
             lambda inode, index: self.content.take_stripe(inode, index),  # noqa: PLW0108
@@ -163,6 +166,7 @@ class SqliteState:
         self.committed_sequence = self.head.applied
         self.features.load()
         self.snapshots.load()
+        self.mirrors.load()
         self.inodes.load()
         self.names.load()
         self.totals.load()

@@ -14,14 +14,15 @@ A kept stripe has no values of its own. It points to a row of `stripes` under a 
 """
 
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any, NamedTuple
 
 from wormfs.core.errors import DataLossError
+from wormfs.core.model.mirrors import MirrorsView
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
-from wormfs.core.model.snapshot_inodes import MADE_UP, SHARE_SLOTS, Shown, parts_of
+from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, SHARE_SLOTS, Shown, parts_of
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.stripe_index import StripeIndex
@@ -125,6 +126,7 @@ class SqliteUndoRecords:
         connection: sqlite3.Connection,
         head: StateHead,
         snapshots: SnapshotRows,
+        mirrors: MirrorsView,
         index: StripeIndex,
         real_row: Callable[[int], Inode | None],
         take_stripe: Callable[[int, int], Stripe],
@@ -133,6 +135,7 @@ class SqliteUndoRecords:
         self._execute = connection.execute
         self._head = head
         self.snapshots = snapshots
+        self._mirrors = mirrors
         self._index = index
         self._real_row = real_row
         self._take_stripe = take_stripe
@@ -140,6 +143,8 @@ class SqliteUndoRecords:
         self._showing: dict[int, int] = {}
         self._kept_inodes: dict[int, int] = {}  # the snapshot that has the inode's row
         self._keeps = True
+        self.changed_at: dict[int, int] = {}
+        """By share with a mirror: no later log entry has changed it. Not known before its first change."""
 
     # --- reading ------------------------------------------------------------------------------
 
@@ -158,6 +163,8 @@ class SqliteUndoRecords:
         found = self.snapshots.by_slot.get(shown.slot)
         if found is None and shown.slot in SHARE_SLOTS:
             return self.snapshots.of(self.share_of(shown.inode)).by_slot.get(shown.slot)
+        if found is None and shown.slot == MIRROR_SLOT:
+            return self.snapshots.by_number.get(self._mirrors.shown(self.share_of(shown.inode)))
         return found
 
     def share_of(self, inode: int) -> int:
@@ -216,6 +223,8 @@ class SqliteUndoRecords:
         self._prepare(inode)
         row = self._real_row(inode) if inode <= self._head.numbers["last_inode"] else None
         newest = self.snapshots.newest(row.share if row else 0)
+        if (either := new or row) and either.share in self._mirrors.all:
+            self.changed_at[either.share] = self._head.applied + 1
         if new is not None and (row is None or row.share != new.share):  # it enters a share
             newest = max(filter(None, (newest, self.snapshots.newest(new.share))), default=None)
         if (
@@ -285,9 +294,15 @@ class SqliteUndoRecords:
         self.snapshots.forget(number)
         return released
 
-    def older_than(self, number: int) -> Older:
-        """For `heir`, until the snapshots change."""
-        return cache(lambda share: [each for each in self.snapshots.showing(share) if each.number < number])
+    def older_than(self, number: int, gone: Container[int] = ()) -> Older:
+        """For `heir`, until the snapshots change. `gone`: as if those with these numbers were deleted."""
+        return cache(
+            lambda share: [
+                each
+                for each in self.snapshots.showing(share)
+                if each.number < number and each.number not in gone
+            ]
+        )
 
     def heir(self, table: UndoTable, key: Sequence[Any], number: int, older: Older) -> int:
         """The older snapshot that also shows the undo record of snapshot `number` with this key; 0: none."""

@@ -61,6 +61,7 @@ from wormfs.workers.catalog import Catalog
 from wormfs.workers.disk_watch import DiskWatch
 from wormfs.workers.health import Health
 from wormfs.workers.jobs import Jobs
+from wormfs.workers.mirroring.keeper import MirrorKeeper
 from wormfs.workers.repair import Repair
 from wormfs.workers.share_marker import ShareMarker
 from wormfs.workers.trash import TrashKeeper
@@ -119,6 +120,7 @@ class Cluster:
     oidc: OidcStatus = field(default_factory=OidcStatus)
     """Kept up to date by node/oidc."""
     webhooks: Webhooks | None = None
+    mirrors: MirrorKeeper | None = None
     trash: TrashKeeper | None = None
     workers: Mapping[str, Worker] = field(default_factory=dict)
 

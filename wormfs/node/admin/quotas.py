@@ -1,6 +1,6 @@
 """Quotas of directories, shares and users."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotDirectoryError
@@ -19,6 +19,7 @@ from wormfs.node.admin.paths import path_filter
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN
 from wormfs.rpc.v1 import quotas_pb2 as pb
+from wormfs.workers.mirroring.settings import directory_at, stored_settings
 
 
 @operation(m.QUOTAS_SET_QUOTA, Permission.ADMINISTER)
@@ -48,7 +49,7 @@ async def list_quotas(cluster: Cluster, principal: Principal, _: pb.ListQuotasRe
 
     def reports(state: SqliteState) -> list[pb.QuotaReport]:
         subjects = [each for each in state.quotas.all if each < 0 or existing_inode(state, each).nlink]
-        return [_report(state, each, files) for each in subjects]
+        return [*[_report(state, each, files) for each in subjects], *_of_targets(state, files)]
 
     found, may_name = cluster.machine.read(reports), path_filter(cluster.machine, principal)
     for each in found:
@@ -56,6 +57,17 @@ async def list_quotas(cluster: Cluster, principal: Principal, _: pb.ListQuotasRe
             each.path = HIDDEN
     found.sort(key=lambda each: (not each.path, each.path, each.uid))
     return pb.ListQuotasReply(quotas=found)
+
+
+def _of_targets(state: SqliteState, files: Sequence[DirtyFile]) -> Iterator[pb.QuotaReport]:
+    """The quotas that the targets of mirrors get when they are promoted."""
+    for share in state.mirrors.read_only:
+        for quota in stored_settings(state, share).quotas if state.mirrors.shown(share) else ():
+            inode = directory_at(state, state.shares.all[share].inode, quota.path)
+            if inode and inode not in state.quotas.all:
+                report = _report(state, inode, files)
+                report.bytes_max, report.files_max = quota.bytes_max, quota.files_max
+                yield report
 
 
 def _subject(cluster: Cluster, request: pb.SetQuotaRequest) -> int:

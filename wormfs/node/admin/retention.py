@@ -11,7 +11,8 @@ from wormfs.core.model.records import Inode
 from wormfs.core.model.retention import SECOND_NS, Lock, Rule, left_ns, snapshot_subject
 from wormfs.core.namespace.changes import check_name, directory, existing_inode
 from wormfs.core.namespace.own_names import is_own_name
-from wormfs.core.namespace.snapshots import TEMPORARY, snapshot_named
+from wormfs.core.namespace.snapshots import HIDDEN as HIDDEN_PERIODS
+from wormfs.core.namespace.snapshots import snapshot_named
 from wormfs.core.objects.versions import decide_set_aside
 from wormfs.core.retention.actions import (
     Action,
@@ -147,7 +148,7 @@ def _put_rule(machine: Machine, path: bytes, inode: int, rule: Rule | None) -> N
 
 def _change_snapshot(machine: Machine, name: str, share: int, change: LockChange) -> pb.ChangeLockReply:
     snapshot = machine.read(lambda state: snapshot_named(state, name, share))
-    if snapshot.period == TEMPORARY:
+    if snapshot.period in HIDDEN_PERIODS:
         raise InvalidError(f"the snapshot {name} is temporary: `wormfs snapshot create` takes one to lock")
     decision = machine.change(lambda state: decide_snapshot_lock(state, machine.now_ns(), snapshot, change))
     lock = _lock(machine, snapshot_subject(snapshot.number))

@@ -11,7 +11,7 @@ from wormfs.core.errors import InvalidError, NotDirectoryError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.namespace.snapshots import deleted_with, listed_count
+from wormfs.core.namespace.snapshots import deleted_with, ended_with, listed_count
 from wormfs.core.objects.buckets import creator_of, is_public, reopened
 from wormfs.core.shares.membership import (
     decide_make_share,
@@ -164,7 +164,13 @@ async def remove_share(cluster: Cluster, _: Principal, request: pb.RemoveShareRe
     def decide(state: SqliteState) -> Decision:
         share = share_named(state, request.name)
         if request.keep_snapshots and listed_count(state, share.number):
-            return Decision((*revoked_with(state, share), *decide_retire_share(state, share).events))
+            return Decision(
+                (
+                    *revoked_with(state, share),
+                    *ended_with(state, share.number),
+                    *decide_retire_share(state, share).events,
+                )
+            )
         return Decision(
             (*deleted_with(state, share), *revoked_with(state, share), *decide_remove_share(share).events)
         )

@@ -4,24 +4,36 @@ import posixpath
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
+from operator import attrgetter
 
 from wormfs.core.auth.access import Permission, Principal, authorize
-from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, RefusedError
+from wormfs.core.errors import (
+    BusyError,
+    ExistsError,
+    InvalidError,
+    NotDirectoryError,
+    NotFoundError,
+    ReadOnlyError,
+    RefusedError,
+)
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.mirrors import MIRRORED
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
-from wormfs.core.model.snapshot_inodes import MADE_UP, number_in, parts_of
+from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, number_in, parts_of, real_inode
 from wormfs.core.model.snapshot_sets import CLUSTER
 from wormfs.core.namespace.changes import directory, existing_inode
 from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshots import (
+    HIDDEN,
     TEMPORARY,
     Wanted,
     decide_set_limit,
     decide_set_schedule,
     limit_of,
     listed_count,
+    snapshot_named,
     snapshot_shown,
     stored_schedule,
     time_name,
@@ -32,6 +44,7 @@ from wormfs.core.state import Decision
 from wormfs.master.snapshots.changed_names import changed_names
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.master.snapshots.tree_copy import TreeCopy
+from wormfs.metadata.state.mirror_view import users_view
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
@@ -90,7 +103,10 @@ async def delete(
 ) -> types_pb2.Empty:
     """Delete a snapshot. Raises NotFoundError, RetainedError."""
     await cluster.master.admit()
-    await cluster.snapshots.delete(request.name, share_number(cluster.machine, principal, request.share))
+    share = share_number(cluster.machine, principal, request.share)
+    if cluster.machine.read(lambda state: snapshot_named(state, request.name, share)).period == MIRRORED:
+        raise BusyError(f"a mirror needs the snapshot {request.name}: `wormfs mirror remove` ends that")
+    await cluster.snapshots.delete(request.name, share)
     return types_pb2.Empty()
 
 
@@ -166,6 +182,10 @@ async def restore(
     _check_root(principal)
     await cluster.master.admit_to_names()
     machine, share = cluster.machine, share_number(cluster.machine, principal, request.share)
+    if share in machine.keeper.identity.mirrors.read_only:
+        raise ReadOnlyError(
+            f"the share {request.share} is the target of a mirror: promote it first, or clone"
+        )
     snapshot = _named(cluster, request.name, share)
     wanted = _row_at(cluster, snapshot, request.path, share)
     if wanted is None:
@@ -192,7 +212,15 @@ async def clone(
     _check_root(principal)
     await cluster.master.admit_to_names()
     machine = cluster.machine
-    source = resolve(machine, _clean(request.source), in_snapshots=True)
+    found = machine.read(lambda state: row_at(users_view(state), _clean(request.source)))
+    if found is None:
+        raise NotFoundError(f"{_shown(request.source)}: no such file or directory")
+    source = (
+        real_inode(found.inode)
+        if parts_of(found.inode).slot == MIRROR_SLOT
+        and found.share in machine.keeper.identity.mirrors.read_only
+        else found.inode
+    )
     if source >= MADE_UP and not parts_of(source).slot:
         raise InvalidError(f"{_shown(request.source)}: name one of the snapshots in it")
     copy = _copy_to(cluster, request.target, is_restore=False)
@@ -289,8 +317,13 @@ def _listing(state: SqliteState, shares: list[int], prefix: str = "") -> pb.List
     reply, first = pb.ListSnapshotsReply(), shares[0] if shares else CLUSTER
     own = state.snapshots.of(first)
     reply.schedule, reply.limit = own.schedule, limit_of(state, first)
-    reply.purging = len(own.deleted) + len(own.in_order) - listed_count(state, first)
-    reply.of_shares = 0 if first else len(state.snapshots.by_number) - len(own.in_order)
+    reply.purging = sum([each.period != MIRRORED for each in own.deleted])
+    reply.purging += sum([each.period == TEMPORARY for each in own.in_order])
+    if not first:
+        hidden = [
+            len(state.snapshots.of(each).in_order) - listed_count(state, each) for each in state.mirrors.all
+        ]
+        reply.of_shares = len(state.snapshots.by_number) - len(own.in_order) - sum(hidden)
     scanned = 0
     for share in shares:
         if len(reply.snapshots) >= _LISTED_PAGE or scanned >= _SCANNED_PAGE:
@@ -300,7 +333,7 @@ def _listing(state: SqliteState, shares: list[int], prefix: str = "") -> pb.List
         scanned += len(state.snapshots.of(share).in_order)
         reply.snapshots.extend(
             _message(each, snapshot_lock(state, each), name)
-            for each in state.snapshots.of(share).in_order
-            if each.name.startswith(prefix) and each.period != TEMPORARY
+            for each in sorted(state.snapshots.of(share).in_order, key=attrgetter("sequence"))
+            if each.name.startswith(prefix) and each.period not in HIDDEN
         )
     return reply

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -22,6 +23,7 @@ from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.maintenance_status import with_maintenance
+from wormfs.node.admin.mirrors import mirror_problems
 from wormfs.node.admin.node_reports import (
     add_metadata_places,
     damaged_metadata,
@@ -31,7 +33,7 @@ from wormfs.node.admin.node_reports import (
 )
 from wormfs.node.admin.notifications import webhook_problems
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.admin.paths import hide_job_paths
+from wormfs.node.admin.paths import hide_job_paths, sees_share
 from wormfs.node.admin.policy import add_classes, old_parity
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.retention import retention_figures
@@ -97,13 +99,18 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     _add_survival(cluster, reply, danger, used)
     crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
     reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
-    reply.s3_gateways.extend(online_gateways(nodes))
-    reply.waiting_features.extend(waiting_features(cluster))
-    reply.oidc.CopyFrom(cluster.oidc)
-    reply.webhooks.extend(cluster.webhooks.statuses() if cluster.webhooks else ())
+    _add_services(cluster, principal, reply)
     _add_problems(cluster, reply, full, used)
     cluster.complete_status(reply)
     return reply
+
+
+def _add_services(cluster: Cluster, principal: Principal, reply: pb.StatusReply) -> None:
+    reply.s3_gateways.extend(online_gateways(cluster.nodes))
+    reply.waiting_features.extend(waiting_features(cluster))
+    reply.oidc.CopyFrom(cluster.oidc)
+    reply.webhooks.extend(cluster.webhooks.statuses() if cluster.webhooks else ())
+    reply.mirrors.extend(cluster.mirrors.statuses(partial(sees_share, principal)) if cluster.mirrors else ())
 
 
 def _inline_status(cluster: Cluster) -> pb.InlineStatus:
@@ -134,6 +141,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     problems += worker_problems(cluster.nodes)
     problems += config_problems(cluster)
     problems += webhook_problems(reply.webhooks, cluster.machine.now_ns())
+    problems += mirror_problems(reply.mirrors)
     problems += running_out(cluster, reply)
     problems += relayed_clients(cluster, reply.master)
     problems += layout_problems(cluster, reply.master)

@@ -72,6 +72,21 @@ def add_status(page: MetricsPage, status: StatusReply) -> None:
     _add_retention(page, status)
     _add_oidc(page, status)
     _add_webhooks(page, status)
+    _add_mirrors(page, status)
+
+
+def _add_mirrors(page: MetricsPage, status: StatusReply) -> None:
+    for each in status.mirrors:
+        share = each.share
+        if each.HasField("lag_s") and each.state != "ended":
+            text = "How long ago the source was as the target is."
+            page.gauge("mirror_lag_seconds", text, each.lag_s, share=share, role=each.role)
+        page.counter(
+            "mirror_link_bytes_total", "Bytes of streams at this master.", each.link_bytes, share=share
+        )
+        page.gauge(
+            "mirror_kept_bytes", "Old data that is kept for a late target.", each.kept_bytes, share=share
+        )
 
 
 def _add_webhooks(page: MetricsPage, status: StatusReply) -> None:

@@ -51,7 +51,7 @@ class OperationDone(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., operation: _Optional[int] = ..., acknowledged: _Optional[int] = ..., reply: _Optional[bytes] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "retention_rule_set", "file_sealed", "file_unsealed", "governance_bypassed", "snapshot_lock_set", "retention_clock_set", "files_watched", "directory_scanned", "file_unwatched", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "features_enabled", "session_relabelled", "keys_inherited", "object_changed", "webhook_advanced", "config_set", "config_removed", "node_maintenance_set", "inline_checksums_added", "inline_xattrs_used", "stripe_hashed", "stripes_merged", "slices_appended", "proofs_counted", "node_labelled", "disk_labelled", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked", "inline_moved", "packs_merged", "trash_set", "trash_dropped", "trash_restore_begun", "trash_moved", "trash_restored", "stripes_unchecked", "stripes_checked", "snapshot_limit_set", "share_renamed")
+    __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "retention_rule_set", "file_sealed", "file_unsealed", "governance_bypassed", "snapshot_lock_set", "retention_clock_set", "files_watched", "directory_scanned", "file_unwatched", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "features_enabled", "session_relabelled", "keys_inherited", "object_changed", "webhook_advanced", "config_set", "config_removed", "node_maintenance_set", "inline_checksums_added", "inline_xattrs_used", "stripe_hashed", "stripes_merged", "slices_appended", "proofs_counted", "node_labelled", "disk_labelled", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked", "inline_moved", "packs_merged", "trash_set", "trash_dropped", "trash_restore_begun", "trash_moved", "trash_restored", "stripes_unchecked", "stripes_checked", "snapshot_limit_set", "share_renamed", "mirror_set", "mirror_removed", "mirror_settings_set", "peer_set", "peer_removed")
     CLUSTER_FORMED_FIELD_NUMBER: _ClassVar[int]
     POLICY_SET_FIELD_NUMBER: _ClassVar[int]
     NODE_REGISTERED_FIELD_NUMBER: _ClassVar[int]
@@ -155,6 +155,11 @@ class Event(_message.Message):
     STRIPES_CHECKED_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_LIMIT_SET_FIELD_NUMBER: _ClassVar[int]
     SHARE_RENAMED_FIELD_NUMBER: _ClassVar[int]
+    MIRROR_SET_FIELD_NUMBER: _ClassVar[int]
+    MIRROR_REMOVED_FIELD_NUMBER: _ClassVar[int]
+    MIRROR_SETTINGS_SET_FIELD_NUMBER: _ClassVar[int]
+    PEER_SET_FIELD_NUMBER: _ClassVar[int]
+    PEER_REMOVED_FIELD_NUMBER: _ClassVar[int]
     cluster_formed: ClusterFormed
     policy_set: PolicySet
     node_registered: NodeRegistered
@@ -258,7 +263,12 @@ class Event(_message.Message):
     stripes_checked: StripesChecked
     snapshot_limit_set: SnapshotLimitSet
     share_renamed: ShareRenamed
-    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., retention_rule_set: _Optional[_Union[RetentionRuleSet, _Mapping]] = ..., file_sealed: _Optional[_Union[FileSealed, _Mapping]] = ..., file_unsealed: _Optional[_Union[FileUnsealed, _Mapping]] = ..., governance_bypassed: _Optional[_Union[GovernanceBypassed, _Mapping]] = ..., snapshot_lock_set: _Optional[_Union[SnapshotLockSet, _Mapping]] = ..., retention_clock_set: _Optional[_Union[RetentionClockSet, _Mapping]] = ..., files_watched: _Optional[_Union[FilesWatched, _Mapping]] = ..., directory_scanned: _Optional[_Union[DirectoryScanned, _Mapping]] = ..., file_unwatched: _Optional[_Union[FileUnwatched, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., long_file_inlined: _Optional[_Union[LongFileInlined, _Mapping]] = ..., features_enabled: _Optional[_Union[FeaturesEnabled, _Mapping]] = ..., session_relabelled: _Optional[_Union[SessionRelabelled, _Mapping]] = ..., keys_inherited: _Optional[_Union[KeysInherited, _Mapping]] = ..., object_changed: _Optional[_Union[ObjectChanged, _Mapping]] = ..., webhook_advanced: _Optional[_Union[WebhookAdvanced, _Mapping]] = ..., config_set: _Optional[_Union[ConfigSet, _Mapping]] = ..., config_removed: _Optional[_Union[ConfigRemoved, _Mapping]] = ..., node_maintenance_set: _Optional[_Union[NodeMaintenanceSet, _Mapping]] = ..., inline_checksums_added: _Optional[_Union[InlineChecksumsAdded, _Mapping]] = ..., inline_xattrs_used: _Optional[_Union[InlineXattrsUsed, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., slices_appended: _Optional[_Union[_slices_pb2.SlicesAppended, _Mapping]] = ..., proofs_counted: _Optional[_Union[ProofsCounted, _Mapping]] = ..., node_labelled: _Optional[_Union[NodeLabelled, _Mapping]] = ..., disk_labelled: _Optional[_Union[DiskLabelled, _Mapping]] = ..., host_pardoned: _Optional[_Union[HostPardoned, _Mapping]] = ..., quota_set: _Optional[_Union[QuotaSet, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ..., payer_set: _Optional[_Union[PayerSet, _Mapping]] = ..., hour_begun: _Optional[_Union[HourBegun, _Mapping]] = ..., hour_settled: _Optional[_Union[HourSettled, _Mapping]] = ..., payment_booked: _Optional[_Union[PaymentBooked, _Mapping]] = ..., inline_moved: _Optional[_Union[InlineMoved, _Mapping]] = ..., packs_merged: _Optional[_Union[PacksMerged, _Mapping]] = ..., trash_set: _Optional[_Union[_trash_pb2.TrashSet, _Mapping]] = ..., trash_dropped: _Optional[_Union[_trash_pb2.TrashDropped, _Mapping]] = ..., trash_restore_begun: _Optional[_Union[_trash_pb2.TrashRestoreBegun, _Mapping]] = ..., trash_moved: _Optional[_Union[_trash_pb2.TrashMoved, _Mapping]] = ..., trash_restored: _Optional[_Union[_trash_pb2.TrashRestored, _Mapping]] = ..., stripes_unchecked: _Optional[_Union[StripesUnchecked, _Mapping]] = ..., stripes_checked: _Optional[_Union[StripesChecked, _Mapping]] = ..., snapshot_limit_set: _Optional[_Union[SnapshotLimitSet, _Mapping]] = ..., share_renamed: _Optional[_Union[ShareRenamed, _Mapping]] = ...) -> None: ...
+    mirror_set: MirrorSet
+    mirror_removed: MirrorRemoved
+    mirror_settings_set: MirrorSettingsSet
+    peer_set: PeerSet
+    peer_removed: PeerRemoved
+    def __init__(self, cluster_formed: _Optional[_Union[ClusterFormed, _Mapping]] = ..., policy_set: _Optional[_Union[PolicySet, _Mapping]] = ..., node_registered: _Optional[_Union[NodeRegistered, _Mapping]] = ..., disk_registered: _Optional[_Union[DiskRegistered, _Mapping]] = ..., session_opened: _Optional[_Union[SessionOpened, _Mapping]] = ..., session_closed: _Optional[_Union[SessionClosed, _Mapping]] = ..., inode_made: _Optional[_Union[InodeMade, _Mapping]] = ..., entry_linked: _Optional[_Union[EntryLinked, _Mapping]] = ..., entry_removed: _Optional[_Union[EntryRemoved, _Mapping]] = ..., entry_renamed: _Optional[_Union[EntryRenamed, _Mapping]] = ..., attributes_set: _Optional[_Union[AttributesSet, _Mapping]] = ..., xattr_set: _Optional[_Union[XattrSet, _Mapping]] = ..., xattr_removed: _Optional[_Union[XattrRemoved, _Mapping]] = ..., stripes_allocated: _Optional[_Union[StripesAllocated, _Mapping]] = ..., stripes_abandoned: _Optional[_Union[StripesAbandoned, _Mapping]] = ..., file_written: _Optional[_Union[FileWritten, _Mapping]] = ..., file_truncated: _Optional[_Union[FileTruncated, _Mapping]] = ..., orphan_freed: _Optional[_Union[OrphanFreed, _Mapping]] = ..., chunks_collected: _Optional[_Union[ChunksCollected, _Mapping]] = ..., master_elected: _Optional[_Union[MasterElected, _Mapping]] = ..., stripe_replaced: _Optional[_Union[StripeReplaced, _Mapping]] = ..., disk_forgotten: _Optional[_Union[DiskForgotten, _Mapping]] = ..., numbers_skipped: _Optional[_Union[NumbersSkipped, _Mapping]] = ..., hole_punched: _Optional[_Union[HolePunched, _Mapping]] = ..., unnamed_made: _Optional[_Union[UnnamedMade, _Mapping]] = ..., flags_set: _Optional[_Union[FlagsSet, _Mapping]] = ..., access_times_set: _Optional[_Union[AccessTimesSet, _Mapping]] = ..., newer_program_needed: _Optional[_Union[NewerProgramNeeded, _Mapping]] = ..., policy_made: _Optional[_Union[PolicyMade, _Mapping]] = ..., policy_given: _Optional[_Union[PolicyGiven, _Mapping]] = ..., settings_given: _Optional[_Union[SettingsGiven, _Mapping]] = ..., job_set: _Optional[_Union[JobSet, _Mapping]] = ..., job_removed: _Optional[_Union[JobRemoved, _Mapping]] = ..., copies_begun: _Optional[_Union[CopiesBegun, _Mapping]] = ..., chunks_moved: _Optional[_Union[ChunksMoved, _Mapping]] = ..., range_copied: _Optional[_Union[RangeCopied, _Mapping]] = ..., access_enforced: _Optional[_Union[AccessEnforced, _Mapping]] = ..., rights_set: _Optional[_Union[RightsSet, _Mapping]] = ..., snapshot_taken: _Optional[_Union[SnapshotTaken, _Mapping]] = ..., snapshot_deleted: _Optional[_Union[SnapshotDeleted, _Mapping]] = ..., snapshot_purged: _Optional[_Union[SnapshotPurged, _Mapping]] = ..., schedule_set: _Optional[_Union[ScheduleSet, _Mapping]] = ..., retention_rule_set: _Optional[_Union[RetentionRuleSet, _Mapping]] = ..., file_sealed: _Optional[_Union[FileSealed, _Mapping]] = ..., file_unsealed: _Optional[_Union[FileUnsealed, _Mapping]] = ..., governance_bypassed: _Optional[_Union[GovernanceBypassed, _Mapping]] = ..., snapshot_lock_set: _Optional[_Union[SnapshotLockSet, _Mapping]] = ..., retention_clock_set: _Optional[_Union[RetentionClockSet, _Mapping]] = ..., files_watched: _Optional[_Union[FilesWatched, _Mapping]] = ..., directory_scanned: _Optional[_Union[DirectoryScanned, _Mapping]] = ..., file_unwatched: _Optional[_Union[FileUnwatched, _Mapping]] = ..., share_made: _Optional[_Union[ShareMade, _Mapping]] = ..., inodes_marked: _Optional[_Union[InodesMarked, _Mapping]] = ..., share_removed: _Optional[_Union[ShareRemoved, _Mapping]] = ..., token_set: _Optional[_Union[TokenSet, _Mapping]] = ..., token_removed: _Optional[_Union[TokenRemoved, _Mapping]] = ..., certificate_issued: _Optional[_Union[CertificateIssued, _Mapping]] = ..., authorities_set: _Optional[_Union[AuthoritiesSet, _Mapping]] = ..., capability_key_made: _Optional[_Union[CapabilityKeyMade, _Mapping]] = ..., share_key_set: _Optional[_Union[ShareKeySet, _Mapping]] = ..., account_set: _Optional[_Union[AccountSet, _Mapping]] = ..., account_removed: _Optional[_Union[AccountRemoved, _Mapping]] = ..., api_key_set: _Optional[_Union[ApiKeySet, _Mapping]] = ..., api_key_removed: _Optional[_Union[ApiKeyRemoved, _Mapping]] = ..., login_begun: _Optional[_Union[LoginBegun, _Mapping]] = ..., logins_ended: _Optional[_Union[LoginsEnded, _Mapping]] = ..., files_packed: _Optional[_Union[FilesPacked, _Mapping]] = ..., long_file_inlined: _Optional[_Union[LongFileInlined, _Mapping]] = ..., features_enabled: _Optional[_Union[FeaturesEnabled, _Mapping]] = ..., session_relabelled: _Optional[_Union[SessionRelabelled, _Mapping]] = ..., keys_inherited: _Optional[_Union[KeysInherited, _Mapping]] = ..., object_changed: _Optional[_Union[ObjectChanged, _Mapping]] = ..., webhook_advanced: _Optional[_Union[WebhookAdvanced, _Mapping]] = ..., config_set: _Optional[_Union[ConfigSet, _Mapping]] = ..., config_removed: _Optional[_Union[ConfigRemoved, _Mapping]] = ..., node_maintenance_set: _Optional[_Union[NodeMaintenanceSet, _Mapping]] = ..., inline_checksums_added: _Optional[_Union[InlineChecksumsAdded, _Mapping]] = ..., inline_xattrs_used: _Optional[_Union[InlineXattrsUsed, _Mapping]] = ..., stripe_hashed: _Optional[_Union[StripeHashed, _Mapping]] = ..., stripes_merged: _Optional[_Union[StripesMerged, _Mapping]] = ..., slices_appended: _Optional[_Union[_slices_pb2.SlicesAppended, _Mapping]] = ..., proofs_counted: _Optional[_Union[ProofsCounted, _Mapping]] = ..., node_labelled: _Optional[_Union[NodeLabelled, _Mapping]] = ..., disk_labelled: _Optional[_Union[DiskLabelled, _Mapping]] = ..., host_pardoned: _Optional[_Union[HostPardoned, _Mapping]] = ..., quota_set: _Optional[_Union[QuotaSet, _Mapping]] = ..., new_format_used: _Optional[_Union[NewFormatUsed, _Mapping]] = ..., patches_folded: _Optional[_Union[PatchesFolded, _Mapping]] = ..., payer_set: _Optional[_Union[PayerSet, _Mapping]] = ..., hour_begun: _Optional[_Union[HourBegun, _Mapping]] = ..., hour_settled: _Optional[_Union[HourSettled, _Mapping]] = ..., payment_booked: _Optional[_Union[PaymentBooked, _Mapping]] = ..., inline_moved: _Optional[_Union[InlineMoved, _Mapping]] = ..., packs_merged: _Optional[_Union[PacksMerged, _Mapping]] = ..., trash_set: _Optional[_Union[_trash_pb2.TrashSet, _Mapping]] = ..., trash_dropped: _Optional[_Union[_trash_pb2.TrashDropped, _Mapping]] = ..., trash_restore_begun: _Optional[_Union[_trash_pb2.TrashRestoreBegun, _Mapping]] = ..., trash_moved: _Optional[_Union[_trash_pb2.TrashMoved, _Mapping]] = ..., trash_restored: _Optional[_Union[_trash_pb2.TrashRestored, _Mapping]] = ..., stripes_unchecked: _Optional[_Union[StripesUnchecked, _Mapping]] = ..., stripes_checked: _Optional[_Union[StripesChecked, _Mapping]] = ..., snapshot_limit_set: _Optional[_Union[SnapshotLimitSet, _Mapping]] = ..., share_renamed: _Optional[_Union[ShareRenamed, _Mapping]] = ..., mirror_set: _Optional[_Union[MirrorSet, _Mapping]] = ..., mirror_removed: _Optional[_Union[MirrorRemoved, _Mapping]] = ..., mirror_settings_set: _Optional[_Union[MirrorSettingsSet, _Mapping]] = ..., peer_set: _Optional[_Union[PeerSet, _Mapping]] = ..., peer_removed: _Optional[_Union[PeerRemoved, _Mapping]] = ...) -> None: ...
 
 class ProofsCounted(_message.Message):
     __slots__ = ("hosted_days", "hours", "inode", "stripe_index")
@@ -729,18 +739,20 @@ class FileWritten(_message.Message):
     def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ...) -> None: ...
 
 class SnapshotTaken(_message.Message):
-    __slots__ = ("number", "name", "period", "share", "note")
+    __slots__ = ("number", "name", "period", "share", "note", "like")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PERIOD_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
+    LIKE_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     period: str
     share: int
     note: str
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., share: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
+    like: int
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., share: _Optional[int] = ..., note: _Optional[str] = ..., like: _Optional[int] = ...) -> None: ...
 
 class SnapshotDeleted(_message.Message):
     __slots__ = ("number",)
@@ -771,6 +783,114 @@ class SnapshotLimitSet(_message.Message):
     share: int
     limit: int
     def __init__(self, share: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+
+class MirrorRecord(_message.Message):
+    __slots__ = ("share", "id", "peer", "role", "shown", "receiving", "since", "change", "offset_bytes", "synced_ns", "has_ended", "with_users", "every_s", "lag_limit_s", "keep_bytes")
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    SHOWN_FIELD_NUMBER: _ClassVar[int]
+    RECEIVING_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SYNCED_NS_FIELD_NUMBER: _ClassVar[int]
+    HAS_ENDED_FIELD_NUMBER: _ClassVar[int]
+    WITH_USERS_FIELD_NUMBER: _ClassVar[int]
+    EVERY_S_FIELD_NUMBER: _ClassVar[int]
+    LAG_LIMIT_S_FIELD_NUMBER: _ClassVar[int]
+    KEEP_BYTES_FIELD_NUMBER: _ClassVar[int]
+    share: int
+    id: str
+    peer: str
+    role: int
+    shown: int
+    receiving: str
+    since: str
+    change: int
+    offset_bytes: int
+    synced_ns: int
+    has_ended: bool
+    with_users: bool
+    every_s: int
+    lag_limit_s: int
+    keep_bytes: int
+    def __init__(self, share: _Optional[int] = ..., id: _Optional[str] = ..., peer: _Optional[str] = ..., role: _Optional[int] = ..., shown: _Optional[int] = ..., receiving: _Optional[str] = ..., since: _Optional[str] = ..., change: _Optional[int] = ..., offset_bytes: _Optional[int] = ..., synced_ns: _Optional[int] = ..., has_ended: _Optional[bool] = ..., with_users: _Optional[bool] = ..., every_s: _Optional[int] = ..., lag_limit_s: _Optional[int] = ..., keep_bytes: _Optional[int] = ...) -> None: ...
+
+class MirrorSet(_message.Message):
+    __slots__ = ("mirror",)
+    MIRROR_FIELD_NUMBER: _ClassVar[int]
+    mirror: MirrorRecord
+    def __init__(self, mirror: _Optional[_Union[MirrorRecord, _Mapping]] = ...) -> None: ...
+
+class MirrorRemoved(_message.Message):
+    __slots__ = ("share",)
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    share: int
+    def __init__(self, share: _Optional[int] = ...) -> None: ...
+
+class MirrorSettingsSet(_message.Message):
+    __slots__ = ("share", "packed")
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
+    share: int
+    packed: bytes
+    def __init__(self, share: _Optional[int] = ..., packed: _Optional[bytes] = ...) -> None: ...
+
+class PeerRecord(_message.Message):
+    __slots__ = ("id", "secret", "cluster_id", "name", "addresses", "listen", "until_ns", "path", "prefix", "schedule", "takes_users", "accounts", "all_shares", "with_users", "rate_bytes", "left_out", "every_s", "lag_limit_s", "keep_bytes")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    LISTEN_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    TAKES_USERS_FIELD_NUMBER: _ClassVar[int]
+    ACCOUNTS_FIELD_NUMBER: _ClassVar[int]
+    ALL_SHARES_FIELD_NUMBER: _ClassVar[int]
+    WITH_USERS_FIELD_NUMBER: _ClassVar[int]
+    RATE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
+    EVERY_S_FIELD_NUMBER: _ClassVar[int]
+    LAG_LIMIT_S_FIELD_NUMBER: _ClassVar[int]
+    KEEP_BYTES_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    secret: bytes
+    cluster_id: str
+    name: str
+    addresses: _containers.RepeatedScalarFieldContainer[str]
+    listen: str
+    until_ns: int
+    path: bytes
+    prefix: str
+    schedule: str
+    takes_users: bool
+    accounts: _containers.RepeatedScalarFieldContainer[str]
+    all_shares: bool
+    with_users: bool
+    rate_bytes: int
+    left_out: _containers.RepeatedScalarFieldContainer[int]
+    every_s: int
+    lag_limit_s: int
+    keep_bytes: int
+    def __init__(self, id: _Optional[str] = ..., secret: _Optional[bytes] = ..., cluster_id: _Optional[str] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., listen: _Optional[str] = ..., until_ns: _Optional[int] = ..., path: _Optional[bytes] = ..., prefix: _Optional[str] = ..., schedule: _Optional[str] = ..., takes_users: _Optional[bool] = ..., accounts: _Optional[_Iterable[str]] = ..., all_shares: _Optional[bool] = ..., with_users: _Optional[bool] = ..., rate_bytes: _Optional[int] = ..., left_out: _Optional[_Iterable[int]] = ..., every_s: _Optional[int] = ..., lag_limit_s: _Optional[int] = ..., keep_bytes: _Optional[int] = ...) -> None: ...
+
+class PeerSet(_message.Message):
+    __slots__ = ("peer",)
+    PEER_FIELD_NUMBER: _ClassVar[int]
+    peer: PeerRecord
+    def __init__(self, peer: _Optional[_Union[PeerRecord, _Mapping]] = ...) -> None: ...
+
+class PeerRemoved(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
 
 class ShareRenamed(_message.Message):
     __slots__ = ("number", "name")

@@ -25,45 +25,45 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/retention.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"]\n\rRetentionLock\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08until_ns\x18\x02 \x01(\x03\x12\x12\n\nlegal_hold\x18\x03 \x01(\x08\"l\n\rRetentionRule\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08period_s\x18\x02 \x01(\x04\x12\x0f\n\x07quiet_s\x18\x03 \x01(\x04\x12\x10\n\x08received\x18\x04 \x01(\x08\"\xa1\x01\n\x08Retained\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12&\n\x04rule\x18\x03 \x01(\x0b\x32\x18.wormfs.v1.RetentionRule\x12\x11\n\trule_path\x18\x04 \x01(\x0c\x12\x0e\n\x06left_s\x18\x05 \x01(\x04\x12\x14\n\x0cis_directory\x18\x06 \x01(\x08\"|\n\x0eSetRuleRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12&\n\x04mode\x18\x02 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08period_s\x18\x03 \x01(\x04\x12\x0f\n\x07quiet_s\x18\x04 \x01(\x04\x12\x11\n\tconfirmed\x18\x05 \x01(\x08\"\xea\x01\n\x11\x43hangeLockRequest\x12%\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x15.wormfs.v1.LockAction\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\x10\n\x08snapshot\x18\x03 \x01(\t\x12&\n\x04mode\x18\x04 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\x12\x10\n\x08period_s\x18\x06 \x01(\x04\x12\x11\n\tconfirmed\x18\x07 \x01(\x08\x12\x11\n\trecursive\x18\x08 \x01(\x08\x12\r\n\x05\x61\x66ter\x18\t \x01(\x0c\x12\r\n\x05share\x18\n \x01(\t\"j\n\x0f\x43hangeLockReply\x12\x0f\n\x07\x63hanged\x18\x01 \x01(\x04\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\x10\n\x08problems\x18\x03 \x03(\t\x12\x0c\n\x04next\x18\x04 \x01(\x0c\"#\n\x13GetRetentionRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\"\x12\n\x10ListRulesRequest\"w\n\x10RetentionFigures\x12\r\n\x05rules\x18\x01 \x01(\x04\x12\x14\n\x0csealed_files\x18\x02 \x01(\x04\x12\x18\n\x10locked_snapshots\x18\x03 \x01(\x04\x12\x13\n\x0blegal_holds\x18\x04 \x01(\x04\x12\x0f\n\x07\x63lock_s\x18\x05 \x01(\x04\"z\n\x0eListRulesReply\x12\"\n\x05rules\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12,\n\x07\x66igures\x18\x02 \x01(\x0b\x32\x1b.wormfs.v1.RetentionFigures\x12\x16\n\x0emay_list_files\x18\x03 \x01(\x08\"0\n\x11ListSealedRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\x0c\"C\n\x0fListSealedReply\x12\"\n\x05\x66iles\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12\x0c\n\x04next\x18\x02 \x01(\x0c\"j\n\x0c\x41\x64optRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12%\n\x08retained\x18\x02 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12\x11\n\tconfirmed\x18\x03 \x01(\x08\x12\x12\n\nsuperseded\x18\x04 \x01(\x0c\"q\n\x0fLockStepRequest\x12!\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Caller\x12\r\n\x05inode\x18\x02 \x01(\x04\x12,\n\x06\x63hange\x18\x03 \x01(\x0b\x32\x1c.wormfs.v1.ChangeLockRequest*m\n\rRetentionMode\x12\x1e\n\x1aRETENTION_MODE_UNSPECIFIED\x10\x00\x12\x1d\n\x19RETENTION_MODE_GOVERNANCE\x10\x01\x12\x1d\n\x19RETENTION_MODE_COMPLIANCE\x10\x02*\x9c\x01\n\nLockAction\x12\x1b\n\x17LOCK_ACTION_UNSPECIFIED\x10\x00\x12\x14\n\x10LOCK_ACTION_SEAL\x10\x01\x12\x16\n\x12LOCK_ACTION_EXTEND\x10\x02\x12\x14\n\x10LOCK_ACTION_HOLD\x10\x03\x12\x17\n\x13LOCK_ACTION_RELEASE\x10\x04\x12\x14\n\x10LOCK_ACTION_LIFT\x10\x05\x32\x94\x03\n\tRetention\x12\x39\n\x07SetRule\x12\x19.wormfs.v1.SetRuleRequest\x1a\x13.wormfs.v1.Retained\x12\x46\n\nChangeLock\x12\x1c.wormfs.v1.ChangeLockRequest\x1a\x1a.wormfs.v1.ChangeLockReply\x12\x43\n\x0cGetRetention\x12\x1e.wormfs.v1.GetRetentionRequest\x1a\x13.wormfs.v1.Retained\x12\x43\n\tListRules\x12\x1b.wormfs.v1.ListRulesRequest\x1a\x19.wormfs.v1.ListRulesReply\x12\x46\n\nListSealed\x12\x1c.wormfs.v1.ListSealedRequest\x1a\x1a.wormfs.v1.ListSealedReply\x12\x32\n\x05\x41\x64opt\x12\x17.wormfs.v1.AdoptRequest\x1a\x10.wormfs.v1.Emptyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/retention.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"]\n\rRetentionLock\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08until_ns\x18\x02 \x01(\x03\x12\x12\n\nlegal_hold\x18\x03 \x01(\x08\"l\n\rRetentionRule\x12&\n\x04mode\x18\x01 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08period_s\x18\x02 \x01(\x04\x12\x0f\n\x07quiet_s\x18\x03 \x01(\x04\x12\x10\n\x08received\x18\x04 \x01(\x08\"\xb0\x01\n\x08Retained\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12&\n\x04rule\x18\x03 \x01(\x0b\x32\x18.wormfs.v1.RetentionRule\x12\x11\n\trule_path\x18\x04 \x01(\x0c\x12\x0e\n\x06left_s\x18\x05 \x01(\x04\x12\x14\n\x0cis_directory\x18\x06 \x01(\x08\x12\r\n\x05\x66lags\x18\x07 \x01(\r\"|\n\x0eSetRuleRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12&\n\x04mode\x18\x02 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08period_s\x18\x03 \x01(\x04\x12\x0f\n\x07quiet_s\x18\x04 \x01(\x04\x12\x11\n\tconfirmed\x18\x05 \x01(\x08\"\xea\x01\n\x11\x43hangeLockRequest\x12%\n\x06\x61\x63tion\x18\x01 \x01(\x0e\x32\x15.wormfs.v1.LockAction\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\x10\n\x08snapshot\x18\x03 \x01(\t\x12&\n\x04mode\x18\x04 \x01(\x0e\x32\x18.wormfs.v1.RetentionMode\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\x12\x10\n\x08period_s\x18\x06 \x01(\x04\x12\x11\n\tconfirmed\x18\x07 \x01(\x08\x12\x11\n\trecursive\x18\x08 \x01(\x08\x12\r\n\x05\x61\x66ter\x18\t \x01(\x0c\x12\r\n\x05share\x18\n \x01(\t\"j\n\x0f\x43hangeLockReply\x12\x0f\n\x07\x63hanged\x18\x01 \x01(\x04\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\x10\n\x08problems\x18\x03 \x03(\t\x12\x0c\n\x04next\x18\x04 \x01(\x0c\"#\n\x13GetRetentionRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\"\x12\n\x10ListRulesRequest\"w\n\x10RetentionFigures\x12\r\n\x05rules\x18\x01 \x01(\x04\x12\x14\n\x0csealed_files\x18\x02 \x01(\x04\x12\x18\n\x10locked_snapshots\x18\x03 \x01(\x04\x12\x13\n\x0blegal_holds\x18\x04 \x01(\x04\x12\x0f\n\x07\x63lock_s\x18\x05 \x01(\x04\"z\n\x0eListRulesReply\x12\"\n\x05rules\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12,\n\x07\x66igures\x18\x02 \x01(\x0b\x32\x1b.wormfs.v1.RetentionFigures\x12\x16\n\x0emay_list_files\x18\x03 \x01(\x08\"0\n\x11ListSealedRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\x0c\"C\n\x0fListSealedReply\x12\"\n\x05\x66iles\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12\x0c\n\x04next\x18\x02 \x01(\x0c\"j\n\x0c\x41\x64optRequest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12%\n\x08retained\x18\x02 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12\x11\n\tconfirmed\x18\x03 \x01(\x08\x12\x12\n\nsuperseded\x18\x04 \x01(\x0c\"q\n\x0fLockStepRequest\x12!\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Caller\x12\r\n\x05inode\x18\x02 \x01(\x04\x12,\n\x06\x63hange\x18\x03 \x01(\x0b\x32\x1c.wormfs.v1.ChangeLockRequest*m\n\rRetentionMode\x12\x1e\n\x1aRETENTION_MODE_UNSPECIFIED\x10\x00\x12\x1d\n\x19RETENTION_MODE_GOVERNANCE\x10\x01\x12\x1d\n\x19RETENTION_MODE_COMPLIANCE\x10\x02*\x9c\x01\n\nLockAction\x12\x1b\n\x17LOCK_ACTION_UNSPECIFIED\x10\x00\x12\x14\n\x10LOCK_ACTION_SEAL\x10\x01\x12\x16\n\x12LOCK_ACTION_EXTEND\x10\x02\x12\x14\n\x10LOCK_ACTION_HOLD\x10\x03\x12\x17\n\x13LOCK_ACTION_RELEASE\x10\x04\x12\x14\n\x10LOCK_ACTION_LIFT\x10\x05\x32\x94\x03\n\tRetention\x12\x39\n\x07SetRule\x12\x19.wormfs.v1.SetRuleRequest\x1a\x13.wormfs.v1.Retained\x12\x46\n\nChangeLock\x12\x1c.wormfs.v1.ChangeLockRequest\x1a\x1a.wormfs.v1.ChangeLockReply\x12\x43\n\x0cGetRetention\x12\x1e.wormfs.v1.GetRetentionRequest\x1a\x13.wormfs.v1.Retained\x12\x43\n\tListRules\x12\x1b.wormfs.v1.ListRulesRequest\x1a\x19.wormfs.v1.ListRulesReply\x12\x46\n\nListSealed\x12\x1c.wormfs.v1.ListSealedRequest\x1a\x1a.wormfs.v1.ListSealedReply\x12\x32\n\x05\x41\x64opt\x12\x17.wormfs.v1.AdoptRequest\x1a\x10.wormfs.v1.Emptyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.retention_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_RETENTIONMODE']._serialized_start=1547
-  _globals['_RETENTIONMODE']._serialized_end=1656
-  _globals['_LOCKACTION']._serialized_start=1659
-  _globals['_LOCKACTION']._serialized_end=1815
+  _globals['_RETENTIONMODE']._serialized_start=1562
+  _globals['_RETENTIONMODE']._serialized_end=1671
+  _globals['_LOCKACTION']._serialized_start=1674
+  _globals['_LOCKACTION']._serialized_end=1830
   _globals['_RETENTIONLOCK']._serialized_start=63
   _globals['_RETENTIONLOCK']._serialized_end=156
   _globals['_RETENTIONRULE']._serialized_start=158
   _globals['_RETENTIONRULE']._serialized_end=266
   _globals['_RETAINED']._serialized_start=269
-  _globals['_RETAINED']._serialized_end=430
-  _globals['_SETRULEREQUEST']._serialized_start=432
-  _globals['_SETRULEREQUEST']._serialized_end=556
-  _globals['_CHANGELOCKREQUEST']._serialized_start=559
-  _globals['_CHANGELOCKREQUEST']._serialized_end=793
-  _globals['_CHANGELOCKREPLY']._serialized_start=795
-  _globals['_CHANGELOCKREPLY']._serialized_end=901
-  _globals['_GETRETENTIONREQUEST']._serialized_start=903
-  _globals['_GETRETENTIONREQUEST']._serialized_end=938
-  _globals['_LISTRULESREQUEST']._serialized_start=940
-  _globals['_LISTRULESREQUEST']._serialized_end=958
-  _globals['_RETENTIONFIGURES']._serialized_start=960
-  _globals['_RETENTIONFIGURES']._serialized_end=1079
-  _globals['_LISTRULESREPLY']._serialized_start=1081
-  _globals['_LISTRULESREPLY']._serialized_end=1203
-  _globals['_LISTSEALEDREQUEST']._serialized_start=1205
-  _globals['_LISTSEALEDREQUEST']._serialized_end=1253
-  _globals['_LISTSEALEDREPLY']._serialized_start=1255
-  _globals['_LISTSEALEDREPLY']._serialized_end=1322
-  _globals['_ADOPTREQUEST']._serialized_start=1324
-  _globals['_ADOPTREQUEST']._serialized_end=1430
-  _globals['_LOCKSTEPREQUEST']._serialized_start=1432
-  _globals['_LOCKSTEPREQUEST']._serialized_end=1545
-  _globals['_RETENTION']._serialized_start=1818
-  _globals['_RETENTION']._serialized_end=2222
+  _globals['_RETAINED']._serialized_end=445
+  _globals['_SETRULEREQUEST']._serialized_start=447
+  _globals['_SETRULEREQUEST']._serialized_end=571
+  _globals['_CHANGELOCKREQUEST']._serialized_start=574
+  _globals['_CHANGELOCKREQUEST']._serialized_end=808
+  _globals['_CHANGELOCKREPLY']._serialized_start=810
+  _globals['_CHANGELOCKREPLY']._serialized_end=916
+  _globals['_GETRETENTIONREQUEST']._serialized_start=918
+  _globals['_GETRETENTIONREQUEST']._serialized_end=953
+  _globals['_LISTRULESREQUEST']._serialized_start=955
+  _globals['_LISTRULESREQUEST']._serialized_end=973
+  _globals['_RETENTIONFIGURES']._serialized_start=975
+  _globals['_RETENTIONFIGURES']._serialized_end=1094
+  _globals['_LISTRULESREPLY']._serialized_start=1096
+  _globals['_LISTRULESREPLY']._serialized_end=1218
+  _globals['_LISTSEALEDREQUEST']._serialized_start=1220
+  _globals['_LISTSEALEDREQUEST']._serialized_end=1268
+  _globals['_LISTSEALEDREPLY']._serialized_start=1270
+  _globals['_LISTSEALEDREPLY']._serialized_end=1337
+  _globals['_ADOPTREQUEST']._serialized_start=1339
+  _globals['_ADOPTREQUEST']._serialized_end=1445
+  _globals['_LOCKSTEPREQUEST']._serialized_start=1447
+  _globals['_LOCKSTEPREQUEST']._serialized_end=1560
+  _globals['_RETENTION']._serialized_start=1833
+  _globals['_RETENTION']._serialized_end=2237
 # @@protoc_insertion_point(module_scope)

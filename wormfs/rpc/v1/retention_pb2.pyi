@@ -55,20 +55,22 @@ class RetentionRule(_message.Message):
     def __init__(self, mode: _Optional[_Union[RetentionMode, str]] = ..., period_s: _Optional[int] = ..., quiet_s: _Optional[int] = ..., received: _Optional[bool] = ...) -> None: ...
 
 class Retained(_message.Message):
-    __slots__ = ("path", "lock", "rule", "rule_path", "left_s", "is_directory")
+    __slots__ = ("path", "lock", "rule", "rule_path", "left_s", "is_directory", "flags")
     PATH_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     RULE_FIELD_NUMBER: _ClassVar[int]
     RULE_PATH_FIELD_NUMBER: _ClassVar[int]
     LEFT_S_FIELD_NUMBER: _ClassVar[int]
     IS_DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    FLAGS_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     lock: RetentionLock
     rule: RetentionRule
     rule_path: bytes
     left_s: int
     is_directory: bool
-    def __init__(self, path: _Optional[bytes] = ..., lock: _Optional[_Union[RetentionLock, _Mapping]] = ..., rule: _Optional[_Union[RetentionRule, _Mapping]] = ..., rule_path: _Optional[bytes] = ..., left_s: _Optional[int] = ..., is_directory: _Optional[bool] = ...) -> None: ...
+    flags: int
+    def __init__(self, path: _Optional[bytes] = ..., lock: _Optional[_Union[RetentionLock, _Mapping]] = ..., rule: _Optional[_Union[RetentionRule, _Mapping]] = ..., rule_path: _Optional[bytes] = ..., left_s: _Optional[int] = ..., is_directory: _Optional[bool] = ..., flags: _Optional[int] = ...) -> None: ...
 
 class SetRuleRequest(_message.Message):
     __slots__ = ("path", "mode", "period_s", "quiet_s", "confirmed")

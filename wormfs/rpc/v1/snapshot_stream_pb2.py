@@ -26,7 +26,7 @@ from wormfs.rpc.v1 import retention_pb2 as wormfs_dot_v1_dot_retention__pb2
 from wormfs.rpc.v1 import snapshots_pb2 as wormfs_dot_v1_dot_snapshots__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fwormfs/v1/snapshot_stream.proto\x12\twormfs.v1\x1a\x19wormfs/v1/retention.proto\x1a\x19wormfs/v1/snapshots.proto\"3\n\x0bStreamPlace\x12\x0e\n\x06\x63hange\x18\x01 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x02 \x01(\x04\"\xde\x01\n\nStreamHead\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12%\n\x08snapshot\x18\x02 \x01(\x0b\x32\x13.wormfs.v1.Snapshot\x12\"\n\x05since\x18\x03 \x01(\x0b\x32\x13.wormfs.v1.Snapshot\x12\x0c\n\x04path\x18\x04 \x01(\x0c\x12%\n\x05start\x18\x05 \x01(\x0b\x32\x16.wormfs.v1.StreamPlace\x12\x15\n\rhas_retention\x18\x06 \x01(\x08\x12\x16\n\x0ehas_compliance\x18\x07 \x01(\x08\x12\r\n\x05share\x18\x08 \x01(\t\"Q\n\x0cStreamChange\x12%\n\x06\x63hange\x18\x01 \x01(\x0b\x32\x15.wormfs.v1.PathChange\x12\x0c\n\x04\x62\x61se\x18\x02 \x01(\x0c\x12\x0c\n\x04link\x18\x03 \x01(\x0c\"S\n\x0bStreamBytes\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x14\n\x0coffset_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x12\n\nzero_bytes\x18\x04 \x01(\x04\"<\n\x0bStreamXattr\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x1f\n\x05xattr\x18\x02 \x01(\x0b\x32\x10.wormfs.v1.Xattr\"8\n\x0fStreamRetention\x12%\n\x08retained\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Retained\"\xcb\x02\n\x0cStreamRecord\x12%\n\x05\x61\x66ter\x18\x01 \x01(\x0b\x32\x16.wormfs.v1.StreamPlace\x12%\n\x04head\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.StreamHeadH\x00\x12(\n\x05\x62\x65gin\x18\x03 \x01(\x0b\x32\x17.wormfs.v1.StreamChangeH\x00\x12)\n\x07\x63ontent\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.StreamBytesH\x00\x12\'\n\x06\x66inish\x18\x05 \x01(\x0b\x32\x15.wormfs.v1.PathChangeH\x00\x12\r\n\x03\x65nd\x18\x06 \x01(\x08H\x00\x12\'\n\x05xattr\x18\x07 \x01(\x0b\x32\x16.wormfs.v1.StreamXattrH\x00\x12/\n\tretention\x18\x08 \x01(\x0b\x32\x1a.wormfs.v1.StreamRetentionH\x00\x42\x06\n\x04kindb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fwormfs/v1/snapshot_stream.proto\x12\twormfs.v1\x1a\x19wormfs/v1/retention.proto\x1a\x19wormfs/v1/snapshots.proto\"3\n\x0bStreamPlace\x12\x0e\n\x06\x63hange\x18\x01 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x02 \x01(\x04\"\xf2\x01\n\nStreamHead\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12%\n\x08snapshot\x18\x02 \x01(\x0b\x32\x13.wormfs.v1.Snapshot\x12\"\n\x05since\x18\x03 \x01(\x0b\x32\x13.wormfs.v1.Snapshot\x12\x0c\n\x04path\x18\x04 \x01(\x0c\x12%\n\x05start\x18\x05 \x01(\x0b\x32\x16.wormfs.v1.StreamPlace\x12\x15\n\rhas_retention\x18\x06 \x01(\x08\x12\x16\n\x0ehas_compliance\x18\x07 \x01(\x08\x12\r\n\x05share\x18\x08 \x01(\t\x12\x12\n\nfor_mirror\x18\t \x01(\x08\"c\n\x0cStreamChange\x12%\n\x06\x63hange\x18\x01 \x01(\x0b\x32\x15.wormfs.v1.PathChange\x12\x0c\n\x04\x62\x61se\x18\x02 \x01(\x0c\x12\x0c\n\x04link\x18\x03 \x01(\x0c\x12\x10\n\x08in_place\x18\x04 \x01(\x08\"S\n\x0bStreamBytes\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x14\n\x0coffset_bytes\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x12\n\nzero_bytes\x18\x04 \x01(\x04\"<\n\x0bStreamXattr\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x1f\n\x05xattr\x18\x02 \x01(\x0b\x32\x10.wormfs.v1.Xattr\"8\n\x0fStreamRetention\x12%\n\x08retained\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Retained\"\xcb\x02\n\x0cStreamRecord\x12%\n\x05\x61\x66ter\x18\x01 \x01(\x0b\x32\x16.wormfs.v1.StreamPlace\x12%\n\x04head\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.StreamHeadH\x00\x12(\n\x05\x62\x65gin\x18\x03 \x01(\x0b\x32\x17.wormfs.v1.StreamChangeH\x00\x12)\n\x07\x63ontent\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.StreamBytesH\x00\x12\'\n\x06\x66inish\x18\x05 \x01(\x0b\x32\x15.wormfs.v1.PathChangeH\x00\x12\r\n\x03\x65nd\x18\x06 \x01(\x08H\x00\x12\'\n\x05xattr\x18\x07 \x01(\x0b\x32\x16.wormfs.v1.StreamXattrH\x00\x12/\n\tretention\x18\x08 \x01(\x0b\x32\x1a.wormfs.v1.StreamRetentionH\x00\x42\x06\n\x04kindb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,15 +36,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_STREAMPLACE']._serialized_start=100
   _globals['_STREAMPLACE']._serialized_end=151
   _globals['_STREAMHEAD']._serialized_start=154
-  _globals['_STREAMHEAD']._serialized_end=376
-  _globals['_STREAMCHANGE']._serialized_start=378
-  _globals['_STREAMCHANGE']._serialized_end=459
-  _globals['_STREAMBYTES']._serialized_start=461
-  _globals['_STREAMBYTES']._serialized_end=544
-  _globals['_STREAMXATTR']._serialized_start=546
-  _globals['_STREAMXATTR']._serialized_end=606
-  _globals['_STREAMRETENTION']._serialized_start=608
-  _globals['_STREAMRETENTION']._serialized_end=664
-  _globals['_STREAMRECORD']._serialized_start=667
-  _globals['_STREAMRECORD']._serialized_end=998
+  _globals['_STREAMHEAD']._serialized_end=396
+  _globals['_STREAMCHANGE']._serialized_start=398
+  _globals['_STREAMCHANGE']._serialized_end=497
+  _globals['_STREAMBYTES']._serialized_start=499
+  _globals['_STREAMBYTES']._serialized_end=582
+  _globals['_STREAMXATTR']._serialized_start=584
+  _globals['_STREAMXATTR']._serialized_end=644
+  _globals['_STREAMRETENTION']._serialized_start=646
+  _globals['_STREAMRETENTION']._serialized_end=702
+  _globals['_STREAMRECORD']._serialized_start=705
+  _globals['_STREAMRECORD']._serialized_end=1036
 # @@protoc_insertion_point(module_scope)

@@ -17,7 +17,7 @@ class StreamPlace(_message.Message):
     def __init__(self, change: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
 
 class StreamHead(_message.Message):
-    __slots__ = ("cluster_id", "snapshot", "since", "path", "start", "has_retention", "has_compliance", "share")
+    __slots__ = ("cluster_id", "snapshot", "since", "path", "start", "has_retention", "has_compliance", "share", "for_mirror")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
@@ -26,6 +26,7 @@ class StreamHead(_message.Message):
     HAS_RETENTION_FIELD_NUMBER: _ClassVar[int]
     HAS_COMPLIANCE_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    FOR_MIRROR_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     snapshot: _snapshots_pb2.Snapshot
     since: _snapshots_pb2.Snapshot
@@ -34,17 +35,20 @@ class StreamHead(_message.Message):
     has_retention: bool
     has_compliance: bool
     share: str
-    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ..., has_retention: _Optional[bool] = ..., has_compliance: _Optional[bool] = ..., share: _Optional[str] = ...) -> None: ...
+    for_mirror: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., snapshot: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., since: _Optional[_Union[_snapshots_pb2.Snapshot, _Mapping]] = ..., path: _Optional[bytes] = ..., start: _Optional[_Union[StreamPlace, _Mapping]] = ..., has_retention: _Optional[bool] = ..., has_compliance: _Optional[bool] = ..., share: _Optional[str] = ..., for_mirror: _Optional[bool] = ...) -> None: ...
 
 class StreamChange(_message.Message):
-    __slots__ = ("change", "base", "link")
+    __slots__ = ("change", "base", "link", "in_place")
     CHANGE_FIELD_NUMBER: _ClassVar[int]
     BASE_FIELD_NUMBER: _ClassVar[int]
     LINK_FIELD_NUMBER: _ClassVar[int]
+    IN_PLACE_FIELD_NUMBER: _ClassVar[int]
     change: _snapshots_pb2.PathChange
     base: bytes
     link: bytes
-    def __init__(self, change: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., base: _Optional[bytes] = ..., link: _Optional[bytes] = ...) -> None: ...
+    in_place: bool
+    def __init__(self, change: _Optional[_Union[_snapshots_pb2.PathChange, _Mapping]] = ..., base: _Optional[bytes] = ..., link: _Optional[bytes] = ..., in_place: _Optional[bool] = ...) -> None: ...
 
 class StreamBytes(_message.Message):
     __slots__ = ("path", "offset_bytes", "data", "zero_bytes")

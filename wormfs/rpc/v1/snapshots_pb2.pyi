@@ -103,7 +103,7 @@ class SetSnapshotLimitRequest(_message.Message):
     def __init__(self, share: _Optional[str] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class DiffRequest(_message.Message):
-    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs", "retention", "share", "follow_moves")
+    __slots__ = ("old", "new", "path", "details", "may_leave_out_xattrs", "retention", "share", "follow_moves", "for_mirror")
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
@@ -112,6 +112,7 @@ class DiffRequest(_message.Message):
     RETENTION_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     FOLLOW_MOVES_FIELD_NUMBER: _ClassVar[int]
+    FOR_MIRROR_FIELD_NUMBER: _ClassVar[int]
     old: str
     new: str
     path: bytes
@@ -120,7 +121,8 @@ class DiffRequest(_message.Message):
     retention: bool
     share: str
     follow_moves: bool
-    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ..., retention: _Optional[bool] = ..., share: _Optional[str] = ..., follow_moves: _Optional[bool] = ...) -> None: ...
+    for_mirror: bool
+    def __init__(self, old: _Optional[str] = ..., new: _Optional[str] = ..., path: _Optional[bytes] = ..., details: _Optional[bool] = ..., may_leave_out_xattrs: _Optional[bool] = ..., retention: _Optional[bool] = ..., share: _Optional[str] = ..., follow_moves: _Optional[bool] = ..., for_mirror: _Optional[bool] = ...) -> None: ...
 
 class Xattr(_message.Message):
     __slots__ = ("name", "value")

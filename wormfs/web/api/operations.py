@@ -236,6 +236,20 @@ ROUTES = {
             "PUT /snapshot-schedule", m.SNAPSHOTS_SET_SCHEDULE, "Set the schedule", {"schedule": "daily=7"}
         ),
     ),
+    "mirrors": (
+        Route("GET /mirrors", m.MIRRORS_LIST_MIRRORS, "List mirrors"),
+        Route("POST /mirror-tokens", m.MIRRORS_CREATE_MIRROR_TOKEN, "Let another cluster make mirrors"),
+        Route("POST /mirrors", m.MIRRORS_ADD_MIRROR, "Add a mirror", {"share": "photos", "token": "backup"}),
+        Route("PUT /mirrors/{share}", m.MIRRORS_SET_MIRROR, "Change a mirror"),
+        Route("DELETE /mirrors/{share}", m.MIRRORS_REMOVE_MIRROR, "Remove a mirror"),
+        Route("POST /mirrors/{share}/promote", m.MIRRORS_PROMOTE_MIRROR, "Make a target writable"),
+        Route("POST /mirrors/{share}/switch", m.MIRRORS_SWITCH_MIRROR, "Change the roles of both sites"),
+        Route(
+            "POST /mirrors/{share}/failback", m.MIRRORS_FAIL_BACK_MIRROR, "Follow a promoted site", slow=True
+        ),
+        Route("POST /mirrors/{share}/verify", m.MIRRORS_VERIFY_MIRROR, "Compare both sites"),
+        Route("DELETE /mirror-peers/{peer}", m.MIRRORS_REMOVE_PEER, "Remove a peer of mirrors"),
+    ),
     "trash": (
         Route("GET /trash", m.TRASH_GET_TRASH_STATUS, "Get the times and sizes of the trash"),
         Route("PUT /trash", m.TRASH_SET_TRASH, "Set how long deleted files are kept"),

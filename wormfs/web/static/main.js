@@ -11,6 +11,7 @@ import { Credits } from "./pages/credits.js";
 import { Files } from "./pages/files.js";
 import { Integrity } from "./pages/integrity.js";
 import { Login } from "./pages/login.js";
+import { Mirrors } from "./pages/mirrors.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview, verdictOf } from "./pages/overview.js";
 import { Performance } from "./pages/performance.js";
@@ -30,6 +31,7 @@ const PAGES = [
   { key: "s3", title: "S3", needs: "read", orElse: "view", view: S3 },
   { key: "credits", title: "Credits", view: Credits },
   { key: "snapshots", title: "Snapshots", needs: "view", view: Snapshots },
+  { key: "mirrors", title: "Mirrors", needs: "view", view: Mirrors },
   { key: "retention", title: "Retention", needs: "view", view: Retention },
   { key: "integrity", title: "Integrity", needs: "view", view: Integrity },
   { key: "performance", title: "Performance", needs: "view", view: Performance },

@@ -10,6 +10,7 @@ const PATHS = {
   s3: "M4 6c0-3 16-3 16 0S4 9 4 6l2 13c1 2 11 2 12 0l2-13",
   credits: "M4 7h16v12H4zM4 7l12-3v3M20 11h-5v4h5",
   snapshots: `${CIRCLE}M12 7v5l3 2`,
+  mirrors: "M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4",
   retention: "M3 4h18v5H3zM5 9v11h14V9M10 13h4",
   integrity: "M12 3l8 3v6c0 4-3 8-8 9-5-1-8-5-8-9V6zM9 12l2 2 4-4",
   performance: "M3 12h4l3-7 4 14 3-7h4",

@@ -1,0 +1,435 @@
+"""`wormfs mirror`: a read-only copy of a share at a second site, which follows by itself."""
+
+import argparse
+import os
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.habits import SEE_API, add_json, add_yes, report, report_each
+from wormfs.cli.mirror_text import lag_text, mirrors_text
+from wormfs.cli.output import print_json, time_text
+from wormfs.cli.parsing import (
+    Subparsers,
+    argument,
+    command,
+    command_with_actions,
+    size_bytes,
+    validity,
+    whole_seconds,
+)
+from wormfs.cli.paths import argument_text
+from wormfs.cli.progress import Progress
+from wormfs.client.calls import Target, call_master, master_map
+from wormfs.client.gateway import open_gateway
+from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WormError
+from wormfs.core.features import Feature, check_enabled
+from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.wording import counted, escaped, human_bytes
+from wormfs.fs.replication.changes import REPLY_TIMEOUT_S
+from wormfs.rpc import methods as m
+from wormfs.rpc.plain import to_plain
+from wormfs.rpc.v1 import mirrors_pb2 as pb
+from wormfs.settings.kinds import rate
+
+_POLL_S = 0.1
+_CONTACT_S = 30.0
+_FAILING_S = 60.0
+"""A command gives up waiting when the mirror has failed for so long."""
+_DAY_S = 86400
+_TOKEN_MAX = 16_384
+
+
+def add_parsers(subparsers: Subparsers) -> None:
+    """Add `mirror` with its actions."""
+    actions = command_with_actions(subparsers, "mirror")
+    parsers = [_token_parser(actions), *_setup_parsers(actions), *_role_parsers(actions)]
+    for parser in parsers:
+        add_cluster_options(parser)
+    add_json(*parsers, text=SEE_API)
+
+
+def _token_parser(actions: Subparsers) -> argparse.ArgumentParser:
+    parser = command(
+        actions,
+        "token",
+        _token,
+        "at the second site: print a token with which one other cluster can make mirrors here",
+        examples=[
+            "wormfs mirror token",
+            "wormfs mirror token --address backup.example.org:7450 --path /mirrors --users",
+            "wormfs mirror token --connect office.example.org:7450   # this site opens no port",
+        ],
+    )
+    add = parser.add_argument
+    add("--path", default="/", help="the directory for the new shares (/)")
+    add("--prefix", default="", type=argument_text, help="of their names, if this cluster has the same names")
+    add("--schedule", type=argument_text, help="of their snapshots here, or off (hourly=24,daily=30)")
+    add("--users", action="store_true", help="accept the users of those shares; they get no other rights")
+    add("--listen", default="", type=argument_text, metavar="[HOST:]PORT", help="of the master (7450)")
+    hosts = {"action": "append", "default": [], "type": argument_text, "metavar": "HOST:PORT"}
+    add("--address", help="under which the other site reaches that port (the nodes' own)", **hosts)  # type: ignore[arg-type]
+    add("--connect", help="connect to this server of the other site instead; once for each", **hosts)  # type: ignore[arg-type]
+    add("--valid", type=validity, default=0, metavar="TIME", help="it must be used within this time (1d)")
+    return parser
+
+
+def _add_limits(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add(
+        "--bandwidth",
+        type=argument(rate(NUMBER_MAX)),
+        metavar="RATE",
+        help="such as 10MB/s, for all mirrors to the peer; 0: no limit",
+    )
+    add("--every", type=whole_seconds(_DAY_S), metavar="TIME", help="from one snapshot to the next (5s)")
+    add("--max-lag", type=whole_seconds(30 * _DAY_S), metavar="TIME", help="beyond it the alert fires (5m)")
+    add(
+        "--keep",
+        type=size_bytes,
+        metavar="SIZE",
+        help="the most old data to keep for an absent target (a tenth of the cluster)",
+    )
+    add(
+        "--users",
+        action=argparse.BooleanOptionalAction,
+        help="send the share's users, with passwords and keys",
+    )
+
+
+def _setup_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
+    add = command(
+        actions,
+        "add",
+        _add,
+        "keep a copy of a share at the site that has made the token",
+        examples=[
+            "wormfs mirror add photos --to TOKEN",
+            "wormfs mirror add --all --to - --bandwidth 10MB/s < token",
+        ],
+    )
+    add.add_argument("share", nargs="?", default="", type=argument_text, metavar="SHARE")
+    add.add_argument("--all", action="store_true", help="all shares, also future ones")
+    add.add_argument(
+        "--to", required=True, type=argument_text, metavar="TOKEN", help="or the name of a peer; -: read it"
+    )
+    add.add_argument(
+        "--listen",
+        default="",
+        type=argument_text,
+        metavar="[HOST:]PORT",
+        help="for a token made with --connect",
+    )
+    listing = command(
+        actions,
+        "list",
+        _list,
+        "show all mirrors with their lag, and the peers",
+        examples=["wormfs mirror list"],
+    )
+    change = command(
+        actions,
+        "set",
+        _set,
+        "change the limits of a mirror",
+        examples=["wormfs mirror set photos --bandwidth 2MB/s"],
+    )
+    change.add_argument("share", type=argument_text, metavar="SHARE")
+    change.add_argument(
+        "--address",
+        action="append",
+        default=[],
+        type=argument_text,
+        metavar="HOST:PORT",
+        help="new ones of the peer",
+    )
+    change.add_argument("--resend", action="store_true", help="send all of the share again")
+    for parser in (add, change):
+        _add_limits(parser)
+    remove = command(
+        actions,
+        "remove",
+        _remove,
+        "end mirrors at this site; the files of both sites stay",
+        examples=["wormfs mirror remove photos"],
+    )
+    remove.add_argument("shares", nargs="+", type=argument_text, metavar="SHARE")
+    add_yes(remove, "also of a target, which becomes an ordinary, writable share")
+    unpair = command(
+        actions,
+        "unpair",
+        _unpair,
+        "end all mirrors to a peer and refuse it, or revoke a token",
+        examples=["wormfs mirror unpair backup"],
+    )
+    unpair.add_argument("peers", nargs="+", type=argument_text, metavar="PEER", help="its name or its id")
+    return [add, listing, change, remove, unpair]
+
+
+def _role_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
+    parsers = []
+    for name, run, summary in (
+        ("promote", _promote, "after a disaster: make a target writable with the last state that it has"),
+        ("switch", _switch, "at the source: change the roles of the two sites, and lose nothing"),
+        (
+            "failback",
+            _fail_back,
+            "at the old source: follow the promoted site; a snapshot keeps what is here",
+        ),
+    ):
+        parser = command(
+            actions,
+            name,
+            run,
+            summary,
+            examples=[f"wormfs mirror {name} photos", f"wormfs mirror {name} --all"],
+        )
+        parser.add_argument("shares", nargs="*", type=argument_text, metavar="SHARE")
+        parser.add_argument("--all", action="store_true", help="all shares that it applies to")
+        parsers.append(parser)
+    verify = command(
+        actions,
+        "verify",
+        _verify,
+        "at the source: read both copies and compare their checksums; exit with 1 if they differ",
+        examples=["wormfs mirror verify photos"],
+    )
+    verify.add_argument("share", type=argument_text, metavar="SHARE")
+    return [*parsers, verify]
+
+
+def _target(arguments: argparse.Namespace) -> Target:
+    target = target_of(arguments)
+    check_enabled(Feature.MIRRORS, master_map(target).features)
+    return target
+
+
+def _all(target: Target) -> pb.ListMirrorsReply:
+    return call_master(target, m.MIRRORS_LIST_MIRRORS, pb.ListMirrorsRequest())
+
+
+def _status(target: Target, share: str) -> pb.MirrorStatus:
+    for each in _all(target).mirrors:
+        if each.share == share:
+            return each
+    raise NotFoundError(f"there is no mirror of {share!r}: `wormfs mirror list` shows all")
+
+
+def _token(arguments: argparse.Namespace) -> int:
+    request = pb.CreateMirrorTokenRequest(
+        path=os.fsencode(arguments.path),
+        prefix=arguments.prefix,
+        schedule=arguments.schedule,
+        users=arguments.users,
+        listen=arguments.listen,
+        addresses=arguments.address,
+        connect=arguments.connect,
+        valid_s=arguments.valid,
+    )
+    reply = call_master(_target(arguments), m.MIRRORS_CREATE_MIRROR_TOKEN, request)
+    if not arguments.json:
+        way = (
+            f"It connects to {', '.join(reply.addresses)}."
+            if reply.addresses
+            else "This site connects to it."
+        )
+        until = time_text(reply.until_ns)
+        print(
+            f"Until {until}, run at the other site: wormfs mirror add SHARE --to TOKEN\n{way}",
+            file=sys.stderr,
+        )
+    return report(arguments, to_plain(reply), reply.token)
+
+
+def _limits(arguments: argparse.Namespace) -> pb.MirrorLimits:
+    if (arguments.keep or 0) > NUMBER_MAX:
+        raise InvalidError("--keep is out of range")
+    return pb.MirrorLimits(
+        rate_bytes=None if arguments.bandwidth is None else int(arguments.bandwidth),
+        every_s=arguments.every,
+        lag_limit_s=arguments.max_lag,
+        keep_bytes=arguments.keep,
+        users=arguments.users,
+    )
+
+
+def _add(arguments: argparse.Namespace) -> int:
+    target, token = (
+        _target(arguments),
+        sys.stdin.readline(_TOKEN_MAX) if arguments.to == "-" else arguments.to,
+    )
+    before = _all(target)
+    request = pb.AddMirrorRequest(
+        share=arguments.share,
+        all_shares=arguments.all,
+        token=token.strip(),
+        listen=arguments.listen,
+        limits=_limits(arguments),
+    )
+    after = call_master(target, m.MIRRORS_ADD_MIRROR, request)
+    shares = {each.share for each in after.mirrors} - {each.share for each in before.mirrors}
+    try:
+        added = _wait_for_contact(target, shares)
+    except WormError as error:
+        with suppress(WormError):
+            for peer in {each.id for each in after.peers} - {each.id for each in before.peers}:
+                call_master(target, m.MIRRORS_REMOVE_PEER, pb.RemovePeerRequest(peer=peer))
+        for share in shares:
+            with suppress(WormError):
+                call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
+        raise type(error)(f"no mirror was added: {error.message}") from error
+    lines = [
+        f"{each.share}: {escaped(each.problem or each.warning)}"
+        for each in added
+        if each.problem or each.warning
+    ]
+    done = f"added {counted(len(added), 'mirror')}; `wormfs mirror list` shows how far the first copy is"
+    return report(arguments, [to_plain(each) for each in added], *lines, done)
+
+
+def _wait_for_contact(target: Target, shares: set[str]) -> list[pb.MirrorStatus]:
+    """Until the other site has accepted one of the new mirrors. Raises UnavailableError."""
+    until_s = time.monotonic() + _CONTACT_S
+    while True:
+        found = [each for each in _all(target).mirrors if each.share in shares]
+        if not found or any(each.has_contact for each in found):
+            return found
+        if all(each.failures for each in found) or time.monotonic() > until_s:
+            raise UnavailableError(escaped(found[0].problem) or "the other site does not answer")
+        time.sleep(_POLL_S)
+
+
+def _list(arguments: argparse.Namespace) -> int:
+    reply = _all(_target(arguments))
+    return report(arguments, to_plain(reply), mirrors_text(reply))
+
+
+def _set(arguments: argparse.Namespace) -> int:
+    target = _target(arguments)
+    request = pb.SetMirrorRequest(
+        share=arguments.share, limits=_limits(arguments), addresses=arguments.address, resend=arguments.resend
+    )
+    call_master(target, m.MIRRORS_SET_MIRROR, request)
+    status = _status(target, arguments.share)
+    has = status.limits
+    bandwidth = f"{human_bytes(has.rate_bytes)}/s" if has.rate_bytes else "no limit"
+    text = (
+        f"{status.share}: every {has.every_s} s, bandwidth {bandwidth}, alert after {has.lag_limit_s} s, "
+        f"keeps up to {human_bytes(has.keep_bytes)}, {'with' if has.users else 'without'} users"
+    )
+    return report(arguments, to_plain(status), text)
+
+
+def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorStatus:
+    """The master goes on if the command ends. Raises UnavailableError."""
+    well_s = time.monotonic()
+    with Progress(f"waiting for {share}", unit="changes") as progress:
+        while (status := _status(target, share)).role != role:
+            if status.role not in ("switching", "promoting"):
+                raise UnavailableError(f"{share} is a {status.role} again: somebody has given up the change")
+            well_s = well_s if status.failures else time.monotonic()
+            if time.monotonic() > well_s + _FAILING_S:
+                raise UnavailableError(f"{share}: {escaped(status.problem)}; {remedy}")
+            progress.update(status.changes_done)
+            time.sleep(_POLL_S)
+    return status
+
+
+def _for_shares(
+    arguments: argparse.Namespace,
+    applies: Callable[[pb.MirrorStatus], bool],
+    act: Callable[[Target, str], str],
+) -> int:
+    if arguments.all == bool(arguments.shares):
+        raise InvalidError("name the shares, or give --all")
+    target = _target(arguments)
+    shares = arguments.shares or [each.share for each in _all(target).mirrors if applies(each)]
+    if not shares:
+        raise NotFoundError("it applies to no share here: see `wormfs mirror list`")
+    return report_each(arguments, shares, lambda share: act(target, share))
+
+
+def _make_source(target: Target, share: str) -> None:
+    call_master(target, m.MIRRORS_PROMOTE_MIRROR, pb.MirrorRequest(share=share))
+    _wait_for(target, share, "source", "the master goes on trying")
+
+
+def _promote(arguments: argparse.Namespace) -> int:
+    def promote(target: Target, share: str) -> str:
+        before = _status(target, share)
+        if before.role == "source":
+            return f"{share} is writable already"
+        if not before.HasField("lag_s"):
+            raise InvalidError(f"{share} has no complete copy: see `wormfs mirror remove`")
+        _make_source(target, share)
+        return f"{share} is writable, and is as the source was {lag_text(before)} ago"
+
+    return _for_shares(arguments, lambda each: each.role != "source" and each.state != "ended", promote)
+
+
+def _switch(arguments: argparse.Namespace) -> int:
+    def switch(target: Target, share: str) -> str:
+        call_master(target, m.MIRRORS_SWITCH_MIRROR, pb.MirrorRequest(share=share))
+        remedy = f"it is read-only until the switch is done, or until `wormfs mirror promote {share}`"
+        peer = _wait_for(target, share, "target", remedy).peer
+        return f"{share} is writable at {escaped(peer)} now, and follows here"
+
+    return _for_shares(arguments, lambda each: each.role in ("source", "switching"), switch)
+
+
+def _fail_back(arguments: argparse.Namespace) -> int:
+    def fail_back(target: Target, share: str) -> str:
+        with open_gateway(target) as gateway:
+            request = pb.MirrorRequest(share=share)
+            kept = gateway.call(m.MIRRORS_FAIL_BACK_MIRROR, request, timeout_s=REPLY_TIMEOUT_S).snapshot
+        return f"{share} follows the other site now; its snapshot {kept} keeps what it held"
+
+    return _for_shares(arguments, lambda each: each.is_writable_twice, fail_back)
+
+
+def _remove(arguments: argparse.Namespace) -> int:
+    target = _target(arguments)
+
+    def remove(share: str) -> str:
+        if _status(target, share).role != "source":
+            if not arguments.yes:
+                raise InvalidError(f"{share} is a target, and would become writable: add --yes")
+            _make_source(target, share)
+        call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
+        return f"{share} has no mirror any more; the files of both sites stay"
+
+    return report_each(arguments, arguments.shares, remove)
+
+
+def _unpair(arguments: argparse.Namespace) -> int:
+    target = _target(arguments)
+
+    def unpair(peer: str) -> str:
+        call_master(target, m.MIRRORS_REMOVE_PEER, pb.RemovePeerRequest(peer=peer))
+        return f"{escaped(peer)} is refused from now on"
+
+    return report_each(arguments, arguments.peers, unpair)
+
+
+def _verify(arguments: argparse.Namespace) -> int:
+    last, differences = pb.VerifyMirrorReply(), list[str]()
+    request = pb.MirrorRequest(share=arguments.share)
+    with open_gateway(_target(arguments)) as gateway, Progress("comparing") as progress:
+        for last in gateway.stream(m.MIRRORS_VERIFY_MIRROR, request, timeout_s=REPLY_TIMEOUT_S):
+            progress.update(last.size_bytes)
+            differences += last.differences
+    if not last.end:
+        raise UnavailableError("the comparison was interrupted: run it again")
+    if arguments.json:
+        print_json(to_plain(last) | {"differences": differences})
+    else:
+        remedy = f"`wormfs mirror set {arguments.share} --resend` mends the target"
+        verdict = f"{last.difference_count} differ; {remedy}" if differences else "both sites are equal"
+        print(
+            *differences,
+            f"{counted(last.paths, 'path')} with {human_bytes(last.size_bytes)}: {verdict}",
+            sep="\n",
+        )
+    return int(bool(differences))

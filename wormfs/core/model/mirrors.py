@@ -1,0 +1,106 @@
+"""Mirrors and their peers, as the state has them (docs/design/mirrors.md). Times are ns since 1970 UTC."""
+
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import NamedTuple, Protocol
+
+MIRRORED = "mirror"
+"""The `period` of a snapshot that a mirror needs. Its note names the *instant*, which both sites have."""
+MIRRORS_MAX = 2_000
+PEERS_MAX = 64
+EVERY_S = 5
+"""From one snapshot of a source to the next. Each makes the share's mounts flush their dirty data."""
+LAG_LIMIT_S = 300
+UNKNOWN = "?"
+"""In `Mirror.receiving`: the working tree differs from the shown snapshot, and no stream can go on."""
+
+
+class MirrorRole(IntEnum):
+    """What a share is to its mirror. Only a source can be written."""
+
+    SOURCE = 1
+    TARGET = 2
+    FREEZING = 3
+    """A source at a switch. It sends its last changes."""
+    HANDING_OVER = 4
+    """A target after a switch, until it knows that the other site has become the source."""
+    PROMOTING = 5
+    """A target that takes back an unfinished transfer, to become a source."""
+
+
+class Mirror(NamedTuple):
+    """One share's end of a mirror."""
+
+    share: int
+    id: str  # equal at both sites
+    peer: str
+    role: int
+    shown: int = 0  # the number of the snapshot that users see; 0: they see the working tree
+    receiving: str = ""  # the instant that the working tree is on its way to; empty: it equals `shown`
+    since: str = ""  # the instant that this stream builds on; empty: none
+    change: int = 0  # with the next field: the StreamPlace up to which it is durable
+    offset_bytes: int = 0
+    synced_ns: int = 0  # when the source was as the target is now; 0: the first copy is not complete
+    has_ended: bool = False  # of a target: the source does not have this mirror any more
+    with_users: bool = False
+    every_s: int = 0  # this and the next two: 0 is the default
+    lag_limit_s: int = 0
+    keep_bytes: int = 0
+
+
+class Peer(NamedTuple):
+    """Another cluster. One of the two listens, and the other one connects."""
+
+    id: str  # of the token that has paired them
+    secret: bytes  # encrypted with a cluster key
+    cluster_id: str = ""  # empty: the token is not used yet
+    name: str = ""
+    addresses: tuple[str, ...] = ()  # to connect to
+    listen: str = ""  # else: the address to listen on. Without a host, that of the master's node
+    until_ns: int = 0  # an unused token is good until then
+    path: bytes = b""  # the directory for its new shares here; empty: it may make none
+    prefix: str = ""  # of their names
+    schedule: str = ""  # of their snapshots
+    takes_users: bool = False
+    accounts: tuple[str, ...] = ()  # that it has made here
+    all_shares: bool = False  # each share here gets a mirror to it
+    left_out: tuple[int, ...] = ()  # but for these, whose mirrors were removed
+    with_users: bool = False  # this and the next three: of those mirrors
+    every_s: int = 0
+    lag_limit_s: int = 0
+    keep_bytes: int = 0
+    rate_bytes: int = 0  # a second, for all that is sent to it; 0: no limit
+
+
+class MirrorsView(Protocol):
+    """Mirrors, as `decide` may see them."""
+
+    @property
+    def all(self) -> Mapping[int, Mirror]:
+        """By share."""
+
+    @property
+    def peers(self) -> Mapping[str, Peer]:
+        """By id."""
+
+    def shown(self, share: int) -> int:
+        """`Mirror.shown` of any share."""
+
+
+class Mirrors(MirrorsView, Protocol):
+    """Mirrors, as `apply` may change them."""
+
+    def put(self, mirror: Mirror) -> None:
+        """Make or replace."""
+
+    def delete(self, share: int) -> None:
+        """Remove a share's mirror, if it has one."""
+
+    def put_settings(self, share: int, packed: bytes) -> None:
+        """Keep the ShareSettings that a target has received."""
+
+    def put_peer(self, peer: Peer) -> None:
+        """Make or replace."""
+
+    def delete_peer(self, peer: str) -> None:
+        """Remove a peer without mirrors."""

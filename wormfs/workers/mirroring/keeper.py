@@ -1,0 +1,315 @@
+"""Runs all mirrors of one mastership: starts the rounds that are due, and says how each mirror stands."""
+
+import logging
+import math
+import secrets
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from wormfs.client.filesystem import open_filesystem
+from wormfs.client.options import ClientOptions
+from wormfs.core.errors import NotMasterError, UnavailableError
+from wormfs.core.events import MirrorSet, PeerRemoved
+from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorRole, Peer
+from wormfs.core.model.records import Share
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.shares.membership import RETIRED_PREFIX
+from wormfs.core.wording import human_bytes
+from wormfs.master.admission import MIRROR_LABEL
+from wormfs.master.nodes import Nodes
+from wormfs.master.pacer import Pacer
+from wormfs.master.service import MasterService
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.master.snapshots.space import freed_bytes
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1 import mirrors_pb2 as pb
+from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
+from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring.peers import Peers
+from wormfs.workers.mirroring.settings import Settings
+from wormfs.workers.mirroring.site import PAST_STEP_S, Progress, Site
+from wormfs.workers.mirroring.source import Source
+from wormfs.workers.mirroring.target import Target
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 0.5
+CONTACT_S = 10.0
+"""A source without changes tells its target so this often."""
+RETRY_MAX_S = 10.0
+BEHIND_S = 60.0
+"""From this lag on, or after a failure, the source counts the old data that it keeps."""
+_NEW_NS = 60 * 10**9
+_CHARTED = 8
+_OPTIONS = ClientOptions(
+    cache_bytes=32 << 20, block_cache_bytes=0, pack_cache_bytes=16 << 20, early_answers=False
+)
+_ROLES = {
+    MirrorRole.SOURCE: "source",
+    MirrorRole.TARGET: "target",
+    MirrorRole.FREEZING: "switching",
+    MirrorRole.HANDING_OVER: "switching",
+    MirrorRole.PROMOTING: "promoting",
+}
+
+
+class MirrorKeeper:
+    """The state knows where each mirror stands, so a change of master loses at most some seconds of work."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        nodes: Nodes,
+        master: MasterService,
+        snapshots: SnapshotKeeper,
+        seeds: Sequence[str],
+        own_host: str,
+    ) -> None:
+        """`seeds`: where a client finds this cluster. `own_host`: on which the master's node listens."""
+        self._nodes = nodes
+        connect = partial(open_filesystem, seeds, label=MIRROR_LABEL, options=_OPTIONS)
+        self.site = site = Site(machine, master, snapshots, connect)
+        self.settings = Settings(site)
+        self.peers = Peers(site, Target(site, self.settings).serve, own_host)
+        self.source = Source(site, self.peers, self.settings)
+        self._listed_s: dict[str, float] = {}  # by peer
+        self._sampled_s = -math.inf
+        self.is_ready = trio.Event()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        site = self.site
+        await site.master.wait_kept_entries()
+        async with trio.open_nursery() as site.nursery:
+            self.is_ready.set()
+            await site.worker.run(self._look, LOOK_S, at_once=True)
+            site.nursery.cancel_scope.cancel()
+
+    async def _look(self) -> None:
+        site, now_s = self.site, trio.current_time()
+        if not (site.mirrors.peers or self.peers.links):
+            return
+        await site.master.admit()
+        await self.peers.follow()
+        for peer in list(site.mirrors.peers.values()):
+            self._look_at_peer(peer, now_s)
+        for share in site.progress.keys() - site.mirrors.all.keys():
+            if holder := site.progress.pop(share).holder:
+                holder.cancel()
+        written = self.source.written_shares() if site.mirrors.all else set()
+        if samples := now_s >= self._sampled_s + PAST_STEP_S:
+            self._sampled_s = max(self._sampled_s + PAST_STEP_S, now_s - PAST_STEP_S)
+        for share, mirror in list(site.mirrors.all.items()):
+            progress = site.progress[share]
+            is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
+            if mirror.role == MirrorRole.SOURCE and is_equal:
+                progress.equal_ns = site.machine.now_ns()
+            if not progress.is_running and now_s >= self._due_s(mirror, progress, is_equal=is_equal):
+                progress.is_running, progress.began_s = True, now_s
+                self._start(f"the mirror of {site.share(share).name}", partial(self._round, share, progress))
+            lag_s = self._lag_s(mirror, progress)
+            if samples and lag_s is not None:
+                progress.past_lags_s.append(lag_s)
+            is_behind = progress.problem or lag_s is None or lag_s > BEHIND_S
+            if mirror.role == MirrorRole.SOURCE and is_behind and not is_equal and now_s >= progress.count_s:
+                progress.count_s = math.inf
+                self._start(
+                    f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
+                )
+
+    def _due_s(self, mirror: Mirror, progress: Progress, *, is_equal: bool) -> float:
+        if mirror.role == MirrorRole.TARGET or progress.lock.locked():
+            return math.inf
+        if progress.failures:
+            return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
+        if mirror.role != MirrorRole.SOURCE:
+            return -math.inf
+        every_s = mirror.every_s or EVERY_S
+        return progress.began_s + (max(CONTACT_S, every_s) if is_equal else every_s)
+
+    def hurry(self, share: int) -> None:
+        """Begin the share's next round now."""
+        self.site.progress[share].began_s = -math.inf
+        self.site.worker.wake()
+
+    def _start(self, what: str, work: Callable[[], Awaitable[None]]) -> None:
+        async def contained() -> None:
+            with suppress(NotMasterError), self.site.worker.item(what):
+                await work()
+
+        self.site.nursery.start_soon(contained)
+
+    async def _round(self, share: int, progress: Progress) -> None:
+        site = self.site
+        try:
+            if site.mirror(share).role == MirrorRole.TARGET or progress.lock.locked():
+                return
+            async with site.alone(share):
+                with site.noting(share):
+                    if site.mirror(share).role == MirrorRole.PROMOTING:
+                        await roles.promote(site, self.settings, share)
+                    else:
+                        await self.source.round(share)
+        finally:
+            progress.is_running = False
+
+    # --- peers --------------------------------------------------------------------------------
+
+    def _look_at_peer(self, peer: Peer, now_s: float) -> None:
+        site, state = self.site, self.site.machine.keeper.identity
+        if not peer.cluster_id and peer.until_ns < site.machine.now_ns():
+            site.log(PeerRemoved(peer.id))
+            return
+        for share in list(state.shares.all.values()) if peer.all_shares else ():
+            if (
+                share.number not in site.mirrors.all
+                and share.number not in peer.left_out
+                and self._may_mirror(share)
+            ):
+                site.log(MirrorSet(new_mirror(share.number, peer)))
+        if self.peers.links[peer.id].connections and now_s >= self._listed_s.get(peer.id, 0):
+            self._listed_s[peer.id] = math.inf
+            self._start(f"the peer {peer.name}", partial(self._tell_mirrors, peer.id))
+
+    def _may_mirror(self, share: Share) -> bool:
+        """A new bucket is often encrypted right after it is made, which makes it another share."""
+        site = self.site
+
+        def is_new(state: SqliteState) -> bool:
+            is_young = existing_inode(state, share.inode).birth_ns > site.machine.now_ns() - _NEW_NS
+            return share.number in state.shares.unmarked or (
+                is_young and not state.names.has_any(share.inode)
+            )
+
+        has_place = len(site.mirrors.all) < MIRRORS_MAX and not share.name.startswith(RETIRED_PREFIX)
+        return has_place and not site.machine.read(is_new)
+
+    async def _tell_mirrors(self, peer: str) -> None:
+        """So that a target knows a mirror that was removed from one that is late."""
+        try:
+            with suppress(UnavailableError):
+                async with self.peers.links[peer].lane() as connection:
+                    ids = [each.id for each in self.site.mirrors.all.values() if each.peer == peer]
+                    await connection.send(LinkMessage(listing={"mirrors": ids}))
+                    await connection.answer()
+        finally:
+            self._listed_s[peer] = trio.current_time() + CONTACT_S
+
+    # --- the space that a source keeps --------------------------------------------------------
+
+    def keep_bytes(self, mirror: Mirror) -> int:
+        """The limit of the old data that a source keeps for its target."""
+        policy = self.site.machine.cluster.policy
+        return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
+
+    async def _limit_kept(self, share: int, progress: Progress) -> None:
+        site, began_s = self.site, trio.current_time()
+        try:
+            numbers = [each.number for each in site.instants(share).values()]
+            progress.kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
+            limit_bytes = min(self.keep_bytes(site.mirror(share)), self._nodes.available_bytes())
+            if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
+                kept, name = human_bytes(progress.kept_bytes), site.share(share).name
+                log.warning("the mirror of %s has kept %s for its target, and gives that up", name, kept)
+                await self.resend(share)
+                progress.dropped = f"it has given up {kept} of old data, so the whole share is sent again"
+        finally:
+            progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
+
+    async def resend(self, share: int) -> None:
+        """Delete the snapshots of a source, so that its next stream has all of the share."""
+        async with self.site.alone(share) as progress:
+            await self.site.keep_only(share)
+            progress.kept_bytes = 0
+
+    # --- status -------------------------------------------------------------------------------
+
+    def _lag_s(self, mirror: Mirror, progress: Progress) -> float | None:
+        equal_ns = max(mirror.synced_ns, progress.equal_ns)
+        return max(self.site.machine.now_ns() - equal_ns, 0) / 1e9 if mirror.synced_ns else None
+
+    def statuses(self, is_shown: Callable[[int], bool], *, with_past: bool = False) -> list[pb.MirrorStatus]:
+        """Of the mirrors of some shares, by name."""
+        site = self.site
+        found = {
+            share: self._status(each, site.progress[share])
+            for share, each in site.mirrors.all.items()
+            if is_shown(share)
+        }
+        for share in sorted(found, key=lambda each: -max(site.progress[each].past_lags_s, default=0))[
+            : _CHARTED * with_past
+        ]:
+            found[share].past_lags_s.extend(site.progress[share].past_lags_s)
+        return sorted(found.values(), key=lambda each: each.share)
+
+    def _status(self, mirror: Mirror, progress: Progress) -> pb.MirrorStatus:
+        peer, link = self.site.mirrors.peers[mirror.peer], self.peers.links[mirror.peer]
+        lag_s, limit_s, is_target = (
+            self._lag_s(mirror, progress),
+            mirror.lag_limit_s or LAG_LIMIT_S,
+            bool(mirror.shown),
+        )
+        problem = progress.problem
+        if not link.connections and not problem:
+            problem = link.problem or ("the other site is not connected" if is_target else "")
+        if mirror.has_ended:
+            state, problem = "ended", ""
+        elif progress.is_transferring:
+            state = "first copy" if lag_s is None else "receiving" if is_target else "sending"
+        else:
+            state = "failing" if problem else "connecting" if lag_s is None else "following"
+        is_late = (
+            (lag_s or 0) > limit_s
+            or trio.current_time() - progress.failing_s > limit_s
+            or bool(progress.dropped)
+            or progress.is_writable_twice
+        )
+        return pb.MirrorStatus(
+            share=self.site.share(mirror.share).name,
+            peer=peer.name,
+            role=_ROLES[MirrorRole(mirror.role)],
+            state=state,
+            lag_s=lag_s,
+            problem="; ".join(filter(None, (problem, progress.dropped))),
+            is_late=is_late and not mirror.has_ended,
+            link_bytes=progress.link_bytes,
+            changes_done=progress.changes_done if progress.is_transferring else 0,
+            changes=progress.changes if progress.is_transferring else 0,
+            kept_bytes=progress.kept_bytes,
+            limits=pb.MirrorLimits(
+                rate_bytes=peer.rate_bytes,
+                every_s=mirror.every_s or EVERY_S,
+                lag_limit_s=limit_s,
+                keep_bytes=self.keep_bytes(mirror),
+                users=mirror.with_users,
+            ),
+            warning=progress.warning,
+            failures=progress.failures,
+            is_writable_twice=progress.is_writable_twice,
+            has_contact=progress.contact_s > -math.inf,
+        )
+
+    def peer_statuses(self) -> Iterator[pb.PeerStatus]:
+        """Of all peers and unused tokens."""
+        for peer in self.site.mirrors.peers.values():
+            link = self.peers.links[peer.id]
+            yield pb.PeerStatus(
+                id=peer.id,
+                name=peer.name,
+                addresses=peer.addresses,
+                listen=peer.listen,
+                is_connected=bool(link.connections),
+                problem="" if link.connections else link.problem,
+                all_shares=peer.all_shares,
+                until_ns=0 if peer.cluster_id else peer.until_ns,
+            )
+
+
+def new_mirror(share: int, peer: Peer) -> Mirror:
+    """A source, with the limits that the peer's mirrors begin with."""
+    limits = {name: getattr(peer, name) for name in ("with_users", "every_s", "lag_limit_s", "keep_bytes")}
+    return Mirror(share, secrets.token_hex(16), peer.id, MirrorRole.SOURCE, **limits)

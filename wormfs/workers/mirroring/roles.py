@@ -1,0 +1,101 @@
+"""Changes what a share's users see: another instant, the working tree, or a snapshot in its place."""
+
+from collections import defaultdict
+from functools import partial
+from typing import Any
+
+from wormfs.core.errors import BusyError
+from wormfs.core.events import MirrorSet
+from wormfs.core.model.mirrors import MirrorRole
+from wormfs.core.model.records import Snapshot
+from wormfs.core.model.snapshot_inodes import MIRROR_SLOT
+from wormfs.core.state import StateView
+from wormfs.master.mirror_gate import Changed
+from wormfs.master.pacer import Pacer
+from wormfs.metadata.state.undo_records import ENTRIES, INODES
+from wormfs.metadata.state.undo_scans import Key, numbers_from, records_before
+from wormfs.workers.mirroring.settings import Settings
+from wormfs.workers.mirroring.site import Site
+from wormfs.workers.mirroring.working_tree import WorkingTree
+
+RECALLED_MAX = 20_000
+"""If more inodes and names have changed, it is quicker to let the readers' leases expire."""
+_PAGE = 1000
+
+
+def check_may_show(view: StateView) -> None:
+    """Raises BusyError if a snapshot of release 0.5.0 has the inode numbers that targets need."""
+    if taken := view.snapshots.by_slot.get(MIRROR_SLOT):
+        raise BusyError(f"the snapshot {taken.name} is in the way of mirrors to this cluster: remove it")
+
+
+async def _changed_between(site: Site, old: Snapshot, new: Snapshot) -> Changed | None:
+    inodes: set[int] = set()
+    names = defaultdict[int, set[bytes]](set)
+    count, pacer, (first, end) = 0, Pacer(site.machine), sorted((old.number, new.number))
+    for table in (INODES, ENTRIES):
+        for numbers in site.machine.read(partial(numbers_from, share=new.share, first=first, end=end)):
+            last: Key = ()
+            while page := site.machine.read(
+                partial(records_before, table=table, numbers=numbers, last=last, limit=_PAGE)
+            ):
+                inodes.update([row[1] for row in page])
+                for _, directory, name, _ in page if table is ENTRIES else ():
+                    names[directory].add(name)
+                if (count := count + len(page)) > RECALLED_MAX:
+                    return None
+                last = page[-1]
+                await pacer.rest_if_due()
+    return Changed(inodes, names)
+
+
+def _all_of_top(site: Site, share: int) -> Changed | None:
+    """The entries of the top get other inode numbers. Who has cached more gets ESTALE for it."""
+    top = site.share(share).inode
+    page = site.machine.read(lambda state: state.names.page(top, b"", _PAGE + 1))
+    return Changed((), {top: [name for name, _ in page]}, ends_all=True) if len(page) <= _PAGE else None
+
+
+async def show(site: Site, snapshot: Snapshot, **fields: Any) -> None:
+    """Let a target's users see another of its snapshots, and change these fields of the mirror with it."""
+    old = site.shown(snapshot.share)
+    changed = Changed((), {}) if old is None else await _changed_between(site, old, snapshot)
+    await site.master.mirrors.show(
+        snapshot.share, changed, partial(site.update, snapshot.share, shown=snapshot.number, **fields)
+    )
+
+
+async def freeze(site: Site, share: int) -> None:
+    """Make a source read-only, and return when the state has all that mounts have answered."""
+    site.update(share, role=MirrorRole.FREEZING)
+    await site.master.end_exclusive(share)
+    await site.master.admit_to_content(share)
+
+
+async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: MirrorRole) -> None:
+    """Make a frozen source a target that shows its last snapshot."""
+    share = snapshot.share
+
+    def switch() -> None:
+        mirror = site.mirror(share)._replace(role=role, shown=snapshot.number, synced_ns=snapshot.taken_ns)
+        site.log(settings.store_own(share), MirrorSet(mirror))
+
+    await site.master.mirrors.show(share, _all_of_top(site, share), switch)
+    site.progress[share].equal_ns = 0
+    await settings.suspend(share)
+
+
+async def promote(site: Site, settings: Settings, share: int) -> None:
+    """Make a target a source with what it shows. Any master can do it again after an interruption."""
+    site.update(share, role=MirrorRole.PROMOTING)
+    tree, shown = WorkingTree(site, share), site.shown(share)
+    if shown is not None and site.mirror(share).receiving:
+        await tree.roll_back(shown)
+    await tree.remove_superseded()
+    await tree.remove_empty_superseded()
+    await site.keep_only(share)
+    await settings.enforce(share)
+    switch = partial(site.update, share, role=MirrorRole.SOURCE, shown=0, has_ended=False)
+    await site.master.mirrors.show(share, _all_of_top(site, share), switch)
+    progress = site.progress[share]
+    progress.watched, progress.acknowledged, progress.warning = None, 0, ""

@@ -1,0 +1,219 @@
+"""What the two ends of mirrors have in common: their records, their snapshots, and clients for the bytes."""
+
+import logging
+import math
+import secrets
+from collections import Counter, defaultdict, deque
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import trio
+
+from wormfs.client.filesystem import FileSystem
+from wormfs.core.errors import BusyError, NotFoundError, WormError
+from wormfs.core.events import Event, MirrorSet
+from wormfs.core.model.mirrors import MIRRORED, Mirror
+from wormfs.core.model.records import Inode, Share, Snapshot
+from wormfs.core.model.snapshot_inodes import number_in
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.snapshots import Wanted
+from wormfs.core.shares.membership import share_numbered
+from wormfs.core.state import Decision
+from wormfs.master.service import MasterService
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state.mirrors import MirrorRows
+from wormfs.system.worker import Worker
+
+log = logging.getLogger(__name__)
+
+PAST_STEP_S, PAST_STEPS = 2.0, 300
+IDLE_S = 60.0
+"""A client that is not used for so long ends its session."""
+Connect = Callable[[], AbstractAsyncContextManager[FileSystem]]
+
+
+@dataclass(slots=True)
+class Progress:
+    """What this mastership knows of a mirror. Times with `_s` are trio's."""
+
+    lock: trio.Lock = field(default_factory=trio.Lock)
+    holder: trio.CancelScope | None = None
+    is_running: bool = False  # a task works on it, or waits to
+    began_s: float = -math.inf  # the last round
+    contact_s: float = -math.inf
+    equal_ns: int = 0  # as Mirror.synced_ns, but not logged
+    watched: tuple[object, int] | None = None  # undo records that have seen all changes since this snapshot
+    acknowledged: int = 0  # the number of the snapshot that the target shows
+    problem: str = ""
+    failing_s: float = math.inf  # since when
+    failures: int = 0
+    warning: str = ""
+    is_transferring: bool = False
+    link_bytes: int = 0
+    changes_done: int = 0
+    changes: int = 0
+    kept_bytes: int = 0
+    count_s: float = 0.0  # when `kept_bytes` is counted next
+    dropped: str = ""  # why the next stream has all of the share
+    is_writable_twice: bool = False
+    superseded_after: bytes = b""
+    past_lags_s: deque[float] = field(default_factory=lambda: deque(maxlen=PAST_STEPS))
+
+    def succeed(self) -> None:
+        """Nothing is wrong any more."""
+        self.problem, self.failing_s, self.failures = "", math.inf, 0
+        self.dropped, self.is_writable_twice = "", False
+
+
+class Site:
+    """This cluster, for one mastership. Shares are given by their numbers."""
+
+    nursery: trio.Nursery
+    """Set by the keeper. It ends with the mastership."""
+
+    def __init__(
+        self, machine: Machine, master: MasterService, snapshots: SnapshotKeeper, connect: Connect
+    ) -> None:
+        self.machine, self.master, self.snapshots = machine, master, snapshots
+        self._connect = connect
+        self._idle: list[tuple[FileSystem, trio.CancelScope]] = []
+        self._pinned = Counter[int]()
+        self.progress = defaultdict[int, Progress](Progress)
+        self.worker = Worker(
+            "mirrors", "sends and receives the snapshots of mirrors", log, errors=(WormError, OSError)
+        )
+
+    # --- records ------------------------------------------------------------------------------
+
+    @property
+    def mirrors(self) -> MirrorRows:
+        """As they are now."""
+        return self.machine.keeper.identity.mirrors
+
+    def share(self, share: int) -> Share:
+        """Raises NotFoundError."""
+        return share_numbered(self.machine.keeper.identity, share)
+
+    def mirror(self, share: int) -> Mirror:
+        """Raises NotFoundError."""
+        if (found := self.mirrors.all.get(share)) is None:
+            raise NotFoundError(f"the share {self.share(share).name} has no mirror: see `wormfs mirror list`")
+        return found
+
+    def log(self, *events: Event) -> None:
+        """Log and apply events of the master's own."""
+        self.machine.change(lambda _: Decision(events))
+
+    def update(self, share: int, **changed: Any) -> None:
+        """Change fields of a mirror. Raises NotFoundError."""
+        if (new := self.mirror(share)._replace(**changed)) != self.mirror(share):
+            self.log(MirrorSet(new))
+
+    async def settle(self) -> None:
+        """Return when all changes so far are durable."""
+        await self.machine.log.wait_durable(self.machine.sequence)
+
+    # --- snapshots ----------------------------------------------------------------------------
+
+    def instants(self, share: int) -> dict[str, Snapshot]:
+        """A mirror's snapshots, the oldest first."""
+        own = self.machine.keeper.identity.snapshots.of(share).in_order
+        return {each.note: each for each in own if each.period == MIRRORED}
+
+    def shown(self, share: int) -> Snapshot | None:
+        """The snapshot that a target shows."""
+        return self.machine.keeper.identity.snapshots.by_number.get(self.mirrors.shown(share))
+
+    async def take(self, share: int, instant: str = "") -> Snapshot:
+        """A snapshot of the working tree. Without `instant` it is a new one. Raises WormError."""
+        wanted = Wanted(share, instant or secrets.token_hex(8), of_working_tree=True)
+        return await self.snapshots.take(f"{MIRRORED}-{secrets.token_hex(6)}", MIRRORED, wanted=wanted)
+
+    async def keep_only(self, share: int, *kept: Snapshot | None) -> None:
+        """Delete a mirror's other snapshots, unless they are shown or pinned."""
+        for each in self.machine.keeper.identity.snapshots.of(share).in_order:
+            is_needed = each in kept or each == self.shown(share) or self._pinned[each.number]
+            if each.period == MIRRORED and not is_needed:
+                with suppress(NotFoundError):
+                    await self.snapshots.delete(each.name, share)
+
+    @contextmanager
+    def pinned(self, snapshot: Snapshot) -> Iterator[None]:
+        """`keep_only` leaves it during the block."""
+        self._pinned[snapshot.number] += 1
+        try:
+            yield
+        finally:
+            self._pinned -= Counter([snapshot.number])
+
+    def top_in(self, snapshot: Snapshot) -> Inode:
+        """The share's directory in one of its snapshots. Raises StaleError."""
+        number = number_in(snapshot.number, self.share(snapshot.share).inode)
+        return self.machine.read(lambda state: existing_inode(state, number))
+
+    # --- work ---------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def alone(self, share: int) -> AsyncIterator[Progress]:
+        """One task at a time works on a share. A later one interrupts it: the block raises BusyError then."""
+        progress = self.progress[share]
+        if progress.holder is not None:
+            progress.holder.cancel()
+        async with progress.lock:
+            progress.holder = trio.CancelScope()
+            with progress.holder:
+                try:
+                    yield progress
+                    return
+                finally:
+                    progress.holder, progress.is_transferring = None, False
+        raise InterruptedWorkError("another operation on the mirror has come between: try again")
+
+    @contextmanager
+    def noting(self, share: int, *, ends_problem: bool = True) -> Iterator[None]:
+        """Keep the outcome of the block for the status."""
+        progress = self.progress[share]
+        try:
+            yield
+        except InterruptedWorkError:
+            raise
+        except Exception as error:
+            progress.problem = (
+                error.message if isinstance(error, WormError) else str(error) or type(error).__name__
+            )
+            progress.failing_s = min(progress.failing_s, trio.current_time())
+            progress.failures += 1
+            raise
+        if ends_problem:
+            progress.succeed()
+
+    @asynccontextmanager
+    async def client(self) -> AsyncIterator[FileSystem]:
+        """A client for the block alone. An exception ends its session, with all that it has not committed."""
+        self._idle = [each for each in self._idle if each[1].deadline > trio.current_time() + 1]
+        filesystem, scope = self._idle.pop() if self._idle else await self.nursery.start(self._hold_client)
+        scope.deadline = math.inf
+        try:
+            yield filesystem
+        except BaseException:
+            scope.cancel()
+            raise
+        scope.deadline = trio.current_time() + IDLE_S
+        self._idle.append((filesystem, scope))
+
+    async def _hold_client(
+        self, *, task_status: trio.TaskStatus[tuple[FileSystem, trio.CancelScope]]
+    ) -> None:
+        with suppress(InterruptedWorkError):
+            async with self._connect() as filesystem:
+                with trio.move_on_after(IDLE_S) as scope:
+                    task_status.started((filesystem, scope))
+                    await trio.sleep_forever()
+                raise InterruptedWorkError("not needed")  # so that the session ends without a flush
+
+
+class InterruptedWorkError(BusyError):
+    """See Site.alone."""

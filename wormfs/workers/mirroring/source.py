@@ -1,0 +1,170 @@
+"""The rounds of a source: it asks the target where that stands, and sends what is missing."""
+
+from contextlib import aclosing
+from functools import partial
+
+import trio
+
+from wormfs.core.errors import BusyError
+from wormfs.core.model.mirrors import MirrorRole
+from wormfs.core.model.records import Snapshot
+from wormfs.core.shares.membership import share_with
+from wormfs.core.shares.share_keys import newest_key
+from wormfs.core.wording import printable
+from wormfs.fs.replication.sender import StreamSource, diff_request, empty_spool
+from wormfs.master.snapshots.diffing import differences, file_differences
+from wormfs.rpc.v1 import mirror_link_pb2 as pb
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
+from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
+from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring.link import TEXT_MAX, Connection
+from wormfs.workers.mirroring.peers import Peers
+from wormfs.workers.mirroring.settings import Settings
+from wormfs.workers.mirroring.site import Site
+
+
+class BothWritableError(BusyError):
+    """The target was promoted, and this site has not given way."""
+
+
+class Source:
+    """The sending end of all mirrors."""
+
+    def __init__(self, site: Site, peers: Peers, settings: Settings) -> None:
+        self._site = site
+        self._machine = site.machine
+        self._peers = peers
+        self._settings = settings
+
+    def written_shares(self) -> set[int]:
+        """Those in which a mount may have dirty data."""
+        return self._machine.read(
+            lambda state: {share_with(state, each) for each in self._site.master.leases.writers}
+        )
+
+    def is_unchanged(self, share: int, number: int) -> bool:
+        """Whether the state of a share is known to equal its snapshot with this number."""
+        state = self._machine.keeper.identity
+        snapshot = state.snapshots.by_number.get(number)
+        if snapshot is None or self._site.progress[share].watched != (state.kept, number):
+            return False
+        return state.kept.changed_at.get(share, 0) <= snapshot.sequence
+
+    async def ask(self, share: int, connection: Connection) -> pb.LinkAnswer:
+        """Make an offer. Raises WormError."""
+        site, mirror, instants = self._site, self._site.mirror(share), self._site.instants(share)
+        offer = pb.LinkOffer(
+            mirror=mirror.id,
+            share=site.share(share).name,
+            encrypted=newest_key(self._machine.keeper.identity, share) > 0,
+            instants=instants,
+            is_current=any(self.is_unchanged(share, each.number) for each in list(instants.values())[-1:]),
+            settings=self._settings.collect(
+                share, with_users=mirror.with_users, is_fresh=mirror.role != MirrorRole.SOURCE
+            ),
+        )
+        await self._machine.log.confirm()  # a master that was deposed must not speak for the cluster
+        await connection.send(pb.LinkMessage(offer=offer))
+        answer = await connection.answer()
+        progress = site.progress[share]
+        progress.is_writable_twice = answer.is_source
+        progress.contact_s, progress.warning = trio.current_time(), printable(answer.warning, TEXT_MAX)
+        return answer
+
+    async def round(self, share: int) -> None:
+        """Bring the target up to date, and go on with a switch. Raises WormError, OSError."""
+        site = self._site
+        async with self._peers.links[site.mirror(share).peer].lane() as connection:
+            while (role := site.mirror(share).role) in (MirrorRole.SOURCE, MirrorRole.FREEZING):
+                if role == MirrorRole.FREEZING:
+                    await roles.freeze(site, share)
+                elif share in self.written_shares():
+                    await site.master.admit_to_content(share)
+                answer = await self.ask(share, connection)
+                if answer.is_source:
+                    break
+                shown = await self._catch_up(share, connection, answer)
+                if role == MirrorRole.SOURCE:
+                    return
+                if self.is_unchanged(share, shown.number):
+                    await roles.demote(site, self._settings, shown, MirrorRole.HANDING_OVER)
+            else:
+                return await self._hand_over(share, connection)
+        name = site.share(share).name
+        raise BothWritableError(
+            f"both sites are writable: run `wormfs mirror failback {name}` at the one that is to give way"
+        )
+
+    async def _hand_over(self, share: int, connection: Connection) -> None:
+        site = self._site
+        if site.mirror(share).role == MirrorRole.HANDING_OVER and (shown := site.shown(share)):
+            await self._settings.suspend(share)
+            await site.settle()  # the other site becomes writable only when this one cannot be again
+            await connection.send(
+                pb.LinkMessage(hand_over={"mirror": site.mirror(share).id, "instant": shown.note})
+            )
+            await connection.answer()
+            site.update(share, role=MirrorRole.TARGET)
+
+    async def _catch_up(self, share: int, connection: Connection, answer: pb.LinkAnswer) -> Snapshot:
+        """Returns the snapshot that the target shows then."""
+        site, progress, instants = self._site, self._site.progress[share], self._site.instants(share)
+        since, new = instants.get(answer.instant), instants.get(answer.receiving)
+        await site.keep_only(share, since, new)
+        if since is not None and new is None and self.is_unchanged(share, since.number):
+            progress.acknowledged = since.number
+            return since
+        start = answer.place if new is not None else StreamPlace()
+        if new is None:
+            kept = self._machine.keeper.identity.kept
+            new = await site.take(share)
+            progress.watched = kept, new.number
+        await self._send(share, connection, since, new, start)
+        progress.acknowledged, progress.equal_ns = new.number, new.taken_ns
+        progress.kept_bytes = 0
+        site.update(share, synced_ns=new.taken_ns)
+        await site.keep_only(share, new)
+        return new
+
+    async def _send(
+        self, share: int, connection: Connection, since: Snapshot | None, new: Snapshot, start: StreamPlace
+    ) -> None:
+        site, machine, progress = self._site, self._machine, self._site.progress[share]
+        mirror, link = site.mirror(share), self._peers.links[site.mirror(share).peer]
+        head = StreamHead(snapshot={"taken_ns": new.taken_ns}, start=start, for_mirror=True)
+        if since is not None:
+            head.since.taken_ns = since.taken_ns
+        progress.is_transferring, progress.changes, progress.changes_done = True, 0, start.change
+
+        async def write(records: list[StreamRecord]) -> None:
+            message = pb.LinkMessage(records={"records": records})
+            await link.pace(message.ByteSize(), site.mirrors.peers[mirror.peer].rate_bytes)
+            if connection.has_message:
+                await connection.answer()  # before the end it can only be an error
+            progress.link_bytes += await connection.send(message)
+            progress.changes_done = max(progress.changes_done, *[each.after.change for each in records])
+
+        async def ranges_of(request: DiffFileRequest) -> DiffFileReply:
+            await trio.lowlevel.checkpoint()
+            return machine.read(partial(file_differences, request=request))
+
+        with empty_spool(head) as changes:
+            tops = since and site.top_in(since), site.top_in(new)
+            async with aclosing(
+                differences(machine, since, new, *tops, diff_request(head, with_retention=True))
+            ) as replies:
+                async for reply in replies:
+                    changes.retention.add(reply.retained)
+                    for change in reply.changes:
+                        changes.add(change)
+            progress.changes = changes.count
+            age_ns, builds_on = machine.now_ns() - new.taken_ns, since.note if since else ""
+            await connection.send(
+                pb.LinkMessage(
+                    stream={"mirror": mirror.id, "instant": new.note, "since": builds_on, "age_ns": age_ns}
+                )
+            )
+            async with site.client() as filesystem:
+                await StreamSource(filesystem, changes, ranges_of).send(write)
+        await connection.answer()
+        progress.contact_s, progress.is_transferring = trio.current_time(), False

@@ -1,0 +1,292 @@
+"""Answers the requests of a source. None of them can delete a snapshot that the target's admin has."""
+
+import re
+import stat
+from collections import deque
+
+import trio
+
+from wormfs.core.auth.identities import check_name
+from wormfs.core.errors import (
+    BusyError,
+    ExistsError,
+    InvalidError,
+    NoSpaceError,
+    NotFoundError,
+    RefusedError,
+    WormError,
+)
+from wormfs.core.events import InodesMarked, MirrorSet, ScheduleSet
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.mirrors import MIRRORS_MAX, UNKNOWN, Mirror, MirrorRole, Peer
+from wormfs.core.namespace.changes import decide_make_node
+from wormfs.core.objects.editor import Draft
+from wormfs.core.shares.membership import decide_make_share
+from wormfs.core.shares.share_keys import newest_key
+from wormfs.core.state import Decision
+from wormfs.core.wording import name_text
+from wormfs.fs.replication.receiver import Place, follow_stream
+from wormfs.fs.replication.stream import order_of
+from wormfs.fs.replication.writer import TreeWriter
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.errors_wire import to_reply
+from wormfs.rpc.v1 import mirror_link_pb2 as pb
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
+from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring.link import Connection
+from wormfs.workers.mirroring.settings import Settings, directory_at
+from wormfs.workers.mirroring.site import Progress, Site
+from wormfs.workers.mirroring.verifying import send_digests
+from wormfs.workers.mirroring.working_tree import WorkingTree
+
+_ID = re.compile("[0-9a-f]{1,64}")
+
+
+class Target:
+    """The receiving end of all mirrors."""
+
+    def __init__(self, site: Site, settings: Settings) -> None:
+        self._site = site
+        self._settings = settings
+        self._shares: dict[str, int] = {}  # by the id of a mirror; may be out of date
+
+    async def serve(self, peer: str, connection: Connection) -> None:
+        """Answer requests until the connection ends. Raises UnavailableError then."""
+        while True:
+            request = await connection.receive()
+            if request.HasField("records"):  # of a stream that has failed
+                continue
+            answer = pb.LinkAnswer(error={"message": "an internal error; its log says more"})
+            with self._site.worker.item(f"a request of the peer {peer}"):
+                try:
+                    answer = await self._answer(peer, connection, request)
+                except WormError as error:
+                    answer = pb.LinkAnswer(error=to_reply(error))
+                    raise
+            await connection.send(pb.LinkMessage(answer=answer))
+
+    async def _answer(self, peer: str, connection: Connection, request: pb.LinkMessage) -> pb.LinkAnswer:
+        await self._site.master.admit()
+        match request.WhichOneof("kind"):
+            case "offer":
+                return await self._consider(peer, request.offer)
+            case "stream":
+                await self._receive(
+                    self._target(peer, request.stream.mirror).share, connection, request.stream
+                )
+            case "hand_over":
+                await self._take_over(self._known(peer, request.hand_over.mirror), request.hand_over.instant)
+            case "verify":
+                await send_digests(self._site, self._target(peer, request.verify.mirror).share, connection)
+            case "listing":
+                self._note_ended(peer, set(request.listing.mirrors))
+            case _:
+                raise InvalidError("a request of a newer program: upgrade WormFS at both sites")
+        return pb.LinkAnswer()
+
+    def _find(self, peer: str, mirror_id: str) -> Mirror | None:
+        mirrors = self._site.mirrors.all
+        found = mirrors.get(self._shares.get(mirror_id, 0))
+        if found is None or found.id != mirror_id:
+            self._shares = {each.id: share for share, each in mirrors.items()}
+            found = mirrors.get(self._shares.get(mirror_id, 0))
+        if found is not None and found.peer != peer:
+            raise RefusedError("this mirror is one of another peer")
+        return found
+
+    def _known(self, peer: str, mirror_id: str) -> Mirror:
+        if (found := self._find(peer, mirror_id)) is None:
+            raise NotFoundError("it does not have this mirror")
+        return found
+
+    def _target(self, peer: str, mirror_id: str) -> Mirror:
+        found = self._known(peer, mirror_id)
+        self._check_role(found.share)
+        return found
+
+    def _check_role(self, share: int) -> Mirror:
+        if (mirror := self._site.mirror(share)).role != MirrorRole.TARGET:
+            raise BusyError("its share is no target any more")
+        return mirror
+
+    def _note_ended(self, peer: str, theirs: set[str]) -> None:
+        for mirror in list(self._site.mirrors.all.values()):
+            if mirror.peer == peer and mirror.role == MirrorRole.TARGET and mirror.id not in theirs:
+                self._site.update(mirror.share, has_ended=True)
+
+    # --- offers -------------------------------------------------------------------------------
+
+    async def _consider(self, peer: str, offer: pb.LinkOffer) -> pb.LinkAnswer:
+        """Bring the working tree to a state from which the source can go on, and say which that is."""
+        site = self._site
+        found = self._find(peer, offer.mirror) or await self._make(site.mirrors.peers[peer], offer)
+        share = found.share
+        if found.role not in (MirrorRole.TARGET, MirrorRole.HANDING_OVER):
+            return pb.LinkAnswer(is_source=True)
+        async with site.alone(share) as progress:
+            if site.mirror(share).role == MirrorRole.HANDING_OVER:  # only a source makes offers
+                await self._settings.suspend(share)
+                site.update(share, role=MirrorRole.TARGET)
+            self._check_role(share)
+            site.update(share, has_ended=False)
+            progress.contact_s = trio.current_time()
+            with site.noting(share, ends_problem=False):
+                if offer.encrypted and not newest_key(site.machine.keeper.identity, share):
+                    raise RefusedError("its copy is not encrypted: remove that share, and it is made anew")
+                answer = await self._position(share, list(offer.instants))
+                answer.warning = progress.warning = self._settings.follow(share, offer.settings)
+            if offer.is_current and [answer.instant] == offer.instants[-1:] and not answer.receiving:
+                progress.equal_ns = site.machine.now_ns()
+                progress.succeed()
+        await site.settle()
+        return answer
+
+    async def _position(self, share: int, offered: list[str]) -> pb.LinkAnswer:
+        site = self._site
+        if not site.mirror(share).shown:
+            await roles.show(site, await site.take(share))
+        mirror, own = site.mirror(share), site.instants(share)
+        if mirror.receiving in offered and mirror.since in ("", *offered):
+            place = {"change": mirror.change, "offset_bytes": mirror.offset_bytes}
+            return pb.LinkAnswer(instant=mirror.since, receiving=mirror.receiving, place=place)
+        common = next((own[each] for each in reversed(offered) if each in own), None)
+        if common is None:
+            return pb.LinkAnswer()
+        if common.number != mirror.shown:  # this site was the source, and has changes of its own
+            await self._settings.suspend(share)
+            await roles.show(site, common, receiving=UNKNOWN, synced_ns=common.taken_ns)
+        if site.mirror(share).receiving:
+            await WorkingTree(site, share).roll_back(common)
+        await site.keep_only(share)
+        return pb.LinkAnswer(instant=common.note)
+
+    async def _make(self, peer: Peer, offer: pb.LinkOffer) -> Mirror:
+        site, name = self._site, peer.prefix + offer.share
+        if not peer.path:
+            raise RefusedError("it takes no new mirrors from this cluster: make a token there")
+        if not _ID.fullmatch(offer.mirror):
+            raise InvalidError("the mirror has no valid id")
+
+        def decide(state: SqliteState) -> Decision:
+            roles.check_may_show(state)
+            if len(state.mirrors.all) >= MIRRORS_MAX:
+                raise NoSpaceError(f"it has {MIRRORS_MAX} mirrors already")
+            check_name(name, "share")
+            if not (parent := directory_at(state, ROOT_INODE, peer.path.strip(b"/"))):
+                raise NotFoundError(f"its directory {name_text(peer.path)} is gone")
+            is_taken = any(each.name == name for each in state.shares.all.values())
+            if is_taken or state.names.get(parent, name.encode()) is not None:
+                raise ExistsError(
+                    f"it has a share or a directory {name} already: remove that, or use `token --prefix`"
+                )
+            at, number = site.machine.next_place(), state.shares.next_number
+            made = decide_make_node(
+                state, at, parent=parent, name=name.encode(), mode=stat.S_IFDIR | 0o755, uid=0, gid=0
+            )
+            assert made.inode is not None
+            draft = Draft(state, at)
+            draft.add(made)
+            draft.append(decide_make_share(draft.view, name, made.inode).events)
+            mirror = Mirror(number, offer.mirror, peer.id, MirrorRole.TARGET)
+            draft.append(
+                (
+                    InodesMarked(number, (), made.inode.inode, b""),
+                    MirrorSet(mirror),
+                    ScheduleSet(peer.schedule, number),
+                )
+            )
+            return draft.decision()
+
+        site.machine.read(decide)  # a refusal disturbs no mount
+        if offer.encrypted:
+            made = await site.master.share_keys.make_share(decide)
+        else:
+            await site.master.admit_to_names()
+            made = site.machine.change(decide)
+        await site.master.recall(made.touched)
+        return self._known(peer.id, offer.mirror)
+
+    # --- streams ------------------------------------------------------------------------------
+
+    async def _receive(self, share: int, connection: Connection, request: pb.LinkStream) -> None:
+        site, equal_ns = self._site, self._site.machine.now_ns() - max(request.age_ns, 0)
+        if not _ID.fullmatch(request.instant):
+            raise InvalidError("the stream has no valid instant")
+        async with site.alone(share) as progress:
+            with site.noting(share):
+                mirror, shown, tree = self._check_role(share), site.shown(share), WorkingTree(site, share)
+                resumes = (mirror.receiving, mirror.since) == (request.instant, request.since)
+                if shown is None or (
+                    request.since and (shown.note != request.since or (mirror.receiving and not resumes))
+                ):
+                    raise InvalidError("the stream builds on another state than the target has")
+                progress.is_transferring = True
+                if not resumes:
+                    if not request.since:
+                        await self._settings.suspend(share)
+                        await tree.clear()
+                    site.update(
+                        share, receiving=request.instant, since=request.since, change=0, offset_bytes=0
+                    )
+                base = site.top_in(shown).inode if request.since else 0
+                await self._follow(share, tree, _Records(connection, progress), base, may_repeat=resumes)
+                new = await site.take(share, request.instant)
+                await roles.show(site, new, receiving="", since="", synced_ns=equal_ns)
+                progress.equal_ns, progress.contact_s = equal_ns, trio.current_time()
+                await site.keep_only(share)
+                await tree.remove_superseded()
+
+    async def _follow(
+        self, share: int, tree: WorkingTree, records: "_Records", base: int, *, may_repeat: bool
+    ) -> None:
+        site, mirror = self._site, self._site.mirror(share)
+        head, start = (await records.read()).head, (mirror.change, mirror.offset_bytes)
+        if order_of(head.start) > start:
+            raise InvalidError("the stream leaves out too much")
+
+        async def note(done: Place) -> None:
+            site.update(share, change=done[0], offset_bytes=done[1])
+            site.progress[share].changes_done = done[0]
+
+        async with site.client() as filesystem:
+            writer = TreeWriter(filesystem, site.share(share).inode, base)
+            writer.mirror(head, tree)
+            writer.may_repeat = may_repeat
+            site.master.mirrors.receivers[share] = filesystem.session.link.session_id
+            try:
+                await follow_stream(writer, records.read, start, note, tree.protect)
+            finally:
+                del site.master.mirrors.receivers[share]
+
+    async def _take_over(self, mirror: Mirror, instant: str) -> None:
+        site, share = self._site, mirror.share
+        if mirror.role in (
+            MirrorRole.SOURCE,
+            MirrorRole.FREEZING,
+        ):  # the answer to the first request was lost
+            return
+        async with site.alone(share):
+            with site.noting(share):
+                if (shown := site.shown(share)) is None or shown.note != instant:
+                    raise InvalidError("it does not show the last state of this site")
+                await roles.promote(site, self._settings, share)
+
+
+class _Records:
+    """The records of one stream."""
+
+    def __init__(self, connection: Connection, progress: Progress) -> None:
+        self._connection = connection
+        self._progress = progress
+        self._waiting = deque[StreamRecord]()
+
+    async def read(self) -> StreamRecord:
+        """Raises UnavailableError, InvalidError."""
+        while not self._waiting:
+            message = await self._connection.receive()
+            if not message.HasField("records"):
+                raise InvalidError("the stream has ended too early")
+            self._progress.link_bytes += message.ByteSize()
+            self._progress.contact_s = trio.current_time()
+            self._waiting.extend(message.records.records)
+        return self._waiting.popleft()

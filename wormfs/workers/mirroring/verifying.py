@@ -1,0 +1,187 @@
+"""Compares the two sites of a mirror. Each reads all files of one instant; only checksums cross the link."""
+
+import hashlib
+import os
+import stat
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from functools import partial
+
+import trio
+
+from wormfs.client.filesystem import FileSystem
+from wormfs.core.errors import DataLossError, NotFoundError
+from wormfs.core.model.inode_flags import IMMUTABLE, KEPT, SEALED
+from wormfs.core.model.records import Snapshot
+from wormfs.core.wording import escaped, name_text
+from wormfs.fs.replication.sender import diff_request, for_stream, read_fully
+from wormfs.fs.replication.stream import OWN_XATTR
+from wormfs.master.snapshots.diffing import differences, file_differences
+from wormfs.rpc.v1 import mirror_link_pb2 as pb
+from wormfs.rpc.v1.mirrors_pb2 import VerifyMirrorReply
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
+from wormfs.rpc.v1.snapshots_pb2 import DiffFileRequest, PathChange
+from wormfs.workers.mirroring.link import Connection, checked
+from wormfs.workers.mirroring.site import Site
+
+LISTED_MAX = 1000
+REPORT_S = 1.0
+_BLOCK_BYTES = 1 << 20
+_PAGE = 500
+
+
+async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDigest | None, None]:
+    """Of each path, depth first. None comes now and then within a long file."""
+    request = diff_request(StreamHead(for_mirror=True), with_retention=False)
+    replies = differences(site.machine, None, snapshot, None, site.top_in(snapshot), request)
+    async with site.client() as filesystem, aclosing(replies):
+        async for reply in replies:
+            for change in reply.changes:
+                if change.leaves:
+                    continue
+                digest = pb.PathDigest(path=change.path, attributes=await _attributes(filesystem, change))
+                if stat.S_ISREG(change.new.mode):
+                    total, digest.size_bytes = (
+                        hashlib.sha256(b"%d" % change.new.size_bytes),
+                        change.new.size_bytes,
+                    )
+                    try:
+                        async with aclosing(_blocks(site, filesystem, change)) as blocks:
+                            async for offset, block in blocks:
+                                total.update(b"%d:" % offset + block if block.count(0) < len(block) else b"")
+                                yield None
+                        digest.content = total.digest()
+                    except DataLossError:
+                        digest.content = b""
+                yield digest
+
+
+async def _attributes(filesystem: FileSystem, change: PathChange) -> bytes:
+    has = change.new
+    xattrs = {each.name: each.value for each in for_stream(change, is_mirrored=True).xattrs}
+    for name in await filesystem.listxattrs(has.inode) if change.xattrs_left_out else ():
+        if name != OWN_XATTR:
+            xattrs[name] = hashlib.sha256(await filesystem.getxattr(has.inode, name)).digest()
+    flags = has.flags & KEPT & ~(IMMUTABLE if has.flags & SEALED else 0)  # locks expire by each site's clock
+    fields = has.mode, has.uid, has.gid, has.rdev, has.mtime_ns, flags, change.target, sorted(xattrs.items())
+    return hashlib.sha256(repr(fields).encode()).digest()
+
+
+async def _blocks(
+    site: Site, filesystem: FileSystem, change: PathChange
+) -> AsyncGenerator[tuple[int, bytes], None]:
+    """The blocks of a file that are no holes. The sites may have their holes in different places."""
+    request, done_bytes = DiffFileRequest(new_inode=change.new.inode), 0
+    if not change.new.allocated_bytes:
+        return
+    handle = await filesystem.open(change.new.inode, os.O_RDONLY)
+    try:
+        while True:
+            page = site.machine.read(partial(file_differences, request=request))
+            for each in page.ranges:
+                first = max(done_bytes, each.offset_bytes - each.offset_bytes % _BLOCK_BYTES)
+                for offset in range(first, each.offset_bytes + each.length_bytes, _BLOCK_BYTES):
+                    done_bytes = offset + _BLOCK_BYTES
+                    yield offset, await read_fully(filesystem, handle, offset, _BLOCK_BYTES)
+            if not page.next_bytes:
+                return
+            request.offset_bytes = page.next_bytes
+    finally:
+        await filesystem.release(handle)
+
+
+async def send_digests(site: Site, share: int, connection: Connection) -> None:
+    """The target's part. Raises WormError."""
+    if (shown := site.shown(share)) is None:
+        raise NotFoundError("it has no copy yet")
+    with site.pinned(shown):
+        await connection.send(pb.LinkMessage(answer={"instant": shown.note}))
+        page, sent_s = [], trio.current_time()
+        async with aclosing(_digests(site, shown)) as digests:
+            async for digest in digests:
+                page += [] if digest is None else [digest]
+                if len(page) >= _PAGE or trio.current_time() > sent_s + REPORT_S:
+                    await connection.send(pb.LinkMessage(digests={"digests": page}))
+                    page, sent_s = [], trio.current_time()
+        await connection.send(pb.LinkMessage(digests={"digests": page, "end": True}))
+
+
+class _Theirs:
+    """The target's digests."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self.waiting = deque[pb.PathDigest]()
+        self.has_ended = False
+
+    async def fetch(self) -> None:
+        """The next page, which may be empty. Raises WormError."""
+        message = await self._connection.receive()
+        checked(message.answer)
+        self.waiting.extend(message.digests.digests)
+        self.has_ended = message.digests.end or not message.HasField("digests")
+
+
+def _order(digest: pb.PathDigest) -> list[bytes]:
+    return digest.path.split(b"/")
+
+
+def _difference(ours: pb.PathDigest, theirs: pb.PathDigest) -> str:
+    for digest, site in ((ours, "source"), (theirs, "target")):
+        if digest.size_bytes and not digest.content:
+            return f"the {site} cannot read it"
+    if ours.content != theirs.content:
+        return "the content differs"
+    return "the attributes differ" if ours.attributes != theirs.attributes else ""
+
+
+async def verify(site: Site, share: int, connection: Connection) -> AsyncGenerator[VerifyMirrorReply, None]:
+    """The source's part. Raises WormError."""
+    await connection.send(pb.LinkMessage(verify={"mirror": site.mirror(share).id}))
+    if (snapshot := site.instants(share).get((await connection.answer()).instant)) is None:
+        raise NotFoundError("the two sites have no snapshot in common now: wait until the mirror is in sync")
+    reply, theirs, reported_s = VerifyMirrorReply(), _Theirs(connection), trio.current_time()
+    with site.pinned(snapshot):
+        async with aclosing(_compared(site, snapshot, theirs)) as found:
+            async for digest, difference in found:
+                if digest is not None:
+                    reply.paths, reply.size_bytes = reply.paths + 1, reply.size_bytes + digest.size_bytes
+                    reply.difference_count += bool(difference)
+                    if difference and reply.difference_count <= LISTED_MAX:
+                        reply.differences.append(f"/{escaped(name_text(digest.path))}: {difference}")
+                if trio.current_time() > reported_s + REPORT_S:
+                    yield VerifyMirrorReply.FromString(reply.SerializeToString())
+                    del reply.differences[:]
+                    reported_s = trio.current_time()
+    await connection.answer()
+    reply.end = True
+    yield reply
+
+
+async def _compared(
+    site: Site, snapshot: Snapshot, theirs: _Theirs
+) -> AsyncGenerator[tuple[pb.PathDigest | None, str], None]:
+    """Each path of either site, with how it differs. None: time has passed."""
+
+    async def before(ours: pb.PathDigest | None) -> AsyncIterator[tuple[pb.PathDigest | None, str]]:
+        while theirs.waiting or not theirs.has_ended:
+            if not theirs.waiting:
+                await theirs.fetch()
+                yield None, ""
+            elif ours is None or _order(theirs.waiting[0]) < _order(ours):
+                yield theirs.waiting.popleft(), "only the target has it"
+            else:
+                return
+
+    async with aclosing(_digests(site, snapshot)) as digests:
+        async for ours in digests:
+            if ours is None:
+                yield None, ""
+                continue
+            async for each in before(ours):
+                yield each
+            is_common = theirs.waiting and theirs.waiting[0].path == ours.path
+            yield ours, _difference(ours, theirs.waiting.popleft()) if is_common else "only the source has it"
+    async for each in before(None):
+        yield each

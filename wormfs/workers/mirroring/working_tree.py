@@ -1,0 +1,234 @@
+"""The working tree of a target: what the master does to it beyond the rights of a client.
+
+Flags of `chattr` are cleared where they are in the way, and set again at the end of the stream. A sealed file
+is never destroyed by a stream: it is set aside with its lock, and removed later if the lock allows that.
+"""
+
+import posixpath
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import aclosing, suppress
+from functools import partial
+
+from wormfs.core import events as ev
+from wormfs.core.errors import InvalidError, NotPermittedError, WormError
+from wormfs.core.model.inode_flags import KEPT, SEALED
+from wormfs.core.model.mirrors import UNKNOWN
+from wormfs.core.model.records import Inode, Snapshot
+from wormfs.core.model.retention import NO_LOCK, Lock
+from wormfs.core.namespace.changes import directory, existing_child, existing_inode
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.objects.records import RECORD_XATTR, for_mirror
+from wormfs.core.objects.versions import decide_supersede
+from wormfs.core.retention.rules import decide_follow_lock, is_sealed, lock_of
+from wormfs.core.state import Decision, Touch
+from wormfs.master.mirror_gate import as_receiver
+from wormfs.master.pacer import Pacer
+from wormfs.master.snapshots.changed_names import ChangedNames, changed_names
+from wormfs.master.snapshots.comparing import PathPair, pairs
+from wormfs.master.snapshots.tree_copy import TreeCopy
+from wormfs.metadata.operations import names
+from wormfs.metadata.state.policy_places import path_of
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.retention_messages import lock_record
+from wormfs.rpc.v1 import filesystem_pb2 as fs
+from wormfs.rpc.v1.retention_pb2 import Retained
+from wormfs.workers.mirroring.settings import directory_at
+from wormfs.workers.mirroring.site import Site
+
+_KEPT_ASIDE_AT_ONCE = 500
+"""A round passes so many files that must stay aside. The next round goes on behind them."""
+
+
+class WorkingTree:
+    """Of one share. Implements wormfs.fs.replication.writer.Overrides. Its methods raise WormError."""
+
+    def __init__(self, site: Site, share: int) -> None:
+        self._site = site
+        self._machine = site.machine
+        self._share = share
+        self._top = site.share(share).inode
+        self._pacer = Pacer(site.machine)
+
+    async def _change(self, decide: Callable[[SqliteState], Decision]) -> None:
+        """Change the state behind the back of the receiver, which then holds no exclusive lease."""
+        master = self._site.master
+        if self._machine.read(decide).events:
+            await master.end_exclusive(self._share)
+            await master.recall(self._machine.change(decide).touched)
+        await self._pacer.rest_if_due()
+
+    def _entry(self, parent: int, name: bytes) -> Inode | None:
+        return self._machine.read(lambda state: state.inodes.get(state.names.get(parent, name) or 0))
+
+    def _at(self, path: bytes) -> tuple[int, bytes, Inode | None]:
+        """The directory, the name and the inode of a path. The top has no name, and is its own directory."""
+        above, name = posixpath.split(path)
+        parent = self._machine.read(partial(directory_at, top=self._top, path=above))
+        return (
+            parent,
+            name,
+            self._entry(parent, name) if path else self._machine.read(partial(existing_inode, inode=parent)),
+        )
+
+    async def _set_flags(self, inode: int, flags: int) -> None:
+        def decide(state: SqliteState) -> Decision:
+            old = existing_inode(state, inode).flags
+            new = old & SEALED | flags & KEPT
+            return Decision((ev.FlagsSet(inode, new),) if new != old else (), touched=(Touch(inode),))
+
+        await self._change(decide)
+
+    async def _set_lock(self, inode: int, lock: Lock) -> None:
+        await self._change(
+            lambda state: decide_follow_lock(state, self._machine.next_place(), inode=inode, lock=lock)
+        )
+
+    # --- for the stream -----------------------------------------------------------------------
+
+    async def free(self, parent: int, name: bytes, *, replaces: bool) -> None:
+        """See the protocol."""
+        await self._site.master.end_exclusive(self._share)
+        await self._set_flags(parent, 0)
+        if (row := self._entry(parent, name) if name else None) is None:
+            return
+        await self._set_flags(row.inode, 0)
+        if is_sealed(row) and replaces:
+            await self._set_flags(self._top, 0)
+            await self._change(
+                lambda state: decide_supersede(
+                    state, self._machine.next_place(), top=self._top, parent=parent, name=name
+                )
+            )
+        elif is_sealed(row):
+            await self._set_lock(row.inode, NO_LOCK)
+
+    async def move(self, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
+        """See the protocol."""
+
+        def decide(state: SqliteState) -> Decision:
+            row, above = directory(state, existing_child(state, parent, name).inode), new_parent
+            while above not in (self._top, row.inode):
+                above = directory(state, above).parent
+            if above == row.inode or state.names.get(new_parent, new_name) is not None:
+                raise InvalidError("the stream moves a directory to a place that cannot take it")
+            touched = Touch(parent, (name,)), Touch(new_parent, (new_name,)), Touch(row.inode)
+            return Decision(
+                (ev.EntryRenamed(parent, name, new_parent, new_name, row.inode, 0, False),), touched=touched
+            )
+
+        await self._site.master.end_exclusive(self._share)
+        await self._change(decide)
+
+    async def protect(self, retained: Sequence[Retained]) -> None:
+        """Give paths the flags and the locks that they have at the source."""
+        for each in retained:
+            if (row := self._at(each.path)[2]) is not None:
+                await self._set_flags(row.inode, each.flags)
+                if row.is_file:
+                    await self._set_lock(row.inode, lock_record(each.lock))
+
+    async def remove_superseded(self) -> None:
+        """After a transfer: remove what was set aside, unless it has a date in compliance mode."""
+        progress, kept_count = self._site.progress[self._share], 0
+        holder = self._entry(self._top, SUPERSEDED_NAME)
+        while holder is not None and holder.is_dir and kept_count < _KEPT_ASIDE_AT_ONCE:
+            after = progress.superseded_after
+            page = self._machine.read(lambda state: state.names.listing(holder.inode, after, 50))  # noqa: B023
+            progress.superseded_after = page[-1][0] if page else b""
+            for name, row in page:
+                try:
+                    if row.is_file:
+                        await self._set_lock(row.inode, NO_LOCK)
+                    await self._remove(holder.inode, name, row)
+                except NotPermittedError:
+                    kept_count += 1
+            if not page:
+                return
+
+    async def _remove(self, parent: int, name: bytes, row: Inode) -> None:
+        with as_receiver():
+            if row.is_dir:
+                await self._site.master.perform(
+                    names.REMOVE_DIR, fs.RemoveDirRequest(parent=parent, name=name)
+                )
+            else:
+                await self._site.master.perform(names.UNLINK, fs.UnlinkRequest(parent=parent, name=name))
+
+    async def remove_empty_superseded(self) -> None:
+        """Before users see the working tree."""
+        if holder := self._entry(self._top, SUPERSEDED_NAME):
+            with suppress(WormError):
+                await self._remove(self._top, SUPERSEDED_NAME, holder)
+
+    # --- without a stream ---------------------------------------------------------------------
+
+    async def _walk(
+        self, old: Snapshot, new: Snapshot | None, changed: ChangedNames | None
+    ) -> AsyncIterator[PathPair]:
+        for pair in pairs(self._machine, self._site.top_in(old), new and self._site.top_in(new), changed):
+            if pair.path.partition(b"/")[0] != SUPERSEDED_NAME:
+                yield pair
+            await self._pacer.rest_if_due()
+
+    async def _free(self, pair: PathPair) -> None:
+        if pair.old is not None and pair.old.flags and not pair.leaves and (pair.differs or pair.is_dir):
+            parent, name, _ = self._at(pair.path)
+            await self.free(parent, name, replaces=True)
+
+    async def clear(self) -> None:
+        """Remove everything, for a stream that builds on nothing."""
+        self._site.update(self._share, receiving=UNKNOWN)
+        await self._site.master.end_exclusive(self._share)
+        async with self._site.snapshots.temporary(self._share, of_working_tree=True) as now:
+            async for pair in self._walk(now, None, None):
+                await self._free(pair)
+                if pair.path and (pair.leaves or not pair.is_dir):
+                    parent, name, row = self._at(pair.path)
+                    if row is not None:
+                        await self._remove(parent, name, row)
+
+    async def roll_back(self, wanted: Snapshot) -> None:
+        """Make it equal to one of its snapshots. That writes no file data, so it works on full disks."""
+        site, machine = self._site, self._machine
+        site.update(self._share, receiving=UNKNOWN)
+        await site.master.end_exclusive(self._share)
+        working = partial(site.snapshots.temporary, self._share, of_working_tree=True)
+        async with working() as now, changed_names(machine, now, wanted) as changed:
+            async for pair in self._walk(now, wanted, changed):
+                await self._free(pair)
+        async with working() as now, changed_names(machine, now, wanted) as changed:
+            await self._restore(now, wanted, changed)
+            async for pair in self._walk(now, wanted, changed):
+                if pair.new is not None and not pair.leaves and (row := self._at(pair.path)[2]) is not None:
+                    await self._complete(row, pair.new, is_copy=pair.differs)
+        site.update(self._share, receiving="", since="")
+
+    async def _restore(self, now: Snapshot, wanted: Snapshot, changed: ChangedNames | None) -> None:
+        machine, site = self._machine, self._site
+        path, parent = machine.read(
+            lambda state: (path_of(state, self._top), existing_inode(state, self._top).parent)
+        )
+        copy = TreeCopy(machine, site.master, parent, path, is_restore=True)
+        copy.left_alone = SUPERSEDED_NAME
+        with as_receiver():
+            async with aclosing(copy.run(site.top_in(now), site.top_in(wanted), changed)) as reports:
+                async for report in reports:
+                    if report.problems:
+                        raise WormError(f"an unfinished transfer cannot be taken back: {report.problems[0]}")
+
+    async def _complete(self, row: Inode, source: Inode, *, is_copy: bool) -> None:
+        """A restored file has no lock, and its S3 record is for another inode."""
+
+        def decide(state: SqliteState) -> Decision:
+            record = state.inodes.xattr(source.inode, RECORD_XATTR) if is_copy and row.is_file else None
+            events = (
+                ()
+                if record is None
+                else (ev.XattrSet(row.inode, RECORD_XATTR, for_mirror(record, source.change)),)
+            )
+            return Decision(events, touched=(Touch(row.inode),))
+
+        await self._change(decide)
+        await self._set_flags(row.inode, source.flags)
+        if is_copy and row.is_file and is_sealed(source):
+            await self._set_lock(row.inode, self._machine.read(partial(lock_of, row=source)))
