@@ -1,5 +1,6 @@
 """A long link on one machine, for kernels without netem: a TCP proxy that delays, limits, counts and cuts."""
 
+import math
 import queue
 import socket
 import threading
@@ -32,7 +33,8 @@ class Wan:
         self._lock = threading.Lock()
         self._free_s = [0.0, 0.0]  # by direction
         self._sockets: set[socket.socket] = set()
-        self._is_up = True
+        self.is_up = True
+        self._cut_at_bytes = math.inf
         self._threads = [threading.Thread(target=self._accept)]
         self._threads[0].start()
 
@@ -47,7 +49,7 @@ class Wan:
     def _carry(self, near: socket.socket) -> None:
         with near, suppress(OSError), socket.create_connection(("127.0.0.1", self._port)) as far:
             with self._lock:
-                if not self._is_up:
+                if not self.is_up:
                     return
                 self._sockets |= {near, far}
             threads = []
@@ -72,6 +74,8 @@ class Wan:
                         self.tap += piece
                     busy_s = len(piece) / self._bytes_s if self._bytes_s else 0
                     sent_s = self._free_s[direction] = max(self._free_s[direction], time.monotonic()) + busy_s
+                if self.moved_bytes >= self._cut_at_bytes:
+                    self.cut()
                 pieces.put((sent_s + self._delay_s, piece))
         pieces.put((0, b""))
 
@@ -86,14 +90,14 @@ class Wan:
     def cut(self) -> None:
         """End all connections, and take no new ones."""
         with self._lock:
-            self._is_up = False
+            self.is_up = False
             for each in self._sockets:
                 with suppress(OSError):
                     each.shutdown(socket.SHUT_RDWR)
 
-    def mend(self) -> None:
-        """Take connections again."""
-        self._is_up = True
+    def mend(self, for_bytes: float = math.inf) -> None:
+        """Take connections again, until so many more bytes have crossed."""
+        self._cut_at_bytes, self.is_up = self.moved_bytes + for_bytes, True
 
     def close(self) -> None:
         """End all threads."""

@@ -61,7 +61,6 @@ def main() -> int:
     parser.add_argument("--share", action="store_true", help="bind the clients to a share")
     parser.add_argument("--idle", action="store_true", help="measure the pauses without any load")
     arguments = parser.parse_args()
-    programs.from_debian("pgbench", "postgresql")
     with (
         tempfile.TemporaryDirectory(prefix="wormfs-stay-") as folder,
         deployed.started("wormfs-share" if arguments.share else "wormfs", Path(folder)) as (site, _),

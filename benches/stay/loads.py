@@ -3,8 +3,6 @@
 import fcntl
 import os
 import shutil
-import signal
-import subprocess
 import threading
 import time
 from collections.abc import Iterator
@@ -12,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
+from benches.postgres import PostgresServer
 from benches.programs import BenchError, run, wait_until
 
 
@@ -185,29 +184,14 @@ class Postgres(Load):
 
     def __init__(self, folder: Path, sockets: Path) -> None:
         super().__init__(folder)
-        self._programs, self._sockets = max(Path("/usr/lib/postgresql").glob("*/bin")), sockets
-        for each in (folder, sockets):
-            shutil.chown(each, "postgres")
-        self._run("initdb", "--data-checksums", "--no-sync", folder)
-        settings = ("listen_addresses=", "shared_buffers=4MB", "restart_after_crash=off", "max_wal_size=64MB")
-        with (sockets / "log").open("wb") as log:
-            command = self._command(
-                "postgres", "-D", folder, "-k", sockets, *[f"--{each}" for each in settings]
-            )
-            self._server = subprocess.Popen(command, cwd="/", stdout=log, stderr=log)
-        wait_until(lambda: "ready to accept" in (sockets / "log").read_text(), "PostgreSQL")
-        self._run("pgbench", "--initialize")
-
-    def _command(self, program: str, *arguments: str | Path) -> list[str | Path]:
-        user = ("setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups")
-        return [*user, "env", "-i", f"PGHOST={self._sockets}", self._programs / program, *arguments]
-
-    def _run(self, program: str, *arguments: str | Path) -> str:
-        return run(*self._command(program, *arguments), folder=Path("/")).strip()
+        self._server = PostgresServer(folder, sockets)
+        self._server.initialize()
+        self._server.start("max_wal_size=64MB")
+        self._server.run("pgbench", "--initialize")
 
     def step(self) -> None:
-        self._run("pgbench", "--no-vacuum", "--client=2", "--transactions=100")
-        self._run("psql", "-c", "checkpoint")
+        self._server.run("pgbench", "--no-vacuum", "--client=2", "--transactions=100")
+        self._server.run("psql", "-c", "checkpoint")
 
     def finish(self) -> None:
         sums = " and ".join(
@@ -215,14 +199,13 @@ class Postgres(Load):
             for table in ("accounts", "tellers", "branches")
         )
         try:
-            found = self._run("psql", "-Atc", f"select count(*), {sums} from pgbench_history")
+            found = self._server.run("psql", "-Atc", f"select count(*), {sums} from pgbench_history")
             _expect(found, f"{200 * self.steps}|t", "the transactions and their balances")
-            self._run("pg_amcheck", "--install-missing", "--heapallindexed")
+            self._server.run("pg_amcheck", "--install-missing", "--heapallindexed")
         finally:
-            self._server.send_signal(signal.SIGINT)
-            self._server.wait()
+            self._server.stop()
 
     def verify(self, seen: Path) -> None:
-        self._run("pg_checksums", "--check", seen)
-        lines = (self._sockets / "log").read_text().splitlines()
+        self._server.run("pg_checksums", "--check", seen)
+        lines = self._server.log.read_text().splitlines()
         _expect([each for each in lines if "could not" in each or "PANIC" in each], [], "PostgreSQL's errors")

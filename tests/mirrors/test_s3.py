@@ -1,0 +1,156 @@
+"""A bucket at two sites."""
+
+import datetime
+import json
+import os
+import urllib.request
+from contextlib import ExitStack, closing
+
+import pytest
+import yaml
+
+from benches.mirror.wan import free_port
+from tests.mirrors.sites import MIB, wait_in_sync
+from tests.s3.clusters import s3_cluster
+from tests.s3.conftest import _without_the_users_settings  # noqa: F401
+from tests.s3.sdk import Upload, connect, get, keys, refused
+from tests.support.clusters.harness import wait_until
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+class Buckets:
+    def __init__(self, stack, folder):
+        self.a = stack.enter_context(s3_cluster(folder / "a"))
+        self.b = stack.enter_context(s3_cluster(folder / "b", metrics=True))
+        self.at_a, self.at_b = [stack.enter_context(closing(connect(each))) for each in (self.a, self.b)]
+        address = f"127.0.0.1:{free_port()}"
+        self._token = self.b.cluster.wormfs("mirror token", "--listen", address, "--users").strip()
+
+    def add(self, bucket, *options):
+        self.a.cluster.wormfs("mirror add", bucket, "--to", self._token, *options)
+        self.sync(bucket)
+
+    def sync(self, bucket):
+        wait_in_sync(self.a.cluster, bucket)
+
+
+@pytest.fixture(scope="module")
+def buckets(short_folder):
+    with ExitStack() as stack:
+        made = Buckets(stack, short_folder())
+        yield made
+        assert "Traceback" not in made.a.log() + made.b.log()
+
+
+def all_of(boto, bucket):
+    """Each version with its headers, tags and bytes."""
+    listed = boto.list_object_versions(Bucket=bucket)
+    found = [boto.list_objects_v2(Bucket=bucket).get("Contents"), listed.get("DeleteMarkers")]
+    for version in listed.get("Versions", []):
+        names = {"Bucket": bucket, "Key": version["Key"], "VersionId": version["VersionId"]}
+        reply = boto.get_object(**names, ChecksumMode="ENABLED")
+        reply |= {"Body": reply["Body"].read(), "ResponseMetadata": None}
+        found.append((version, reply, boto.get_object_tagging(**names)["TagSet"]))
+    return found
+
+
+def test_versions_etags_and_the_configuration_go_along(buckets):
+    a, b, names = buckets.at_a, buckets.at_b, {"Bucket": "versions"}
+    a.create_bucket(**names)
+    a.put_bucket_versioning(**names, VersioningConfiguration={"Status": "Enabled"})
+    a.put_bucket_tagging(**names, Tagging={"TagSet": [{"Key": "team", "Value": "red"}]})
+    first = a.put_object(
+        **names, Key="d/k", Body=b"one", Metadata={"m": "1"}, ContentType="text/x", Tagging="t=1"
+    )
+    a.put_object(**names, Key="d/k", Body=os.urandom(MIB))
+    a.put_object(**names, Key="gone", Body=b"old")
+    a.delete_object(**names, Key="gone")
+    Upload(a, "versions", "parts").send(os.urandom(5 * MIB), b"end").complete()
+    buckets.add("versions")
+    assert all_of(b, "versions") == all_of(a, "versions")
+    assert b.get_bucket_versioning(**names)["Status"] == "Enabled"
+    assert b.get_bucket_tagging(**names)["TagSet"] == [{"Key": "team", "Value": "red"}]
+    for change in (
+        lambda: b.put_object(**names, Key="d/k", Body=b"no"),
+        lambda: b.put_object(**names, Key="large", Body=bytes(3 * MIB)),
+        lambda: b.delete_object(**names, Key="parts"),
+        lambda: b.delete_bucket_tagging(**names),
+        lambda: b.create_multipart_upload(**names, Key="new"),
+    ):
+        with refused("AccessDenied"):
+            change()
+
+    a.delete_object(**names, Key="d/k", VersionId=first["VersionId"])
+    a.put_object(**names, Key="parts", Body=b"newer")
+    a.put_object_tagging(**names, Key="d/k", Tagging={"TagSet": [{"Key": "t", "Value": "2"}]})
+    a.delete_bucket_tagging(**names)
+    buckets.sync("versions")
+    assert all_of(b, "versions") == all_of(a, "versions")
+    with refused("NoSuchTagSet"):
+        b.get_bucket_tagging(**names)
+
+    before = all_of(a, "versions")
+    buckets.a.cluster.wormfs("mirror switch", "versions")
+    assert all_of(b, "versions") == before
+    b.put_object(**names, Key="d/k", Body=b"at the second site")
+    wait_in_sync(buckets.b.cluster, "versions")
+    assert get(a, "versions", "d/k") == b"at the second site"
+    assert all_of(b, "versions") == all_of(a, "versions")
+
+
+def test_object_lock_holds_after_a_promotion(buckets):
+    a, b, names = buckets.at_a, buckets.at_b, {"Bucket": "locked", "Key": "k"}
+    a.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
+    until = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=1)
+    lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
+    version = a.put_object(**names, Body=b"kept", **lock)["VersionId"]
+    buckets.add("locked")
+    a.put_object(**names, Body=b"newer", ObjectLockLegalHoldStatus="ON")
+    buckets.sync("locked")
+    assert all_of(b, "locked") == all_of(a, "locked")
+    buckets.b.cluster.wormfs("mirror promote", "locked")
+    with refused("AccessDenied"):
+        b.delete_object(**names, VersionId=version, BypassGovernanceRetention=True)
+    assert get(b, "locked", "k", VersionId=version) == b"kept"
+    assert keys(b, "locked") == ["k"]
+
+
+def test_users_come_and_go_with_their_keys_and_get_nothing_else(buckets):
+    buckets.at_a.create_bucket(Bucket="team")
+    buckets.at_b.create_bucket(Bucket="other")
+    key = buckets.a.new_user("anna", role="viewer")
+    buckets.a.grant("team", "anna")
+    with closing(connect(buckets.a, key=key)) as at_a, closing(connect(buckets.b, key=key)) as at_b:
+        at_a.put_object(Bucket="team", Key="k", Body=b"hers")
+        buckets.add("team", "--users")
+        assert get(at_b, "team", "k") == b"hers"
+        assert [each["Name"] for each in at_b.list_buckets()["Buckets"]] == ["team"]
+        assert key.secret_key not in buckets.a.log() + buckets.b.log() + buckets.b.cluster.wormfs("audit")
+        buckets.a.cluster.wormfs("user remove", "anna", "--yes")
+        buckets.sync("team")
+        assert "anna" not in buckets.b.cluster.wormfs("user list")
+
+
+def test_the_target_has_the_lag_in_its_metrics_and_raises_the_alert(buckets):
+    buckets.at_a.create_bucket(Bucket="watched")
+    buckets.add("watched")
+    b = buckets.b.cluster
+    address = yaml.safe_load((b.folder / "node-1/node.yaml").read_text())["metrics"]["listen"]
+
+    def lag_s():
+        with urllib.request.urlopen(f"http://{address}/metrics") as reply:
+            lines = reply.read().decode().splitlines()
+        prefix = "wormfs_mirror_lag_seconds{"
+        return max(
+            (float(e.split()[-1]) for e in lines if e.startswith(prefix) and "watched" in e), default=-1
+        )
+
+    wait_until(lambda: 0 <= lag_s() < 15, "a short lag")
+    b.wormfs("mirror set", "watched", "--max-lag", "15s")
+    buckets.a.cluster.stop(1, kill=True)
+    wait_until(lambda: lag_s() > 15, "a long lag", 60)
+    assert [
+        each["share"] for each in json.loads(b.wormfs("mirror list", "--json"))["mirrors"] if each["is_late"]
+    ]
+    assert "watched" in b.wormfs("status")
