@@ -34,6 +34,7 @@ help:
 	@echo 'make bench-trash    rm -rf with the trash on and off (root)'
 	@echo 'make bench-page  how soon the web page of 30 nodes can be used (root)'
 	@echo 'make bench-stay  200 upgrades and 200 kills of a mount under PostgreSQL, a build and fsx (root)'
+	@echo 'make bench-mirror  first copy, lag and cost of a mirror over a long link, beside rsync (root)'
 	@echo 'make bench-heal  how fast a wiped disk heals under load, beside GlusterFS and MooseFS (root)'
 	@echo 'make bench-scale  costs as files, mounts, nodes and threads grow: JSON, tables, plots (root)'
 	@echo 'make bench-etcd  metadata of many servers, beside JuiceFS on the same etcd members (root)'
@@ -104,7 +105,7 @@ sim-year: setup
 sim: setup
 	@$(python) -m wormfs.sim $(SIM)
 
-.PHONY: storm storm-sick bench-heal bench-stay bench-costs bench-library bench-trash
+.PHONY: storm storm-sick bench-heal bench-stay bench-mirror bench-costs bench-library bench-trash
 storm: setup
 	@$(python) -m tests.storm $(STORM)
 
@@ -142,6 +143,9 @@ bench-heal: setup
 
 bench-stay: setup
 	@$(python) -m benches.stay $(BENCH)
+
+bench-mirror: setup
+	@$(python) -m benches.mirror $(BENCH)
 
 bench-scale: setup
 	@$(python) -m benches.scale $(BENCH)

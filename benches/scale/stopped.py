@@ -38,23 +38,23 @@ _FIRST = 1_000_000
 """The first inode number and stripe id of the copies: the same on each replica, and not used yet."""
 
 
-def fill_replica(disks: Sequence[Path], directories: int, files_each: int) -> Figures:
+def fill_replica(disks: Sequence[Path], directories: int, files_each: int, top: int = ROOT_INODE) -> Figures:
     """`fill` the state on these disks, and take a checkpoint: the log has no entries of these files."""
     with closing(Replica.open(disks)) as replica:
-        figures = fill(replica.keeper.state, directories, files_each)
+        figures = fill(replica.keeper.state, directories, files_each, top)
         with timed(figures, "checkpoint"):
             trio.run(replica.keeper.checkpointer.store)
     return figures
 
 
-def fill(state: SqliteState, directories: int, files_each: int) -> Figures:
-    """Add directories with files to the root. File i is in directory i // files_each.
+def fill(state: SqliteState, directories: int, files_each: int, top: int = ROOT_INODE) -> Figures:
+    """Add directories with files to the root, or to one in it. File i is in directory i // files_each.
 
     Returns what the index of their stripes costs.
     """
-    directory = state.names.get(ROOT_INODE, MODEL.encode())
+    directory = state.names.get(top, MODEL.encode())
     file = state.names.get(directory or 0, MODEL.encode())
-    root = state.inodes.get(ROOT_INODE)
+    root = state.inodes.get(top)
     if directory is None or file is None or root is None:
         raise BenchError("the state has no model file")
     sql, files = state.connection, directories * files_each
@@ -68,7 +68,7 @@ def fill(state: SqliteState, directories: int, files_each: int) -> Figures:
     _copy(sql, "inodes", file, files, inode=inode)
     _copy(sql, "entries", file, files, inode=inode, name=_name(FILE_NAME), parent=parent)
     _copy(sql, "homes", file, files, inode=inode, directory=parent)
-    _add_totals(state, directory, directories, files_each)
+    _add_totals(state, top, directory, directories, files_each)
     stripe = state.content.stripe(file, 0)
     if stripe is not None:
         orders, random = list(map(pack_disks, itertools.permutations(stripe.disks))), Random(1)
@@ -85,15 +85,15 @@ def fill(state: SqliteState, directories: int, files_each: int) -> Figures:
     return _index(state) if stripe is not None else {}
 
 
-def _add_totals(state: SqliteState, model: int, directories: int, files_each: int) -> None:
+def _add_totals(state: SqliteState, top: int, model: int, directories: int, files_each: int) -> None:
     """Add the copies to the totals. To count them anew would take half an hour for 50 million."""
     sql, one, files = state.connection, state.totals.of(model), directories * files_each
     sums = {name: f":{name} * {files_each}" for name in ("bytes", "stored_bytes", "files")}
     _copy(sql, "totals", model, directories, key="directory", directory=f"{_FIRST} + i", **sums)
     sql.execute(
         "UPDATE totals SET bytes = bytes + ?, stored_bytes = stored_bytes + ?, files = files + ?, "
-        "directories = directories + ? WHERE directory = ?",
-        (files * one.bytes, files * one.stored_bytes, files, directories, ROOT_INODE),
+        "directories = directories + ? WHERE directory IN (?, ?)",
+        (files * one.bytes, files * one.stored_bytes, files, directories, ROOT_INODE, top),
     )
     sql.execute(
         "UPDATE user_totals SET bytes = bytes + ?, inodes = inodes + ? "

@@ -1,0 +1,212 @@
+"""A mirror from three servers to one, over 50 ms and 100 Mbit/s, beside rsync between two mounts.
+
+Both sites run on this machine. The second one only gets the processor time that the first one leaves, as if
+it had its own. Exits 1 if a goal is missed.
+"""
+
+import argparse
+import itertools
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from random import Random
+
+from benches import fs, programs, results
+from benches.mirror.sites import BYTES_S, ROUND_TRIP_S, Sites
+from benches.mirror.wan import free_port, wan_to
+from benches.scale import stopped
+from wormfs.system.durable import fsync_folder
+
+LINK_GOAL, LAG_GOAL_S, RATE_GOAL, MEMORY_GOAL = 0.8, 15.0, 0.9, 1.25
+MIB = 1 << 20
+_FILES_EACH = 1000
+_CHANGES_S = 100
+_RSYNC_LIMIT_S = 60
+Figures = dict[str, float]
+
+
+@contextmanager
+def _rsync_server(sites: Sites) -> Iterator[str]:
+    """Serves the second site's mount behind a link of its own. Gives the URL."""
+    port, config = free_port(), sites.folder / "rsyncd.conf"
+    config.write_text(f"[mount]\npath = {sites.at_b}\nread only = no\nuid = 0\ngid = 0\n")
+    command = [
+        "rsync",
+        "--daemon",
+        "--no-detach",
+        "--address=127.0.0.1",
+        f"--port={port}",
+        f"--config={config}",
+    ]
+    with (
+        subprocess.Popen(command, stdin=subprocess.DEVNULL) as server,
+        wan_to(port, ROUND_TRIP_S, BYTES_S) as wan,
+    ):
+        try:
+            time.sleep(0.5)
+            yield f"rsync://{wan.address}/mount"
+        finally:
+            server.terminate()
+
+
+def _first_copy(sites: Sites, name: str, count: int, file_bytes: int) -> Figures:
+    """The part of the link's bandwidth that carries content, from the command until the copy is durable."""
+    top, least_s = sites.share(name), count * file_bytes / BYTES_S
+    for number in range(count):
+        (top / str(number // 100)).mkdir(exist_ok=True)
+        (top / str(number // 100) / str(number)).write_bytes(os.urandom(file_bytes))
+    sites.remount()
+    began_s = time.monotonic()
+    sites.mirror(name)
+    mirror_s = time.monotonic() - began_s
+    sites.remount()
+    with _rsync_server(sites) as url:
+        began_s = time.monotonic()
+        programs.run("rsync", "--archive", f"{top}/", f"{url}/rsync-{name}/")
+        fsync_folder(sites.at_b)
+        rsync_s = time.monotonic() - began_s
+    sites.verify(name)
+    return {
+        f"link used, {name} files": least_s / mirror_s,
+        f"link used, {name} files: rsync": least_s / rsync_s,
+    }
+
+
+def _small_files(top: Path) -> Iterator[None]:
+    data = os.urandom(16 << 10)
+    for number in itertools.count():
+        (top / str(number % 2000)).write_bytes(b"%d" % time.time_ns() + data)
+        yield
+
+
+def _database(top: Path) -> Iterator[None]:
+    random = Random(1)
+    with (top / "table").open("wb", buffering=0) as file:
+        file.truncate(64 * MIB)
+        while True:
+            os.pwrite(file.fileno(), os.urandom(8192), 8192 * random.randrange(8192))
+            os.fsync(file)
+            yield
+
+
+def _large_file(top: Path) -> Iterator[None]:
+    blocks = [os.urandom(MIB) for _ in range(7)]
+    with (top / "film").open("wb", buffering=0) as file:
+        for number in itertools.count():
+            os.pwrite(file.fileno(), blocks[number % 7], number % 128 * MIB)
+            yield
+
+
+def _rate(work: Callable[[Path], Iterator[None]], top: Path, seconds: float) -> float:
+    began_s = time.monotonic()
+    count = sum(1 for _ in itertools.takewhile(lambda _: time.monotonic() < began_s + seconds, work(top)))
+    fsync_folder(top)
+    return count / (time.monotonic() - began_s)
+
+
+def _users(sites: Sites, rounds: int) -> Figures:
+    """The rate of a program that never rests in a mirrored share, as a part of that in another share."""
+    figures = {}
+    for work in (_small_files, _database, _large_file):
+        name = work.__name__.strip("_").replace("_", "-")
+        plain, mirrored, ratios = sites.share(f"{name}-alone"), sites.share(name), []
+        sites.mirror(name)
+        for _ in range(rounds):
+            alone = _rate(work, plain, 12)
+            ratios.append(_rate(work, mirrored, 12) / alone)
+            sites.wait_in_sync(name)
+        print(name, *map(results.figure, ratios), file=sys.stderr)
+        figures[f"rate kept, {name}"] = statistics.median(ratios)
+    return figures
+
+
+def _change(top: Path, files: int, stop: threading.Event, done: list[None]) -> None:
+    """Write files all over the tree, at a steady rate."""
+    random, began_s = Random(1), time.monotonic()
+    while not stop.wait(max(began_s + len(done) / _CHANGES_S - time.monotonic(), 0)):
+        number = random.randrange(files)
+        path = top / (stopped.DIRECTORY_NAME % (number // _FILES_EACH)) / (stopped.FILE_NAME % number)
+        path.write_bytes(random.randbytes(4096))
+        done.append(None)
+
+
+def _many_files(sites: Sites, files: int, seconds: float) -> Figures:
+    top, memory_mib = sites.filled_share("many", files // _FILES_EACH, _FILES_EACH), []
+    began_s = time.monotonic()
+    sites.mirror("many", lambda done: memory_mib.append((done, sites.masters_memory_mib())))
+    figures = {"files": files, "first copy, empty files/s": files / (time.monotonic() - began_s)}
+    for number, site in enumerate(("source", "target")):
+        for part, name in ((0.5, "half"), (2, "all")):
+            most_mib = max(each[number] for done, each in memory_mib if done < part * files)
+            figures[f"memory of the {site} for {name} of them, MiB"] = most_mib
+    stop, done, lags_s = threading.Event(), list[None](), []
+    writer = threading.Thread(target=_change, args=(top, files, stop, done))
+    writer.start()
+    try:
+        began_s = time.monotonic()
+        while not stop.wait(0.25) and time.monotonic() < began_s + seconds:
+            lags_s.append(sites.status("many").lag_s)
+    finally:
+        stop.set()
+        writer.join()
+    figures |= {
+        "changes/s": len(done) / seconds,
+        "median lag, s": statistics.median(lags_s),
+        "longest lag, s": max(lags_s),
+    }
+    sites.wait_in_sync("many")
+    with _rsync_server(sites) as url, suppress(subprocess.TimeoutExpired):
+        began_s = time.monotonic()
+        command = ["rsync", "--archive", "--dry-run", f"{top}/", f"{url}/many/"]
+        subprocess.run(command, check=True, timeout=_RSYNC_LIMIT_S)
+    return figures | {f"rsync only compares, s (stopped after {_RSYNC_LIMIT_S})": time.monotonic() - began_s}
+
+
+def _missed(figures: Figures) -> Iterator[str]:
+    for name, value in figures.items():
+        half = figures.get(name.replace("for all", "for half"), value)
+        if (
+            (name.startswith("link used") and "rsync" not in name and value < LINK_GOAL)
+            or (name.startswith("rate kept") and value < RATE_GOAL)
+            or (name == "longest lag, s" and value >= LAG_GOAL_S)
+            or (name == "changes/s" and value < 0.95 * _CHANGES_S)
+            or value > MEMORY_GOAL * half
+        ):
+            yield name
+
+
+def main() -> int:
+    """Run the benchmark."""
+    parser = argparse.ArgumentParser(prog="python -m benches.mirror", description=__doc__)
+    parser.add_argument(
+        "--only", nargs="+", choices=("copy", "users", "lag"), default=("copy", "users", "lag")
+    )
+    parser.add_argument("--files", type=int, default=1_000_000, help="in the share whose lag is measured")
+    parser.add_argument("--seconds", type=float, default=60, help="for which the lag is measured (60)")
+    parser.add_argument("--rounds", type=int, default=3, help="of each program that uses the source (3)")
+    arguments, figures = parser.parse_args(), Figures()
+    programs.from_debian("rsync", "rsync")
+    with tempfile.TemporaryDirectory(prefix="wormfs-mirror-") as folder, ExitStack() as stack:
+        sites = Sites(Path(folder), stack)
+        if "copy" in arguments.only:
+            figures |= _first_copy(sites, "large", 32, 8 * MIB) | _first_copy(sites, "small", 3000, 64 << 10)
+        if "users" in arguments.only:
+            figures |= _users(sites, arguments.rounds)
+        if "lag" in arguments.only:
+            figures |= _many_files(sites, arguments.files, arguments.seconds)
+    missed = list(_missed(figures))
+    rows = [[name, results.figure(value), "missed" * (name in missed)] for name, value in figures.items()]
+    print(results.markdown_table(["", "figure", "goal"], rows))
+    results.write({"figures": figures, "version": fs.wormfs("--version").strip()}, prefix="mirror")
+    return int(bool(missed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
