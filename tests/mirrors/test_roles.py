@@ -10,6 +10,10 @@ from tests.cluster.test_snapshots import errno_of
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.mirrors.sites import MIB, refusal, snapshots_of, status, wait_in_sync, write
 from tests.support.clusters.harness import wait_until
+from wormfs.client.calls import Target, call_master
+from wormfs.core.namespace.snapshots import _BEYOND_LIMIT
+from wormfs.rpc import methods
+from wormfs.rpc.v1.snapshots_pb2 import CreateSnapshotRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 
@@ -91,3 +95,60 @@ def test_a_switch_loses_nothing_that_a_writer_was_told_is_written(sites):
     assert errnos == [errno.EROFS] * 2
     assert [(there / str(number)).read_bytes() for number in closed] == [b"%d" % number for number in closed]
     assert (there / "log").stat().st_size == len(appended)
+
+
+def test_a_failback_takes_back_locks_and_gets_past_a_file_that_only_this_site_has_sealed(sites):
+    here, there = sites.share("locks")
+    for name in ("held", "log"):
+        write(here / name, b"old")
+    sites.a.wormfs("retention hold", "/locks/held")
+    sites.add("locks")
+    sites.sync("locks")
+    sites.b.wormfs("mirror promote", "locks")
+    sites.a.wormfs("retention release", "/locks/held")
+    sites.a.wormfs("retention set", "/locks/log", "--for", "1d", "--mode", "compliance", "--yes")
+    with (there / "log").open("ab") as file:
+        file.write(b" and new")
+    sites.a.wormfs("mirror failback", "locks")
+    wait_in_sync(sites.b, "locks")
+    assert (here / "log").read_bytes() == b"old and new"
+    sites.b.wormfs("mirror switch", "locks")
+    assert errno_of((here / "held").unlink) == errno.EPERM
+
+
+@pytest.mark.unsampled
+def test_a_failback_that_cannot_keep_the_state_waits_and_never_hands_over(sites):
+    here, there = sites.share("stuck")
+    sites.add("stuck")
+    sites.sync("stuck")
+    sites.b.wormfs("mirror promote", "stuck")
+    write(here / "only here", b"kept")
+    target = Target(tuple(sites.a.addresses.split(",")), 60)
+    sites.a.wormfs("snapshot limit", "2000", "--share", "stuck")
+    for number in range(_BEYOND_LIMIT + 1):
+        request = CreateSnapshotRequest(name=f"s{number}", share="stuck")
+        call_master(target, methods.SNAPSHOTS_CREATE_SNAPSHOT, request)
+    sites.a.wormfs("snapshot limit", "1", "--share", "stuck")
+    assert "limit" in refusal(sites.a, "mirror", "failback", "stuck")
+    assert errno_of((here / "refused").touch) == errno.EROFS
+    sites.a.wormfs("snapshot limit", "2000", "--share", "stuck")
+    wait_until(lambda: status(sites.a, "stuck").role == "target", "the master has gone on")
+    wait_in_sync(sites.b, "stuck")
+    kept = [each for each in snapshots_of(sites.a, "stuck") if each.startswith("before-failback")]
+    assert (here / ".snapshots" / kept[0] / "only here").read_bytes() == b"kept"
+    assert os.listdir(here) == os.listdir(there) == []
+
+
+def test_a_resend_keeps_the_state_that_it_replaces(sites):
+    here, there = sites.share("resent")
+    write(here / "newest", b"only the target will have it")
+    sites.add("resent")
+    sites.sync("resent")
+    sites.wan.cut()
+    (here / "newest").unlink()
+    sites.a.wormfs("mirror set", "resent", "--resend")
+    sites.wan.mend()
+    sites.sync("resent")
+    (kept,) = [each for each in snapshots_of(sites.b, "resent") if each.startswith("before-resend")]
+    assert os.listdir(there) == []
+    assert (there / ".snapshots" / kept / "newest").read_bytes() == b"only the target will have it"

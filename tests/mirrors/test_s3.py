@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from benches.mirror.wan import free_port
-from tests.mirrors.sites import MIB, wait_in_sync
+from tests.mirrors.sites import MIB, status, wait_in_sync
 from tests.s3.clusters import s3_cluster
 from tests.s3.conftest import _without_the_users_settings  # noqa: F401
 from tests.s3.sdk import Upload, connect, get, keys, refused
@@ -130,6 +130,29 @@ def test_users_come_and_go_with_their_keys_and_get_nothing_else(buckets):
         buckets.a.cluster.wormfs("user remove", "anna", "--yes")
         buckets.sync("team")
         assert "anna" not in buckets.b.cluster.wormfs("user list")
+
+
+def test_the_source_never_takes_over_a_user_of_the_target(buckets):
+    a, b = buckets.a, buckets.b
+    buckets.at_a.create_bucket(Bucket="crew")
+    a.new_user("bert")
+    a.grant("crew", "bert")
+    buckets.add("crew", "--users")
+    a.cluster.wormfs("mirror set", "crew", "--every", "1h")
+    b.cluster.wormfs("user remove", "bert", "--yes")
+    own = b.new_user("bert")
+    buckets.sync("crew")
+    assert "has a user of that name" in status(a.cluster, "crew").warning
+    with closing(connect(b, key=own)) as boto:
+        assert boto.list_buckets()["Buckets"] == []
+
+
+def test_a_mirrored_bucket_cannot_become_another_share(buckets):
+    buckets.at_a.create_bucket(Bucket="empty")
+    buckets.add("empty")
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+    with refused("InvalidBucketState"):
+        buckets.at_a.put_bucket_encryption(Bucket="empty", ServerSideEncryptionConfiguration=rules)
 
 
 def test_the_target_has_the_lag_in_its_metrics_and_raises_the_alert(buckets):

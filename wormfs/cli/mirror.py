@@ -33,6 +33,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.settings.kinds import rate
+from wormfs.workers.mirroring.tokens import PREFIX, parse_token
 
 _POLL_S = 0.1
 _CONTACT_S = 30.0
@@ -164,7 +165,10 @@ def _setup_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
         "end all mirrors to a peer and refuse it, or revoke a token",
         examples=["wormfs mirror unpair backup"],
     )
-    unpair.add_argument("peers", nargs="+", type=argument_text, metavar="PEER", help="its name or its id")
+    unpair.add_argument("peers", nargs="+", type=argument_text, metavar="PEER", help="its name, id or token")
+    unpair.add_argument(
+        "--only-new-shares", action="store_true", help="keep the mirrors, but end `add --all`"
+    )
     return [add, listing, change, remove, unpair]
 
 
@@ -274,8 +278,10 @@ def _add(arguments: argparse.Namespace) -> int:
         added = _wait_for_contact(target, shares)
     except WormError as error:
         with suppress(WormError):
-            for peer in {each.id for each in after.peers} - {each.id for each in before.peers}:
-                call_master(target, m.MIRRORS_REMOVE_PEER, pb.RemovePeerRequest(peer=peer))
+            known = {each.id: each.all_shares for each in before.peers}
+            for peer in [each.id for each in after.peers if each.all_shares != known.get(each.id)]:
+                undo = pb.RemovePeerRequest(peer=peer, only_new_shares=peer in known)
+                call_master(target, m.MIRRORS_REMOVE_PEER, undo)
         for share in shares:
             with suppress(WormError):
                 call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
@@ -407,10 +413,14 @@ def _unpair(arguments: argparse.Namespace) -> int:
     target = _target(arguments)
 
     def unpair(peer: str) -> str:
-        call_master(target, m.MIRRORS_REMOVE_PEER, pb.RemovePeerRequest(peer=peer))
-        return f"{escaped(peer)} is refused from now on"
+        request = pb.RemovePeerRequest(peer=peer, only_new_shares=arguments.only_new_shares)
+        call_master(target, m.MIRRORS_REMOVE_PEER, request)
+        outcome = "gets no new shares" if arguments.only_new_shares else "is refused"
+        return f"{escaped(peer)} {outcome} from now on"
 
-    return report_each(arguments, arguments.peers, unpair)
+    # A token is a secret, so it must reach neither the audit trail nor the output.
+    peers = [parse_token(each).id if each.strip().startswith(PREFIX) else each for each in arguments.peers]
+    return report_each(arguments, peers, unpair)
 
 
 def _verify(arguments: argparse.Namespace) -> int:

@@ -732,6 +732,8 @@ def _account_removed(state: State, event: ev.AccountRemoved, at: At) -> None:
     if state.features.has(Feature.S3_RIGHTS):
         state.accounts.put_login(removal_record(event.name, at.time_ns))
     state.access.delete_account(event.name)
+    for peer in [each for each in state.mirrors.peers.values() if event.name in each.accounts]:
+        state.mirrors.put_peer(peer._replace(accounts=tuple(sorted({*peer.accounts} - {event.name}))))
     state.ledger.close_account(f"{Kind.USER}/{event.name}", at.time_ns)
     state.access.set_version(at.sequence)
 

@@ -15,7 +15,7 @@ import trio
 
 from wormfs.core.errors import ReadOnlyError, StaleError
 from wormfs.core.leases.holdings import BUCKETS
-from wormfs.core.model.mirrors import MirrorRole
+from wormfs.core.model.mirrors import FROZEN
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, parts_of, real_inode
 from wormfs.core.state import Touch
@@ -107,11 +107,13 @@ class MirrorGate:
             if row is None or row.share not in state.mirrors.read_only:
                 continue
             mirror, share = state.mirrors.all[row.share], state.shares.all[row.share]
-            if operation.changes(request) and field not in operation.only_reads:
+            if operation is internal.LOCK_STEP and not request.HasField("change"):  # a lock has expired
+                return False
+            if operation is internal.LOCK_STEP or (
+                operation.changes(request) and field not in operation.only_reads
+            ):
                 flushes = is_answered or operation.needs_write_lease
-                if not (flushes and mirror.role == MirrorRole.FREEZING) and not self._was_done(
-                    request, is_answered
-                ):
+                if not (flushes and mirror.role in FROZEN) and not self._was_done(request, is_answered):
                     raise ReadOnlyError(f"the share {share.name} is the target of a mirror, and read-only")
             elif mirror.shown and inode != share.inode:
                 if session and state.sessions.label(session) in (PACKING_LABEL, COMPACTION_LABEL):

@@ -52,6 +52,7 @@ Returns how many bodies were taken, in order. Raises WormError if the first one 
 class _Subscription(NamedTuple):
     bucket: str
     rules: list[NotificationRule]
+    is_target: bool  # of a mirror: the source has told of its changes
 
 
 _Subscriptions = dict[int, _Subscription]
@@ -112,7 +113,8 @@ def _subscriptions(cluster_id: str, view: StateView) -> dict[str, _Subscriptions
     found = defaultdict[str, _Subscriptions](dict)
     for share in view.shares.all.values() if view.features.has(Feature.NOTIFICATIONS) else ():
         for rule in unpack_rules(cluster_id, view.inodes.xattr(share.inode, DOCUMENT_XATTRS[DOCUMENT])):
-            found[rule.webhook].setdefault(share.inode, _Subscription(share.name, [])).rules.append(rule)
+            new = _Subscription(share.name, [], bool(view.mirrors.shown(share.number)))
+            found[rule.webhook].setdefault(share.inode, new).rules.append(rule)
     return dict(found)
 
 
@@ -129,7 +131,8 @@ def _since(subscriptions: _Subscriptions) -> int:
 
 def _rule_for(event: ObjectEvent, subscriptions: _Subscriptions) -> NotificationRule | None:
     """The first that wants an event: a webhook gets it once, however many do."""
-    for rule in subscriptions[event.root].rules if event.root in subscriptions else ():
+    found = subscriptions.get(event.root)
+    for rule in found.rules if found and not found.is_target else ():
         prefix = rule.filter.prefix
         is_lost = event.name == OVERFLOW and (event.key.startswith(prefix) or prefix.startswith(event.key))
         if event.sequence > rule.since and (is_lost or rule.filter.matches(event.name, event.key)):

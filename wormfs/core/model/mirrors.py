@@ -26,6 +26,12 @@ class MirrorRole(IntEnum):
     """A target after a switch, until it knows that the other site has become the source."""
     PROMOTING = 5
     """A target that takes back an unfinished transfer, to become a source."""
+    YIELDING = 6
+    """A source at a failback. It keeps its state as a snapshot, to become a target."""
+
+
+FROZEN = MirrorRole.FREEZING, MirrorRole.YIELDING
+"""Users still see the working tree, but can only flush what they have written."""
 
 
 class Mirror(NamedTuple):
@@ -46,6 +52,7 @@ class Mirror(NamedTuple):
     every_s: int = 0  # this and the next two: 0 is the default
     lag_limit_s: int = 0
     keep_bytes: int = 0
+    wants_locks: bool = False  # after a failback: snapshots have no locks, so none can be taken back
 
 
 class Peer(NamedTuple):

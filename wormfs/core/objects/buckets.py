@@ -257,6 +257,10 @@ def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[T
             "InvalidBucketState",
             "only an empty bucket can be encrypted: encrypt a new one, and copy the objects into it",
         )
+    if old in view.mirrors.all:
+        raise S3Error.of(
+            "InvalidBucketState", "the bucket has a mirror: remove that, or encrypt a new bucket"
+        )
     events: list[Event] = [
         *_snapshots_deleted(view, share, "InvalidBucketState"),
         ShareRemoved(old),

@@ -4,7 +4,7 @@ import os
 import stat
 import tempfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, aclosing, closing, contextmanager
+from contextlib import AsyncExitStack, aclosing, closing, contextmanager, suppress
 from functools import partial
 from typing import IO, BinaryIO, NamedTuple
 
@@ -276,7 +276,7 @@ class StreamSource:
         else:
             base = self._changes.base_of(change) if stat.S_ISREG(change.new.mode) else _Base()
             if not is_dir and not place.offset_bytes:
-                in_place = self._is_mirrored and _stays_in_place(change)
+                in_place = self._is_mirrored and _stays_in_place(change, base)
                 yield StreamRecord(
                     after=place, begin=StreamChange(change=sent, base=base.path, in_place=in_place)
                 )
@@ -311,10 +311,9 @@ class StreamSource:
             handle = await self._open(stack, change.new.inode)
             old = await self._open(stack, base) if base and self._is_mirrored else None
             async for offset, length_bytes in self._pieces(change, place.offset_bytes, base):
-                data = await read_fully(self._fs, handle, offset, length_bytes)
-                if len(data) < length_bytes:
-                    raise DataLossError(f"{os.fsdecode(change.path)}: no bytes at {offset + len(data)}")
-                before = None if old is None else await read_fully(self._fs, old, offset, length_bytes)
+                data, before = await self._read(handle, change.path, offset, length_bytes), None
+                with suppress(DataLossError):  # the new bytes may replace lost ones
+                    before = None if old is None else await read_fully(self._fs, old, offset, length_bytes)
                 for start, end in [(0, length_bytes)] if before is None else _differing(before, data):
                     record = StreamRecord(after=StreamPlace(change=place.change, offset_bytes=offset + end))
                     record.content.path, record.content.offset_bytes = change.path, offset + start
@@ -323,6 +322,15 @@ class StreamSource:
                     else:
                         record.content.data = piece
                     yield record
+
+    async def _read(self, handle: Handle, path: bytes, offset: int, length_bytes: int) -> bytes:
+        try:
+            data = await read_fully(self._fs, handle, offset, length_bytes)
+        except DataLossError as error:
+            raise DataLossError(f"{path.decode(errors='replace')}: {error.message}") from error
+        if len(data) < length_bytes:
+            raise DataLossError(f"{path.decode(errors='replace')}: no bytes at {offset + len(data)}")
+        return data
 
     async def _open(self, stack: AsyncExitStack, inode: int) -> Handle:
         handle = await self._fs.open(inode, os.O_RDONLY)
@@ -358,11 +366,12 @@ async def read_fully(filesystem: FileSystem, handle: Handle, offset: int, length
     return data
 
 
-def _stays_in_place(change: pb.PathChange) -> bool:
+def _stays_in_place(change: pb.PathChange, base: _Base) -> bool:
     """Whether the receiver can write into the file that it has. One with several names is made anew."""
     old, new = change.old, change.new
     is_same = stat.S_ISREG(new.mode) and real_inode(old.inode) == real_inode(new.inode)
-    return is_same and old.nlink == new.nlink == 1 and not old.flags & SEALED
+    is_compared = bool(base.inode) or not old.size_bytes
+    return is_same and is_compared and old.nlink == new.nlink == 1 and not old.flags & SEALED
 
 
 def _differing(old: bytes, new: bytes) -> Iterator[tuple[int, int]]:

@@ -103,8 +103,7 @@ class TreeWriter:
             except NotPermittedError:
                 if self._overrides is None:
                     raise
-                await self._free(self._overrides, record, path)
-                await self._follow(record)
+                await self._force(self._overrides, record, path)
         except WormError as error:
             raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
 
@@ -125,8 +124,8 @@ class TreeWriter:
         else:
             raise DataLossError("a record of a newer program: upgrade WormFS")
 
-    async def _free(self, overrides: Overrides, record: StreamRecord, path: bytes) -> None:
-        """The end of the stream gives all flags and locks back."""
+    async def _force(self, overrides: Overrides, record: StreamRecord, path: bytes) -> None:
+        """Follow a record in spite of flags and locks. The end of the stream gives them back."""
         begin = record.begin
         replaces = record.HasField("begin") and not begin.in_place and not begin.change.moved
         await overrides.free(*(await self._place(path) if path else (self._top, b"")), replaces=replaces)
@@ -134,6 +133,13 @@ class TreeWriter:
             await overrides.free(*await self._place(begin.link), replaces=False)
         if begin.change.moved:
             await overrides.free(self._top, b"", replaces=False)
+        try:
+            await self._follow(record)
+        except NotPermittedError:
+            if not begin.in_place:
+                raise
+            begin.in_place = False  # only this site has the file in compliance mode
+            await self._force(overrides, record, path)
 
     async def _move(self, change: PathChange) -> None:
         """Into the holding directory, or out of it. A directory that is there already has moved before."""

@@ -19,15 +19,13 @@ from wormfs.core.errors import (
 from wormfs.core.events import MirrorSet, PeerRemoved, PeerSet
 from wormfs.core.features import Feature
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.model.mirrors import MIRRORS_MAX, PEERS_MAX, Mirror, MirrorRole, Peer
+from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, PEERS_MAX, Mirror, MirrorRole, Peer
 from wormfs.core.namespace.changes import directory
 from wormfs.core.namespace.snapshots import (
     SHARE_LIMIT,
-    Wanted,
     ended_with,
     parse_schedule,
     stored_schedule,
-    time_name,
 )
 from wormfs.core.shares.membership import RETIRED_PREFIX, share_below, share_named
 from wormfs.core.shares.share_access import check_marked
@@ -184,11 +182,15 @@ def _peer_named(keeper: MirrorKeeper, text: str) -> Peer:
 
 async def _peer_for(cluster: Cluster, keeper: MirrorKeeper, request: pb.AddMirrorRequest) -> Peer:
     if not request.token.strip().startswith(tokens.PREFIX):
-        return _peer_named(keeper, request.token)
+        if not (named := _peer_named(keeper, request.token)).cluster_id:
+            raise InvalidError("no cluster is paired by that id: run `wormfs mirror token` at the other site")
+        return named
     token = tokens.parse_token(request.token)
     if token.cluster_id == cluster.machine.cluster.id:
         raise InvalidError("this cluster has made the token: run `wormfs mirror token` at the other site")
     if known := keeper.site.mirrors.peers.get(token.id):
+        if not known.cluster_id:
+            raise InvalidError("this token was revoked here: run `wormfs mirror token` at the other site")
         return known
     if request.listen and token.addresses:
         raise InvalidError("the other site listens: leave out --listen, or make the token with --connect")
@@ -249,9 +251,18 @@ async def _changed(keeper: MirrorKeeper, principal: Principal) -> pb.ListMirrors
     return _listing(keeper, principal)
 
 
+def statuses_for(
+    keeper: MirrorKeeper, principal: Principal, *, with_past: bool = False
+) -> list[pb.MirrorStatus]:
+    """What a caller may know of the mirrors."""
+    return keeper.statuses(
+        lambda share: sees_share(principal, share), with_past=with_past, with_paths=principal.sees_all_paths
+    )
+
+
 def _listing(keeper: MirrorKeeper, principal: Principal, *, with_past: bool = False) -> pb.ListMirrorsReply:
     return pb.ListMirrorsReply(
-        mirrors=keeper.statuses(lambda share: sees_share(principal, share), with_past=with_past),
+        mirrors=statuses_for(keeper, principal, with_past=with_past),
         peers=keeper.peer_statuses(),
         past_step_s=PAST_STEP_S,
     )
@@ -319,14 +330,24 @@ async def remove(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -> t
 
 @operation(m.MIRRORS_REMOVE_PEER, Permission.ADMINISTER)
 async def remove_peer(cluster: Cluster, _: Principal, request: pb.RemovePeerRequest) -> types_pb2.Empty:
-    """End all mirrors to a peer, and refuse it. Raises NotFoundError; BusyError if it has targets here."""
+    """End all mirrors to a peer, and refuse it. Raises NotFoundError; BusyError during a change of roles."""
     keeper = await _keeper(cluster)
     peer, site = _peer_named(keeper, request.peer), keeper.site
     own = [each for each in site.mirrors.all.values() if each.peer == peer.id]
-    for name in [site.share(each.share).name for each in own if each.role != MirrorRole.SOURCE]:
-        raise BusyError(f"the share {name} is a target of this peer: `wormfs mirror remove {name}` first")
-    state = cluster.machine.keeper.identity
-    site.log(*[event for each in own for event in ended_with(state, each.share)], PeerRemoved(peer.id))
+    if request.only_new_shares:
+        site.log(PeerSet(peer._replace(all_shares=False, left_out=())))
+    else:
+        targets = [MirrorSet(each._replace(has_ended=True)) for each in own if each.role == MirrorRole.TARGET]
+        sources = [each for each in own if each.role != MirrorRole.TARGET]
+        for each in sources:
+            _check_source(each, site.share(each.share).name)
+        ended = [
+            event for each in sources for event in ended_with(cluster.machine.keeper.identity, each.share)
+        ]
+        # Its targets still need its name. As an expired token it admits nobody, and goes with the last one.
+        left = PeerSet(Peer(peer.id, peer.secret, name=peer.name)) if targets else PeerRemoved(peer.id)
+        site.log(*ended, *targets, left)
+        keeper.peers.links[peer.id].close()
     await site.settle()
     await keeper.peers.follow()
     return types_pb2.Empty()
@@ -340,7 +361,7 @@ async def promote(cluster: Cluster, principal: Principal, request: pb.MirrorRequ
     if mirror.role not in (MirrorRole.SOURCE, MirrorRole.PROMOTING):
         async with site.alone(mirror.share) as progress:
             role = site.mirror(mirror.share).role
-            is_writable = role in (MirrorRole.SOURCE, MirrorRole.FREEZING)
+            is_writable = role in (MirrorRole.SOURCE, *FROZEN)
             site.update(mirror.share, role=MirrorRole.SOURCE if is_writable else MirrorRole.PROMOTING)
             progress.succeed()
     keeper.hurry(mirror.share)
@@ -372,16 +393,13 @@ async def fail_back(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -
     share = mirror.share
     cluster.machine.read(roles.check_may_show)
     async with site.alone(share) as progress:
-        if site.mirror(share).role not in (MirrorRole.SOURCE, MirrorRole.FREEZING):
+        if site.mirror(share).role not in (MirrorRole.SOURCE, *FROZEN):
             raise InvalidError(f"the share {request.share} is a target already")
         async with keeper.peers.links[mirror.peer].lane() as connection:
             answer = await keeper.source.ask(share, connection)
         if not answer.is_source:
             raise InvalidError("the other site was not promoted: `wormfs mirror switch` changes the roles")
-        await roles.freeze(site, share)
-        name = time_name("before-failback", cluster.machine.now_ns())
-        await cluster.snapshots.take(name, wanted=Wanted(share, is_needed=True))
-        await roles.demote(site, keeper.settings, await site.take(share), MirrorRole.TARGET)
+        name = await roles.give_way(site, keeper.settings, share)
         progress.succeed()
     return pb.FailBackReply(snapshot=name)
 

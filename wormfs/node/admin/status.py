@@ -3,7 +3,6 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 
 import trio
 
@@ -23,7 +22,7 @@ from wormfs.node.admin.disk_care import add_disk_care
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.maintenance_status import with_maintenance
-from wormfs.node.admin.mirrors import mirror_problems
+from wormfs.node.admin.mirrors import mirror_problems, statuses_for
 from wormfs.node.admin.node_reports import (
     add_metadata_places,
     damaged_metadata,
@@ -33,7 +32,7 @@ from wormfs.node.admin.node_reports import (
 )
 from wormfs.node.admin.notifications import webhook_problems
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.admin.paths import hide_job_paths, sees_share
+from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.policy import add_classes, old_parity
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.retention import retention_figures
@@ -110,7 +109,7 @@ def _add_services(cluster: Cluster, principal: Principal, reply: pb.StatusReply)
     reply.waiting_features.extend(waiting_features(cluster))
     reply.oidc.CopyFrom(cluster.oidc)
     reply.webhooks.extend(cluster.webhooks.statuses() if cluster.webhooks else ())
-    reply.mirrors.extend(cluster.mirrors.statuses(partial(sees_share, principal)) if cluster.mirrors else ())
+    reply.mirrors.extend(statuses_for(cluster.mirrors, principal) if cluster.mirrors else ())
 
 
 def _inline_status(cluster: Cluster) -> pb.InlineStatus:

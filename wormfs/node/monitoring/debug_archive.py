@@ -38,7 +38,7 @@ _STATUS_S = 10.0
 _LOG_BYTES = 1 << 20
 _JOURNAL = ("journalctl", "--quiet", "--no-pager", "--output=short-iso", "--lines=5000", "--unit=wormfs*")
 _SECRET = re.compile(
-    r"\b(?:worm1|wormkey|clusterkey1)\.[^\s\"]{16,}"
+    r"\b(?:worm1|wormkey|clusterkey1|wormfs-mirror1)\.[^\s\"]{16,}"
     r"|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?-----END [A-Z ]*PRIVATE KEY-----"
     r"|(?<=://)[^\s/@\"]+(?=@)",
     re.DOTALL,

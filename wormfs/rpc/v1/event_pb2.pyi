@@ -785,7 +785,7 @@ class SnapshotLimitSet(_message.Message):
     def __init__(self, share: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class MirrorRecord(_message.Message):
-    __slots__ = ("share", "id", "peer", "role", "shown", "receiving", "since", "change", "offset_bytes", "synced_ns", "has_ended", "with_users", "every_s", "lag_limit_s", "keep_bytes")
+    __slots__ = ("share", "id", "peer", "role", "shown", "receiving", "since", "change", "offset_bytes", "synced_ns", "has_ended", "with_users", "every_s", "lag_limit_s", "keep_bytes", "wants_locks")
     SHARE_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     PEER_FIELD_NUMBER: _ClassVar[int]
@@ -801,6 +801,7 @@ class MirrorRecord(_message.Message):
     EVERY_S_FIELD_NUMBER: _ClassVar[int]
     LAG_LIMIT_S_FIELD_NUMBER: _ClassVar[int]
     KEEP_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WANTS_LOCKS_FIELD_NUMBER: _ClassVar[int]
     share: int
     id: str
     peer: str
@@ -816,7 +817,8 @@ class MirrorRecord(_message.Message):
     every_s: int
     lag_limit_s: int
     keep_bytes: int
-    def __init__(self, share: _Optional[int] = ..., id: _Optional[str] = ..., peer: _Optional[str] = ..., role: _Optional[int] = ..., shown: _Optional[int] = ..., receiving: _Optional[str] = ..., since: _Optional[str] = ..., change: _Optional[int] = ..., offset_bytes: _Optional[int] = ..., synced_ns: _Optional[int] = ..., has_ended: _Optional[bool] = ..., with_users: _Optional[bool] = ..., every_s: _Optional[int] = ..., lag_limit_s: _Optional[int] = ..., keep_bytes: _Optional[int] = ...) -> None: ...
+    wants_locks: bool
+    def __init__(self, share: _Optional[int] = ..., id: _Optional[str] = ..., peer: _Optional[str] = ..., role: _Optional[int] = ..., shown: _Optional[int] = ..., receiving: _Optional[str] = ..., since: _Optional[str] = ..., change: _Optional[int] = ..., offset_bytes: _Optional[int] = ..., synced_ns: _Optional[int] = ..., has_ended: _Optional[bool] = ..., with_users: _Optional[bool] = ..., every_s: _Optional[int] = ..., lag_limit_s: _Optional[int] = ..., keep_bytes: _Optional[int] = ..., wants_locks: _Optional[bool] = ...) -> None: ...
 
 class MirrorSet(_message.Message):
     __slots__ = ("mirror",)

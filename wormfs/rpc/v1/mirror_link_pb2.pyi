@@ -79,16 +79,14 @@ class MirroredUser(_message.Message):
     def __init__(self, name: _Optional[str] = ..., password_hash: _Optional[str] = ..., rights: _Optional[_Union[_access_pb2.Rights, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[MirroredKey, _Mapping]]] = ...) -> None: ...
 
 class ShareSettings(_message.Message):
-    __slots__ = ("quotas", "rules", "users", "has_users")
+    __slots__ = ("quotas", "rules", "users")
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
-    HAS_USERS_FIELD_NUMBER: _ClassVar[int]
     quotas: _containers.RepeatedCompositeFieldContainer[MirroredQuota]
     rules: _containers.RepeatedCompositeFieldContainer[_retention_pb2.Retained]
     users: _containers.RepeatedCompositeFieldContainer[MirroredUser]
-    has_users: bool
-    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ..., has_users: _Optional[bool] = ...) -> None: ...
+    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ...) -> None: ...
 
 class LinkOffer(_message.Message):
     __slots__ = ("mirror", "share", "encrypted", "instants", "is_current", "settings")
@@ -107,20 +105,22 @@ class LinkOffer(_message.Message):
     def __init__(self, mirror: _Optional[str] = ..., share: _Optional[str] = ..., encrypted: _Optional[bool] = ..., instants: _Optional[_Iterable[str]] = ..., is_current: _Optional[bool] = ..., settings: _Optional[_Union[ShareSettings, _Mapping]] = ...) -> None: ...
 
 class LinkAnswer(_message.Message):
-    __slots__ = ("error", "instant", "receiving", "place", "warning", "is_source")
+    __slots__ = ("error", "instant", "receiving", "place", "warning", "is_source", "wants_locks")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     RECEIVING_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     IS_SOURCE_FIELD_NUMBER: _ClassVar[int]
+    WANTS_LOCKS_FIELD_NUMBER: _ClassVar[int]
     error: _types_pb2.ErrorReply
     instant: str
     receiving: str
     place: _snapshot_stream_pb2.StreamPlace
     warning: str
     is_source: bool
-    def __init__(self, error: _Optional[_Union[_types_pb2.ErrorReply, _Mapping]] = ..., instant: _Optional[str] = ..., receiving: _Optional[str] = ..., place: _Optional[_Union[_snapshot_stream_pb2.StreamPlace, _Mapping]] = ..., warning: _Optional[str] = ..., is_source: _Optional[bool] = ...) -> None: ...
+    wants_locks: bool
+    def __init__(self, error: _Optional[_Union[_types_pb2.ErrorReply, _Mapping]] = ..., instant: _Optional[str] = ..., receiving: _Optional[str] = ..., place: _Optional[_Union[_snapshot_stream_pb2.StreamPlace, _Mapping]] = ..., warning: _Optional[str] = ..., is_source: _Optional[bool] = ..., wants_locks: _Optional[bool] = ...) -> None: ...
 
 class LinkStream(_message.Message):
     __slots__ = ("mirror", "instant", "since", "age_ns")

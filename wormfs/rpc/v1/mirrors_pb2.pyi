@@ -86,10 +86,12 @@ class MirrorRequest(_message.Message):
     def __init__(self, share: _Optional[str] = ...) -> None: ...
 
 class RemovePeerRequest(_message.Message):
-    __slots__ = ("peer",)
+    __slots__ = ("peer", "only_new_shares")
     PEER_FIELD_NUMBER: _ClassVar[int]
+    ONLY_NEW_SHARES_FIELD_NUMBER: _ClassVar[int]
     peer: str
-    def __init__(self, peer: _Optional[str] = ...) -> None: ...
+    only_new_shares: bool
+    def __init__(self, peer: _Optional[str] = ..., only_new_shares: _Optional[bool] = ...) -> None: ...
 
 class ListMirrorsRequest(_message.Message):
     __slots__ = ("with_past",)

@@ -53,6 +53,7 @@ _ROLES = {
     MirrorRole.TARGET: "target",
     MirrorRole.FREEZING: "switching",
     MirrorRole.HANDING_OVER: "switching",
+    MirrorRole.YIELDING: "switching",
     MirrorRole.PROMOTING: "promoting",
 }
 
@@ -152,6 +153,8 @@ class MirrorKeeper:
                 with site.noting(share):
                     if site.mirror(share).role == MirrorRole.PROMOTING:
                         await roles.promote(site, self.settings, share)
+                    elif site.mirror(share).role == MirrorRole.YIELDING:
+                        await roles.give_way(site, self.settings, share)
                     else:
                         await self.source.round(share)
         finally:
@@ -162,7 +165,8 @@ class MirrorKeeper:
     def _look_at_peer(self, peer: Peer, now_s: float) -> None:
         site, state = self.site, self.site.machine.keeper.identity
         if not peer.cluster_id and peer.until_ns < site.machine.now_ns():
-            site.log(PeerRemoved(peer.id))
+            if all(each.peer != peer.id for each in site.mirrors.all.values()):
+                site.log(PeerRemoved(peer.id))
             return
         for share in list(state.shares.all.values()) if peer.all_shares else ():
             if (
@@ -223,7 +227,7 @@ class MirrorKeeper:
     async def resend(self, share: int) -> None:
         """Delete the snapshots of a source, so that its next stream has all of the share."""
         async with self.site.alone(share) as progress:
-            await self.site.keep_only(share)
+            await self.site.keep_only(share, keeps_pinned=False)
             progress.kept_bytes = 0
 
     # --- status -------------------------------------------------------------------------------
@@ -232,11 +236,13 @@ class MirrorKeeper:
         equal_ns = max(mirror.synced_ns, progress.equal_ns)
         return max(self.site.machine.now_ns() - equal_ns, 0) / 1e9 if mirror.synced_ns else None
 
-    def statuses(self, is_shown: Callable[[int], bool], *, with_past: bool = False) -> list[pb.MirrorStatus]:
-        """Of the mirrors of some shares, by name."""
+    def statuses(
+        self, is_shown: Callable[[int], bool], *, with_past: bool = False, with_paths: bool = True
+    ) -> list[pb.MirrorStatus]:
+        """Of the mirrors of some shares, by name. `with_paths`: a problem may name a file."""
         site = self.site
         found = {
-            share: self._status(each, site.progress[share])
+            share: self._status(each, site.progress[share], with_paths=with_paths)
             for share, each in site.mirrors.all.items()
             if is_shown(share)
         }
@@ -246,7 +252,7 @@ class MirrorKeeper:
             found[share].past_lags_s.extend(site.progress[share].past_lags_s)
         return sorted(found.values(), key=lambda each: each.share)
 
-    def _status(self, mirror: Mirror, progress: Progress) -> pb.MirrorStatus:
+    def _status(self, mirror: Mirror, progress: Progress, *, with_paths: bool) -> pb.MirrorStatus:
         peer, link = self.site.mirrors.peers[mirror.peer], self.peers.links[mirror.peer]
         lag_s, limit_s, is_target = (
             self._lag_s(mirror, progress),
@@ -254,6 +260,8 @@ class MirrorKeeper:
             bool(mirror.shown),
         )
         problem = progress.problem
+        if problem and progress.may_name_files and not with_paths:
+            problem = "a transfer has failed; an admin of all files can see why"
         if not link.connections and not problem:
             problem = link.problem or ("the other site is not connected" if is_target else "")
         if mirror.has_ended:
@@ -295,7 +303,7 @@ class MirrorKeeper:
 
     def peer_statuses(self) -> Iterator[pb.PeerStatus]:
         """Of all peers and unused tokens."""
-        for peer in self.site.mirrors.peers.values():
+        for peer in [each for each in self.site.mirrors.peers.values() if each.cluster_id or each.until_ns]:
             link = self.peers.links[peer.id]
             yield pb.PeerStatus(
                 id=peer.id,

@@ -65,9 +65,9 @@ async def show(site: Site, snapshot: Snapshot, **fields: Any) -> None:
     )
 
 
-async def freeze(site: Site, share: int) -> None:
+async def freeze(site: Site, share: int, role: MirrorRole) -> None:
     """Make a source read-only, and return when the state has all that mounts have answered."""
-    site.update(share, role=MirrorRole.FREEZING)
+    site.update(share, role=role)
     await site.master.end_exclusive(share)
     await site.master.admit_to_content(share)
 
@@ -78,11 +78,19 @@ async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: Mirro
 
     def switch() -> None:
         mirror = site.mirror(share)._replace(role=role, shown=snapshot.number, synced_ns=snapshot.taken_ns)
-        site.log(settings.store_own(share), MirrorSet(mirror))
+        site.log(settings.store_own(share), MirrorSet(mirror._replace(wants_locks=role == MirrorRole.TARGET)))
 
     await site.master.mirrors.show(share, _all_of_top(site, share), switch)
     site.progress[share].equal_ns = 0
     await settings.suspend(share)
+
+
+async def give_way(site: Site, settings: Settings, share: int) -> str:
+    """Make a source a target, and return the name of the snapshot that keeps its state. Can be repeated."""
+    await freeze(site, share, MirrorRole.YIELDING)
+    name = await site.keep_for_admin(share, "before-failback")
+    await demote(site, settings, await site.take(share), MirrorRole.TARGET)
+    return name
 
 
 async def promote(site: Site, settings: Settings, share: int) -> None:

@@ -4,45 +4,33 @@ A target only stores the quotas, because a transfer may exceed them for a moment
 is promoted. Its rules are marked as received until then, so that they seal nothing.
 """
 
+import logging
 import math
 import posixpath
-import re
 from collections import defaultdict
-from collections.abc import Iterator
 from functools import partial
 
 import trio
 
-from wormfs.core.account_changes import decide_make_key, decide_set_password, decide_set_rights
-from wormfs.core.auth.accounts import Account
-from wormfs.core.auth.identities import Kind, check_name
-from wormfs.core.auth.rights import Rights, Role
-from wormfs.core.auth.s3_keys import check_imported, credential_of, is_s3_key
-from wormfs.core.errors import ExistsError, InvalidError
+from wormfs.core.errors import InvalidError, NoSpaceError
 from wormfs.core.events import (
-    AccountRemoved,
-    AccountSet,
-    ApiKeyRemoved,
     MirrorSettingsSet,
-    PeerSet,
-    RightsSet,
 )
 from wormfs.core.model.retention import Rule
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.objects.buckets import decide_forget_creator
 from wormfs.core.retention.rules import decide_set_rule, own_rule, ruling_directory
 from wormfs.core.shares.membership import share_with
-from wormfs.core.wording import printable
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
 from wormfs.rpc.retention_messages import mode_record, rule_message
-from wormfs.rpc.v1.mirror_link_pb2 import MirroredUser, ShareSettings
+from wormfs.rpc.v1.mirror_link_pb2 import ShareSettings
 from wormfs.workers.mirroring.site import Site
+from wormfs.workers.mirroring.users import MirroredUsers, users_of
+
+log = logging.getLogger(__name__)
 
 STORED_MAX_BYTES = 512 << 10
 """Of a share's quotas and rules: they are one entry of the log."""
 _INDEX_S = 1.0
-_HASH = re.compile("[0-9a-f]{64}")
 
 
 def directory_at(state: SqliteState, top: int, path: bytes) -> int:
@@ -94,52 +82,31 @@ class Settings:
         )
 
     def _collect(self, state: SqliteState, share: int, with_users: bool, is_fresh: bool) -> ShareSettings:
-        found, top = ShareSettings(has_users=with_users), self._site.share(share).inode
+        found, top = ShareSettings(), self._site.share(share).inode
         for inode in dict.fromkeys((top, *self._directories(state, share, is_fresh=is_fresh))):
             path = _path_below(state, top, inode)
             if limits := state.quotas.all.get(inode):
                 found.quotas.add(path=path, bytes_max=limits.bytes, files_max=limits.files)
             if rule := own_rule(state, ruling_directory(state, top) if inode == top else inode):
                 found.rules.add(path=path, rule=rule_message(rule._replace(received=False)))
-        found.users.extend(self._users(state, share) if with_users else ())
+        found.users.extend(users_of(self._site, state, share) if with_users else ())
         return found
-
-    def _users(self, state: SqliteState, share: int) -> Iterator[MirroredUser]:
-        table = state.access.table
-        for rights in table.rights.values():
-            kind, _, name = rights.identity.partition("/")
-            grants = tuple([each for each in rights.shares if each.share == share])
-            account = state.accounts.get(name) if grants and kind == Kind.USER else None
-            if account is None or account.is_oidc:
-                continue
-            user = MirroredUser(
-                name=name,
-                password_hash=account.password_hash,
-                rights=rights_message(rights._replace(shares=grants)),
-            )
-            for key in table.api_keys.values():
-                if key.account == name and key.share in (0, share):
-                    sent = user.keys.add(key=api_key_message(key._replace(share=min(key.share, 1))))
-                    if is_s3_key(key):
-                        credential, sent.key.secret_hash = credential_of(key), ""
-                        sent.access_key = credential.access_key
-                        sent.secret_key = self._site.master.share_keys.s3_secret(credential)
-            yield user
 
     # --- the target ---------------------------------------------------------------------------
 
-    def follow(self, share: int, sent: ShareSettings) -> str:
+    async def follow(self, share: int, sent: ShareSettings) -> str:
         """Take a source's settings. Returns what was left out, if anything. Raises InvalidError."""
         packed = ShareSettings(quotas=sent.quotas, rules=sent.rules).SerializeToString()
         if len(packed) > STORED_MAX_BYTES:
             raise InvalidError(f"the share's quotas and rules have over {STORED_MAX_BYTES >> 10} KiB")
         if packed != self._machine.read(lambda state: state.mirrors.settings(share)):
             self._site.log(MirrorSettingsSet(share, packed))
-        if not self._site.mirror(share).receiving:
-            self._set_rules(share, received=True)
-        return self._follow_users(share, sent) if sent.has_users else ""
+        left_out = "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
+        return await MirroredUsers(self._site, share).follow(sent.users) or left_out
 
-    def _set_rules(self, share: int, *, received: bool) -> None:
+    def _set_rules(self, share: int, *, received: bool) -> str:
+        """Returns what was left out: a rule must not stand in the way of a promotion."""
+
         def wanted(state: SqliteState) -> dict[int, Rule | None]:
             top = self._site.share(share).inode
             found: dict[int, Rule | None] = dict.fromkeys(
@@ -150,19 +117,29 @@ class Settings:
                 found[directory_at(state, top, each.path)] = rule
             return {inode: rule for inode, rule in found.items() if inode and rule != own_rule(state, inode)}
 
+        left_out = ""
         for inode, rule in self._machine.read(wanted).items():
-            self._machine.change(
-                partial(decide_set_rule, at=self._machine.next_place(), inode=inode, rule=rule)
-            )
+            try:
+                self._machine.change(
+                    partial(decide_set_rule, at=self._machine.next_place(), inode=inode, rule=rule)
+                )
+            except (InvalidError, NoSpaceError) as error:
+                left_out = f"a retention rule is left out: {error.message}"
+        return left_out
 
     async def enforce(self, share: int) -> None:
         """A target becomes a source."""
-        self._set_rules(share, received=False)
+        left_out = self._set_rules(share, received=False)
         top, master = self._site.share(share).inode, self._site.master
         for quota in self._machine.read(partial(stored_settings, share=share)).quotas:
             await master.figures.dirty_files()  # waits until the totals are counted
             if inode := self._machine.read(partial(directory_at, top=top, path=quota.path)):
-                await master.quotas.set_quota(inode, quota.bytes_max, quota.files_max)
+                try:
+                    await master.quotas.set_quota(inode, quota.bytes_max, quota.files_max)
+                except (InvalidError, NoSpaceError) as error:
+                    left_out = f"a quota is left out: {error.message}"
+        if left_out:
+            log.warning("the share %s is promoted, but %s", self._site.share(share).name, left_out)
 
     def store_own(self, share: int) -> MirrorSettingsSet:
         """To log when a source becomes a target. `suspend` must follow."""
@@ -176,76 +153,3 @@ class Settings:
             if inode in self._machine.keeper.identity.quotas.all:
                 await self._site.master.quotas.set_quota(inode, 0, 0)
         self._set_rules(share, received=True)
-
-    def _follow_users(self, share: int, sent: ShareSettings) -> str:
-        """A peer changes only the accounts that it has made. They have no role, and only its shares."""
-        peer = self._site.mirror(share).peer
-        if not self._site.mirrors.peers[peer].takes_users:
-            return "its token was made without --users, so it takes no users"
-        left_out = []
-        for user in sent.users:
-            try:
-                self._follow_user(share, peer, user)
-            except (InvalidError, ExistsError, ValueError) as error:
-                left_out.append(f"the user {printable(user.name, 64)} is left out: {error}")
-        for name in set(self._site.mirrors.peers[peer].accounts) - {each.name for each in sent.users}:
-            self._revoke(share, peer, name)
-        return left_out[0] if left_out else ""
-
-    def _rights(self, name: str) -> Rights | None:
-        return self._machine.keeper.identity.access.table.rights.get(f"{Kind.USER}/{name}")
-
-    def _follow_user(self, share: int, peer: str, user: MirroredUser) -> None:
-        machine, name, known = self._machine, user.name, self._site.mirrors.peers[peer]
-        check_name(name, "user")
-        account, given = machine.read(lambda state: state.accounts.get(name)), rights_record(user.rights)
-        had = self._rights(name) or Rights(f"{Kind.USER}/{name}", Role.NONE, all_files=False)
-        if user.password_hash and not user.password_hash.startswith("$argon2"):
-            raise InvalidError("its password has an unknown form")
-        if account is None:
-            machine.change(partial(decide_forget_creator, at=machine.next_place(), account=name))
-            made = PeerSet(known._replace(accounts=tuple(sorted({*known.accounts, name}))))
-            self._site.log(
-                AccountSet(Account(name, user.password_hash, machine.now_ns())), RightsSet(had), made
-            )
-        elif name not in known.accounts or had.all_files or had.role != Role.NONE:
-            if any(each.share == share for each in had.shares):  # this site was the source before
-                return
-            raise ExistsError("this site has a user of that name")
-        elif account.password_hash != user.password_hash:
-            machine.change(partial(decide_set_password, name=name, password_hash=user.password_hash))
-        grants = [each for each in had.shares if each.share != share]
-        grants += [each._replace(share=share) for each in given.shares[:1]]
-        if (rights := had._replace(shares=tuple(sorted(grants)), user=given.user)) != had:
-            machine.change(partial(decide_set_rights, rights=rights))
-        self._follow_keys(share, user)
-
-    def _follow_keys(self, share: int, user: MirroredUser) -> None:
-        keys, share_keys = self._machine.keeper.identity.access.table.api_keys, self._site.master.share_keys
-        wanted = {each.key.name: each for each in user.keys if each.key.name.startswith(f"{user.name}/")}
-        for name, old in list(keys.items()):
-            is_same = name in wanted and wanted[name].key.made_ns == old.made_ns
-            if old.account == user.name and old.share in (0, share) and not is_same:
-                self._site.log(ApiKeyRemoved(name))
-        for name, sent in wanted.items():
-            if name not in self._machine.keeper.identity.access.table.api_keys:
-                check_name(name.partition("/")[2], "key")
-                key = api_key_record(sent.key)._replace(share=share if sent.key.share else 0)
-                if sent.access_key:
-                    check_imported(sent.access_key, sent.secret_key)
-                    key = key._replace(
-                        secret_hash=share_keys.wrap_s3_secret(sent.access_key, sent.secret_key).stored
-                    )
-                elif not _HASH.fullmatch(key.secret_hash):
-                    raise InvalidError("one of its keys has an unknown form")
-                self._machine.change(partial(decide_make_key, key=key))
-
-    def _revoke(self, share: int, peer: str, name: str) -> None:
-        rights, known = self._rights(name), self._site.mirrors.peers[peer]
-        if rights is None or all(each.share != share for each in rights.shares):
-            return
-        if left := tuple([each for each in rights.shares if each.share != share]):
-            self._machine.change(partial(decide_set_rights, rights=rights._replace(shares=left)))
-        else:
-            others = tuple([each for each in known.accounts if each != name])
-            self._site.log(AccountRemoved(name), PeerSet(known._replace(accounts=others)))

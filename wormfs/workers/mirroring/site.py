@@ -12,20 +12,22 @@ from typing import Any
 import trio
 
 from wormfs.client.filesystem import FileSystem
-from wormfs.core.errors import BusyError, NotFoundError, WormError
+from wormfs.core.errors import BusyError, NotFoundError, UnavailableError, WormError
 from wormfs.core.events import Event, MirrorSet
 from wormfs.core.model.mirrors import MIRRORED, Mirror
 from wormfs.core.model.records import Inode, Share, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.namespace.snapshots import Wanted
+from wormfs.core.namespace.snapshots import Wanted, time_name
 from wormfs.core.shares.membership import share_numbered
 from wormfs.core.state import Decision
+from wormfs.core.wording import printable
 from wormfs.master.service import MasterService
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.mirrors import MirrorRows
 from wormfs.system.worker import Worker
+from wormfs.workers.mirroring.link import TEXT_MAX
 
 log = logging.getLogger(__name__)
 
@@ -48,8 +50,10 @@ class Progress:
     watched: tuple[object, int] | None = None  # undo records that have seen all changes since this snapshot
     acknowledged: int = 0  # the number of the snapshot that the target shows
     problem: str = ""
+    may_name_files: bool = False  # the problem
     failing_s: float = math.inf  # since when
     failures: int = 0
+    refusals: int = 0  # the failures of one transfer that were not the link's
     warning: str = ""
     is_transferring: bool = False
     link_bytes: int = 0
@@ -132,10 +136,17 @@ class Site:
         wanted = Wanted(share, instant or secrets.token_hex(8), of_working_tree=True)
         return await self.snapshots.take(f"{MIRRORED}-{secrets.token_hex(6)}", MIRRORED, wanted=wanted)
 
-    async def keep_only(self, share: int, *kept: Snapshot | None) -> None:
+    async def keep_for_admin(self, share: int, prefix: str) -> str:
+        """Take a listed snapshot of what users see, and return its name. Raises WormError."""
+        name = time_name(prefix, self.machine.now_ns())
+        await self.snapshots.take(name, wanted=Wanted(share, is_needed=True))
+        return name
+
+    async def keep_only(self, share: int, *kept: Snapshot | None, keeps_pinned: bool = True) -> None:
         """Delete a mirror's other snapshots, unless they are shown or pinned."""
         for each in self.machine.keeper.identity.snapshots.of(share).in_order:
-            is_needed = each in kept or each == self.shown(share) or self._pinned[each.number]
+            is_pinned = keeps_pinned and self._pinned[each.number]
+            is_needed = each in kept or each == self.shown(share) or is_pinned
             if each.period == MIRRORED and not is_needed:
                 with suppress(NotFoundError):
                     await self.snapshots.delete(each.name, share)
@@ -181,9 +192,9 @@ class Site:
         except InterruptedWorkError:
             raise
         except Exception as error:
-            progress.problem = (
-                error.message if isinstance(error, WormError) else str(error) or type(error).__name__
-            )
+            text = error.message if isinstance(error, WormError) else str(error) or type(error).__name__
+            progress.problem = printable(text, 2 * TEXT_MAX)
+            progress.may_name_files = not isinstance(error, UnavailableError | BusyError)
             progress.failing_s = min(progress.failing_s, trio.current_time())
             progress.failures += 1
             raise

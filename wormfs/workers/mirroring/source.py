@@ -5,22 +5,25 @@ from functools import partial
 
 import trio
 
-from wormfs.core.errors import BusyError
+from wormfs.core.errors import BusyError, DataLossError
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.shares.membership import share_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import printable
-from wormfs.fs.replication.sender import StreamSource, diff_request, empty_spool
+from wormfs.fs.replication.sender import SpooledChanges, StreamSource, diff_request, empty_spool
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
-from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamPlace, StreamRecord
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.link import TEXT_MAX, Connection
+from wormfs.workers.mirroring.link import TEXT_MAX, Connection, PeerError
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import Site
+
+TRIES_MAX = 4
+"""A transfer that fails so often, and not for the link, begins anew with a newer snapshot."""
 
 
 class BothWritableError(BusyError):
@@ -77,7 +80,7 @@ class Source:
         async with self._peers.links[site.mirror(share).peer].lane() as connection:
             while (role := site.mirror(share).role) in (MirrorRole.SOURCE, MirrorRole.FREEZING):
                 if role == MirrorRole.FREEZING:
-                    await roles.freeze(site, share)
+                    await roles.freeze(site, share, MirrorRole.FREEZING)
                 elif share in self.written_shares():
                     await site.master.admit_to_content(share)
                 answer = await self.ask(share, connection)
@@ -110,31 +113,45 @@ class Source:
         """Returns the snapshot that the target shows then."""
         site, progress, instants = self._site, self._site.progress[share], self._site.instants(share)
         since, new = instants.get(answer.instant), instants.get(answer.receiving)
+        if since is not None and new is not None and progress.refusals >= TRIES_MAX:
+            # The share may have got rid of the cause, such as a lost file or one that is too large.
+            progress.refusals = 0
+            await site.keep_only(share, since)
+            return await self._catch_up(share, connection, await self.ask(share, connection))
         await site.keep_only(share, since, new)
-        if since is not None and new is None and self.is_unchanged(share, since.number):
+        if (
+            since is not None
+            and new is None
+            and self.is_unchanged(share, since.number)
+            and not answer.wants_locks
+        ):
             progress.acknowledged = since.number
             return since
-        start = answer.place if new is not None else StreamPlace()
         if new is None:
+            answer.ClearField("place")
             kept = self._machine.keeper.identity.kept
             new = await site.take(share)
             progress.watched = kept, new.number
-        await self._send(share, connection, since, new, start)
+        try:
+            await self._send(share, connection, since, new, answer)
+        except (DataLossError, PeerError):
+            progress.refusals += 1
+            raise
         progress.acknowledged, progress.equal_ns = new.number, new.taken_ns
-        progress.kept_bytes = 0
+        progress.kept_bytes = progress.refusals = 0
         site.update(share, synced_ns=new.taken_ns)
         await site.keep_only(share, new)
         return new
 
     async def _send(
-        self, share: int, connection: Connection, since: Snapshot | None, new: Snapshot, start: StreamPlace
+        self, share: int, connection: Connection, since: Snapshot | None, new: Snapshot, answer: pb.LinkAnswer
     ) -> None:
         site, machine, progress = self._site, self._machine, self._site.progress[share]
         mirror, link = site.mirror(share), self._peers.links[site.mirror(share).peer]
-        head = StreamHead(snapshot={"taken_ns": new.taken_ns}, start=start, for_mirror=True)
+        head = StreamHead(snapshot={"taken_ns": new.taken_ns}, start=answer.place, for_mirror=True)
         if since is not None:
             head.since.taken_ns = since.taken_ns
-        progress.is_transferring, progress.changes, progress.changes_done = True, 0, start.change
+        progress.is_transferring, progress.changes, progress.changes_done = True, 0, head.start.change
 
         async def write(records: list[StreamRecord]) -> None:
             message = pb.LinkMessage(records={"records": records})
@@ -149,14 +166,7 @@ class Source:
             return machine.read(partial(file_differences, request=request))
 
         with empty_spool(head) as changes:
-            tops = since and site.top_in(since), site.top_in(new)
-            async with aclosing(
-                differences(machine, since, new, *tops, diff_request(head, with_retention=True))
-            ) as replies:
-                async for reply in replies:
-                    changes.retention.add(reply.retained)
-                    for change in reply.changes:
-                        changes.add(change)
+            await self._collect(changes, since, new, with_all_locks=answer.wants_locks)
             progress.changes = changes.count
             age_ns, builds_on = machine.now_ns() - new.taken_ns, since.note if since else ""
             await connection.send(
@@ -168,3 +178,19 @@ class Source:
                 await StreamSource(filesystem, changes, ranges_of).send(write)
         await connection.answer()
         progress.contact_s, progress.is_transferring = trio.current_time(), False
+
+    async def _collect(
+        self, changes: SpooledChanges, since: Snapshot | None, new: Snapshot, *, with_all_locks: bool
+    ) -> None:
+        site, machine, request = self._site, self._machine, diff_request(changes.head, with_retention=True)
+        tops = since and site.top_in(since), site.top_in(new)
+        async with aclosing(differences(machine, since, new, *tops, request)) as replies:
+            async for reply in replies:
+                changes.retention.add(reply.retained)
+                for change in reply.changes:
+                    changes.add(change)
+        top = site.share(new.share).inode
+        if since and with_all_locks and machine.read(lambda state: state.retention.is_pinned(top)):
+            async with aclosing(differences(machine, None, new, None, site.top_in(new), request)) as replies:
+                async for reply in replies:
+                    changes.retention.add(reply.retained)

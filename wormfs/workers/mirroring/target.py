@@ -18,7 +18,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.events import InodesMarked, MirrorSet, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.model.mirrors import MIRRORS_MAX, UNKNOWN, Mirror, MirrorRole, Peer
+from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, UNKNOWN, Mirror, MirrorRole, Peer
 from wormfs.core.namespace.changes import decide_make_node
 from wormfs.core.objects.editor import Draft
 from wormfs.core.shares.membership import decide_make_share
@@ -134,7 +134,8 @@ class Target:
                 if offer.encrypted and not newest_key(site.machine.keeper.identity, share):
                     raise RefusedError("its copy is not encrypted: remove that share, and it is made anew")
                 answer = await self._position(share, list(offer.instants))
-                answer.warning = progress.warning = self._settings.follow(share, offer.settings)
+                answer.wants_locks = site.mirror(share).wants_locks
+                answer.warning = progress.warning = await self._settings.follow(share, offer.settings)
             if offer.is_current and [answer.instant] == offer.instants[-1:] and not answer.receiving:
                 progress.equal_ns = site.machine.now_ns()
                 progress.succeed()
@@ -230,8 +231,10 @@ class Target:
                     )
                 base = site.top_in(shown).inode if request.since else 0
                 await self._follow(share, tree, _Records(connection, progress), base, may_repeat=resumes)
+                if mirror.synced_ns and not request.since:  # a restored source may have the older state
+                    await site.keep_for_admin(share, "before-resend")
                 new = await site.take(share, request.instant)
-                await roles.show(site, new, receiving="", since="", synced_ns=equal_ns)
+                await roles.show(site, new, receiving="", since="", synced_ns=equal_ns, wants_locks=False)
                 progress.equal_ns, progress.contact_s = equal_ns, trio.current_time()
                 await site.keep_only(share)
                 await tree.remove_superseded()
@@ -260,10 +263,7 @@ class Target:
 
     async def _take_over(self, mirror: Mirror, instant: str) -> None:
         site, share = self._site, mirror.share
-        if mirror.role in (
-            MirrorRole.SOURCE,
-            MirrorRole.FREEZING,
-        ):  # the answer to the first request was lost
+        if mirror.role in (MirrorRole.SOURCE, *FROZEN):  # the answer to the first request was lost
             return
         async with site.alone(share):
             with site.noting(share):

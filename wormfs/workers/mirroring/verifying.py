@@ -14,6 +14,8 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import DataLossError, NotFoundError
 from wormfs.core.model.inode_flags import IMMUTABLE, KEPT, SEALED
 from wormfs.core.model.records import Snapshot
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.retention.rules import lock_of
 from wormfs.core.wording import escaped, name_text
 from wormfs.fs.replication.sender import diff_request, for_stream, read_fully
 from wormfs.fs.replication.stream import OWN_XATTR
@@ -40,7 +42,9 @@ async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDige
             for change in reply.changes:
                 if change.leaves:
                     continue
-                digest = pb.PathDigest(path=change.path, attributes=await _attributes(filesystem, change))
+                digest = pb.PathDigest(
+                    path=change.path, attributes=await _attributes(site, filesystem, change)
+                )
                 if stat.S_ISREG(change.new.mode):
                     total, digest.size_bytes = (
                         hashlib.sha256(b"%d" % change.new.size_bytes),
@@ -57,7 +61,7 @@ async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDige
                 yield digest
 
 
-async def _attributes(filesystem: FileSystem, change: PathChange) -> bytes:
+async def _attributes(site: Site, filesystem: FileSystem, change: PathChange) -> bytes:
     has = change.new
     xattrs = {each.name: each.value for each in for_stream(change, is_mirrored=True).xattrs}
     for name in await filesystem.listxattrs(has.inode) if change.xattrs_left_out else ():
@@ -65,7 +69,10 @@ async def _attributes(filesystem: FileSystem, change: PathChange) -> bytes:
             xattrs[name] = hashlib.sha256(await filesystem.getxattr(has.inode, name)).digest()
     flags = has.flags & KEPT & ~(IMMUTABLE if has.flags & SEALED else 0)  # locks expire by each site's clock
     fields = has.mode, has.uid, has.gid, has.rdev, has.mtime_ns, flags, change.target, sorted(xattrs.items())
-    return hashlib.sha256(repr(fields).encode()).digest()
+    is_held = bool(has.flags & SEALED) and site.machine.read(
+        lambda state: lock_of(state, existing_inode(state, has.inode)).legal_hold
+    )
+    return hashlib.sha256(repr((fields, is_held)).encode()).digest()
 
 
 async def _blocks(

@@ -217,7 +217,7 @@ class WorkingTree:
                         raise WormError(f"an unfinished transfer cannot be taken back: {report.problems[0]}")
 
     async def _complete(self, row: Inode, source: Inode, *, is_copy: bool) -> None:
-        """A restored file has no lock, and its S3 record is for another inode."""
+        """A restore leaves locks as they are, and the S3 record of a copy is for another inode."""
 
         def decide(state: SqliteState) -> Decision:
             record = state.inodes.xattr(source.inode, RECORD_XATTR) if is_copy and row.is_file else None
@@ -230,5 +230,5 @@ class WorkingTree:
 
         await self._change(decide)
         await self._set_flags(row.inode, source.flags)
-        if is_copy and row.is_file and is_sealed(source):
+        if row.is_file and (is_sealed(row) or is_sealed(source)):
             await self._set_lock(row.inode, self._machine.read(partial(lock_of, row=source)))
