@@ -16,7 +16,13 @@ from wormfs.cli.progress import Progress
 from wormfs.client.calls import master_map, share_path
 from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import InvalidError, NotFoundError
-from wormfs.fs.replication.receiver import Owner, SnapshotReceiver, prepare, receipt_of, snapshot_names
+from wormfs.fs.replication.receiver import (
+    SnapshotOwner,
+    SnapshotReceiver,
+    prepare,
+    receipt_of,
+    snapshot_names,
+)
 from wormfs.fs.replication.sender import SnapshotSender, spool_changes, stream_head
 from wormfs.fs.tree import clean_path, open_tree
 
@@ -93,7 +99,7 @@ def _send(arguments: argparse.Namespace) -> int:
 
 def _receive(arguments: argparse.Namespace) -> int:
     target, share, given = snapshot_place(arguments, arguments.path or "/")
-    owner = Owner(share, share_path(target, share))
+    owner = SnapshotOwner(share, share_path(target, share))
 
     def whole(below: bytes) -> bytes:
         return clean_path(owner.top + clean_path(below))

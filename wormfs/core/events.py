@@ -12,7 +12,7 @@ from wormfs.core.auth.tokens import Certificate, Token
 from wormfs.core.features import Feature
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.mirrors import Mirror, Peer
+from wormfs.core.model.mirrors import Mirror, MirrorPeer
 from wormfs.core.model.records import HostedDay, InlineChecksum, InlineRange, RangePatches, Span, Stripe
 from wormfs.core.types import Policy
 
@@ -808,7 +808,7 @@ class MirrorSettingsSet(Event):
 class PeerSet(Event):
     """A peer of mirrors is new, or has changed."""
 
-    peer: Peer
+    peer: MirrorPeer
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from wormfs.core.auth.s3_keys import S3Credential, credential_of, s3_keys
 from wormfs.core.errors import ConfigError, NoKeyError, NotSupportedError, UnavailableError
 from wormfs.core.events import ApiKeySet, PeerSet, ShareKeySet
 from wormfs.core.features import Feature
-from wormfs.core.model.mirrors import Peer
+from wormfs.core.model.mirrors import MirrorPeer
 from wormfs.core.model.records import WrappedKey
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.shares.share_keys import decide_encrypt, decide_new_key, decide_set_key, with_inherited
@@ -114,7 +114,7 @@ class ShareKeyService:
         """Encrypt the secret that this cluster has in common with a peer of mirrors. Raises NoKeyError."""
         return self._cluster_keys.encrypt(f"mirror peer {peer}", secret)
 
-    def peer_secret(self, peer: Peer) -> bytes:
+    def peer_secret(self, peer: MirrorPeer) -> bytes:
         """Decrypt it. Raises NoKeyError, ConfigError."""
         return self._cluster_keys.decrypt(f"mirror peer {peer.id}", peer.secret)
 

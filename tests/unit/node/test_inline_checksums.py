@@ -14,8 +14,7 @@ from wormfs.core.errors import DataLossError, UnavailableError, WormError
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.objects import inline_content
-from wormfs.fs.replication.sender import SnapshotSender, SpooledChanges
-from wormfs.fs.replication.stream import spool_message
+from wormfs.fs.replication.sender import SnapshotSender, empty_spool
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata import database, upkeep
 from wormfs.metadata.database import corruption
@@ -69,12 +68,12 @@ async def compact(world, inode):
 async def send(world, inode, output=None):
     """Send a snapshot with only this file."""
     await SnapshotKeeper(world.node.machine, world.node.master).take("sent")
-    change, spool, output = PathChange(path=b"file"), io.BytesIO(), output or io.BytesIO()
+    change, output = PathChange(path=b"file"), output or io.BytesIO()
     change.new.inode = Shown(inode, slot_of(1)).number
     change.new.mode, change.new.size_bytes = world.row(inode).mode, len(DATA)
-    spool_message(spool, change)
-    sender = SnapshotSender(Mock(), SpooledChanges(StreamHead(), spool), output)
-    await sender.run(Target(tuple(world.addresses), 10))
+    with empty_spool(StreamHead()) as changes:
+        changes.add(change)
+        await SnapshotSender(Mock(), changes, output).run(Target(tuple(world.addresses), 10))
     assert DATA in output.getvalue()
 
 

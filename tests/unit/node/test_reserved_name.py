@@ -113,7 +113,7 @@ async def test_receive_does_not_build_on_an_older_entry(tmp_path, monkeypatch):
     head = StreamHead(cluster_id="c", path=b"/", since={"taken_ns": 1}, snapshot={"taken_ns": 2})
     last = receiver.Receipt("c", "/", 0, 1, "", "first", is_taken=True)
     monkeypatch.setattr(receiver, "receipt_of", lambda *_: last)
-    monkeypatch.setattr(receiver, "snapshot_names", lambda _: {"first"})
+    monkeypatch.setattr(receiver, "snapshot_names", lambda *_: {"first"})
     monkeypatch.setattr(receiver, "_check_unchanged", lambda *_: None)
     async with shared(tmp_path) as world:
         machine = world.served.machine

@@ -55,7 +55,7 @@ class Mirror(NamedTuple):
     wants_locks: bool = False  # after a failback: snapshots have no locks, so none can be taken back
 
 
-class Peer(NamedTuple):
+class MirrorPeer(NamedTuple):
     """Another cluster. One of the two listens, and the other one connects."""
 
     id: str  # of the token that has paired them
@@ -87,7 +87,7 @@ class MirrorsView(Protocol):
         """By share."""
 
     @property
-    def peers(self) -> Mapping[str, Peer]:
+    def peers(self) -> Mapping[str, MirrorPeer]:
         """By id."""
 
     def shown(self, share: int) -> int:
@@ -106,7 +106,7 @@ class Mirrors(MirrorsView, Protocol):
     def put_settings(self, share: int, packed: bytes) -> None:
         """Keep the ShareSettings that a target has received."""
 
-    def put_peer(self, peer: Peer) -> None:
+    def put_peer(self, peer: MirrorPeer) -> None:
         """Make or replace."""
 
     def delete_peer(self, peer: str) -> None:

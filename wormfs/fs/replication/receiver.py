@@ -52,7 +52,7 @@ RECEIPT_S = 2.0
 """A receive that is killed repeats at most so much of its work."""
 
 
-class Owner(NamedTuple):
+class SnapshotOwner(NamedTuple):
     """What the receiver's snapshots belong to."""
 
     share: str = ""  # empty: the whole cluster
@@ -65,7 +65,7 @@ class Owner(NamedTuple):
         return b"/" + path[len(self.top) :].lstrip(b"/")
 
 
-_CLUSTER = Owner()
+_CLUSTER = SnapshotOwner()
 
 
 @dataclass(slots=True)
@@ -120,7 +120,7 @@ def prepare(
     path: bytes,
     name: str,
     compared: Callable[[int], None],
-    owner: Owner = _CLUSTER,
+    owner: SnapshotOwner = _CLUSTER,
 ) -> Receipt:
     """Check that the stream fits the directory, which is made if need be. Returns its receipt."""
     names, shown = snapshot_names(gateway, owner.share), errors.shown(path)
@@ -167,7 +167,12 @@ def _make_empty(tree: Tree, path: bytes) -> None:
 
 
 def _check_unchanged(
-    gateway: GrpcConnection, tree: Tree, name: str, owner: Owner, path: bytes, compared: Callable[[int], None]
+    gateway: GrpcConnection,
+    tree: Tree,
+    name: str,
+    owner: SnapshotOwner,
+    path: bytes,
+    compared: Callable[[int], None],
 ) -> None:
     """Compare attributes and content, not inode numbers: a restore makes new inodes."""
     request = snapshots_pb2.DiffRequest(old=name, path=owner.below(path), share=owner.share)
@@ -199,7 +204,7 @@ async def write_all(
 
     `adopt` gets the rules and locks, and may block. `set_aside`: as for TreeWriter.
     """
-    owner = Owner(receipt.share, await trio.to_thread.run_sync(share_path, target, receipt.share))
+    owner = SnapshotOwner(receipt.share, await trio.to_thread.run_sync(share_path, target, receipt.share))
     async with open_filesystem(target.addresses, label="snapshot receive") as filesystem:
         top = (await filesystem.resolve(path)).attributes.inode
         base = posixpath.join(owner.top, LIST_NAME, receipt.base_name.encode()) + owner.below(path)

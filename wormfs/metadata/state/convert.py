@@ -11,7 +11,7 @@ from wormfs.core.features import stored_features
 from wormfs.core.model.bookings import HourItem
 from wormfs.core.model.inode_flags import shown_flags
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.mirrors import Mirror, Peer
+from wormfs.core.model.mirrors import Mirror, MirrorPeer
 from wormfs.core.model.records import (
     HostedDay,
     InlineChecksum,
@@ -172,14 +172,14 @@ def mirror_record(message: event_pb2.MirrorRecord) -> Mirror:
     return Mirror._make(attrgetter(*Mirror._fields)(message))
 
 
-def peer_message(peer: Peer) -> event_pb2.PeerRecord:
+def peer_message(peer: MirrorPeer) -> event_pb2.PeerRecord:
     """A peer of mirrors."""
     return event_pb2.PeerRecord(**peer._asdict())
 
 
-def peer_record(message: event_pb2.PeerRecord) -> Peer:
+def peer_record(message: event_pb2.PeerRecord) -> MirrorPeer:
     """A peer from its message."""
-    peer = Peer._make(attrgetter(*Peer._fields)(message))
+    peer = MirrorPeer._make(attrgetter(*MirrorPeer._fields)(message))
     return peer._replace(
         addresses=tuple(message.addresses), accounts=tuple(message.accounts), left_out=tuple(message.left_out)
     )

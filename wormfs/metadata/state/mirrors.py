@@ -2,7 +2,7 @@
 
 import sqlite3
 
-from wormfs.core.model.mirrors import Mirror, MirrorRole, Peer
+from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
 from wormfs.metadata.state.convert import mirror_message, mirror_record, peer_message, peer_record
 from wormfs.rpc.v1 import event_pb2
 
@@ -13,7 +13,7 @@ class MirrorRows:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute
         self.all: dict[int, Mirror] = {}
-        self.peers: dict[str, Peer] = {}
+        self.peers: dict[str, MirrorPeer] = {}
         self.read_only: set[int] = set()
         """The shares whose mirrors are no plain sources."""
 
@@ -56,7 +56,7 @@ class MirrorRows:
         """Replace them."""
         self._execute("UPDATE mirrors SET settings = ? WHERE share = ?", (packed, share))
 
-    def put_peer(self, peer: Peer) -> None:
+    def put_peer(self, peer: MirrorPeer) -> None:
         """Make or replace."""
         row = peer.id, peer_message(peer).SerializeToString()
         self._execute("INSERT OR REPLACE INTO mirror_peers VALUES (?, ?)", row)

@@ -19,7 +19,7 @@ from wormfs.core.errors import (
 from wormfs.core.events import MirrorSet, PeerRemoved, PeerSet
 from wormfs.core.features import Feature
 from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, PEERS_MAX, Mirror, MirrorRole, Peer
+from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, PEERS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.namespace.changes import directory
 from wormfs.core.namespace.snapshots import (
     SHARE_LIMIT,
@@ -45,7 +45,7 @@ from wormfs.workers.mirroring.keeper import BEHIND_S, MirrorKeeper, new_mirror
 from wormfs.workers.mirroring.site import PAST_STEP_S
 from wormfs.workers.mirroring.verifying import verify
 
-Limited = TypeVar("Limited", Mirror, Peer)
+Limited = TypeVar("Limited", Mirror, MirrorPeer)
 SCHEDULE = "hourly=24,daily=30"
 """Of new targets. Without snapshots of their own they would only repeat what ransomware does."""
 _VALID_S, _VALID_MAX_S = 86400, 30 * 86400
@@ -107,7 +107,7 @@ def _reached_at(cluster: Cluster, listen: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys([f"{each}:{port}" for each in hosts]))[:_ADDRESSES_MAX]
 
 
-async def _add_peer(cluster: Cluster, keeper: MirrorKeeper, peer: Peer, secret: bytes) -> Peer:
+async def _add_peer(cluster: Cluster, keeper: MirrorKeeper, peer: MirrorPeer, secret: bytes) -> MirrorPeer:
     """Raises ConfigError if it is to listen on a port that is in use."""
     if len(keeper.site.mirrors.peers) >= PEERS_MAX:
         raise NoSpaceError(
@@ -156,7 +156,7 @@ async def create_token(
         port=split_address(connect[0])[1] if connect else 0,
         until_ns=machine.now_ns() + (request.valid_s or _VALID_S) * 10**9,
     )
-    peer = Peer(token.id, b"", addresses=connect, listen=listen, until_ns=token.until_ns)._replace(
+    peer = MirrorPeer(token.id, b"", addresses=connect, listen=listen, until_ns=token.until_ns)._replace(
         path=machine.read(lambda state: path_of(state, holder)),
         prefix=request.prefix,
         schedule=schedule,
@@ -169,7 +169,7 @@ async def create_token(
     )
 
 
-def _peer_named(keeper: MirrorKeeper, text: str) -> Peer:
+def _peer_named(keeper: MirrorKeeper, text: str) -> MirrorPeer:
     found = [each for each in keeper.site.mirrors.peers.values() if text and text in (each.id, each.name)]
     if len(found) > 1:
         raise InvalidError(
@@ -180,7 +180,7 @@ def _peer_named(keeper: MirrorKeeper, text: str) -> Peer:
     return found[0]
 
 
-async def _peer_for(cluster: Cluster, keeper: MirrorKeeper, request: pb.AddMirrorRequest) -> Peer:
+async def _peer_for(cluster: Cluster, keeper: MirrorKeeper, request: pb.AddMirrorRequest) -> MirrorPeer:
     if not request.token.strip().startswith(tokens.PREFIX):
         if not (named := _peer_named(keeper, request.token)).cluster_id:
             raise InvalidError("no cluster is paired by that id: run `wormfs mirror token` at the other site")
@@ -195,7 +195,7 @@ async def _peer_for(cluster: Cluster, keeper: MirrorKeeper, request: pb.AddMirro
     if request.listen and token.addresses:
         raise InvalidError("the other site listens: leave out --listen, or make the token with --connect")
     listen = "" if token.addresses else _listen(request.listen, token.port)
-    peer = Peer(
+    peer = MirrorPeer(
         token.id, b"", token.cluster_id, printable(token.name, 100), _addresses(token.addresses), listen
     )
     return await _add_peer(cluster, keeper, peer, token.secret)
@@ -233,7 +233,7 @@ async def add(cluster: Cluster, principal: Principal, request: pb.AddMirrorReque
 
     if len(shares()) + len(keeper.site.mirrors.all) > MIRRORS_MAX:
         raise NoSpaceError(f"a cluster can have at most {MIRRORS_MAX} mirrors")
-    _with_limits(Peer("", b""), request.limits)
+    _with_limits(MirrorPeer("", b""), request.limits)
     peer = keeper.site.mirrors.peers[(await _peer_for(cluster, keeper, request)).id]
     limited = _with_limits(peer, request.limits)
     stored = (
@@ -345,7 +345,7 @@ async def remove_peer(cluster: Cluster, _: Principal, request: pb.RemovePeerRequ
             event for each in sources for event in ended_with(cluster.machine.keeper.identity, each.share)
         ]
         # Its targets still need its name. As an expired token it admits nobody, and goes with the last one.
-        left = PeerSet(Peer(peer.id, peer.secret, name=peer.name)) if targets else PeerRemoved(peer.id)
+        left = PeerSet(MirrorPeer(peer.id, peer.secret, name=peer.name)) if targets else PeerRemoved(peer.id)
         site.log(*ended, *targets, left)
         keeper.peers.links[peer.id].close()
     await site.settle()

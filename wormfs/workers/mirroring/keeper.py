@@ -13,7 +13,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.core.events import MirrorSet, PeerRemoved
-from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorRole, Peer
+from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import RETIRED_PREFIX
@@ -31,9 +31,9 @@ from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
-from wormfs.workers.mirroring.site import PAST_STEP_S, Progress, Site
-from wormfs.workers.mirroring.source import Source
-from wormfs.workers.mirroring.target import Target
+from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
+from wormfs.workers.mirroring.source import MirrorSource
+from wormfs.workers.mirroring.target import MirrorTarget
 
 log = logging.getLogger(__name__)
 
@@ -75,8 +75,8 @@ class MirrorKeeper:
         connect = partial(open_filesystem, seeds, label=MIRROR_LABEL, options=_OPTIONS)
         self.site = site = Site(machine, master, snapshots, connect)
         self.settings = Settings(site)
-        self.peers = Peers(site, Target(site, self.settings).serve, own_host)
-        self.source = Source(site, self.peers, self.settings)
+        self.peers = Peers(site, MirrorTarget(site, self.settings).serve, own_host)
+        self.source = MirrorSource(site, self.peers, self.settings)
         self._listed_s: dict[str, float] = {}  # by peer
         self._sampled_s = -math.inf
         self.is_ready = trio.Event()
@@ -122,7 +122,7 @@ class MirrorKeeper:
                     f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
                 )
 
-    def _due_s(self, mirror: Mirror, progress: Progress, *, is_equal: bool) -> float:
+    def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
         if mirror.role == MirrorRole.TARGET or progress.lock.locked():
             return math.inf
         if progress.failures:
@@ -144,7 +144,7 @@ class MirrorKeeper:
 
         self.site.nursery.start_soon(contained)
 
-    async def _round(self, share: int, progress: Progress) -> None:
+    async def _round(self, share: int, progress: MirrorProgress) -> None:
         site = self.site
         try:
             if site.mirror(share).role == MirrorRole.TARGET or progress.lock.locked():
@@ -162,7 +162,7 @@ class MirrorKeeper:
 
     # --- peers --------------------------------------------------------------------------------
 
-    def _look_at_peer(self, peer: Peer, now_s: float) -> None:
+    def _look_at_peer(self, peer: MirrorPeer, now_s: float) -> None:
         site, state = self.site, self.site.machine.keeper.identity
         if not peer.cluster_id and peer.until_ns < site.machine.now_ns():
             if all(each.peer != peer.id for each in site.mirrors.all.values()):
@@ -210,7 +210,7 @@ class MirrorKeeper:
         policy = self.site.machine.cluster.policy
         return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
 
-    async def _limit_kept(self, share: int, progress: Progress) -> None:
+    async def _limit_kept(self, share: int, progress: MirrorProgress) -> None:
         site, began_s = self.site, trio.current_time()
         try:
             numbers = [each.number for each in site.instants(share).values()]
@@ -232,7 +232,7 @@ class MirrorKeeper:
 
     # --- status -------------------------------------------------------------------------------
 
-    def _lag_s(self, mirror: Mirror, progress: Progress) -> float | None:
+    def _lag_s(self, mirror: Mirror, progress: MirrorProgress) -> float | None:
         equal_ns = max(mirror.synced_ns, progress.equal_ns)
         return max(self.site.machine.now_ns() - equal_ns, 0) / 1e9 if mirror.synced_ns else None
 
@@ -252,7 +252,7 @@ class MirrorKeeper:
             found[share].past_lags_s.extend(site.progress[share].past_lags_s)
         return sorted(found.values(), key=lambda each: each.share)
 
-    def _status(self, mirror: Mirror, progress: Progress, *, with_paths: bool) -> pb.MirrorStatus:
+    def _status(self, mirror: Mirror, progress: MirrorProgress, *, with_paths: bool) -> pb.MirrorStatus:
         peer, link = self.site.mirrors.peers[mirror.peer], self.peers.links[mirror.peer]
         lag_s, limit_s, is_target = (
             self._lag_s(mirror, progress),
@@ -317,7 +317,7 @@ class MirrorKeeper:
             )
 
 
-def new_mirror(share: int, peer: Peer) -> Mirror:
+def new_mirror(share: int, peer: MirrorPeer) -> Mirror:
     """A source, with the limits that the peer's mirrors begin with."""
     limits = {name: getattr(peer, name) for name in ("with_users", "every_s", "lag_limit_s", "keep_bytes")}
     return Mirror(share, secrets.token_hex(16), peer.id, MirrorRole.SOURCE, **limits)

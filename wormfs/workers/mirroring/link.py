@@ -52,7 +52,7 @@ def _translated() -> Iterator[None]:
         raise UnavailableError("the other site does not answer") from error
 
 
-class Connection:
+class LinkConnection:
     """Messages over TLS. Its methods raise UnavailableError."""
 
     def __init__(self, stream: trio.SSLStream[trio.SocketStream]) -> None:
@@ -186,7 +186,7 @@ def _check(greeting: LinkGreeting, proof: bytes) -> None:
         raise RefusedError("the other side does not know the token, or something in between ends TLS")
 
 
-class Server:
+class LinkServer:
     """The listening side."""
 
     def __init__(self, greeter: Greeter) -> None:
@@ -199,9 +199,12 @@ class Server:
             file.write(made.pem)
             self._context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
 
-    async def greet(self, tcp: trio.SocketStream) -> tuple[Connection, LinkGreeting]:
+    async def greet(self, tcp: trio.SocketStream) -> tuple[LinkConnection, LinkGreeting]:
         """Returns the other side's greeting, too. Raises WormError; the caller then closes the socket."""
-        connection, greeter = Connection(trio.SSLStream(tcp, self._context, server_side=True)), self._greeter
+        connection, greeter = (
+            LinkConnection(trio.SSLStream(tcp, self._context, server_side=True)),
+            self._greeter,
+        )
         with _translated(), trio.fail_after(GREETING_S):
             theirs = await connection.read(LinkGreeting)
             try:
@@ -227,11 +230,11 @@ def _client_context() -> ssl.SSLContext:
     return context
 
 
-async def greet_server(tcp: trio.SocketStream, greeter: Greeter, peer: str, *, sends: bool) -> Connection:
+async def greet_server(tcp: trio.SocketStream, greeter: Greeter, peer: str, *, sends: bool) -> LinkConnection:
     """The connecting side. Raises WormError; the caller then closes the socket."""
     stream = trio.SSLStream(tcp, _client_context())
     connection, secret, ours = (
-        Connection(stream),
+        LinkConnection(stream),
         greeter.secret_of(peer),
         greeter.greeting(peer, sends=sends),
     )

@@ -14,11 +14,11 @@ import trio
 
 from wormfs.core.errors import ConfigError, RefusedError, UnavailableError, WormError
 from wormfs.core.events import PeerSet
-from wormfs.core.model.mirrors import Peer
+from wormfs.core.model.mirrors import MirrorPeer
 from wormfs.core.values.addresses import split_address
 from wormfs.core.wording import plain_reason, printable
 from wormfs.rpc.v1.mirror_link_pb2 import LinkGreeting
-from wormfs.workers.mirroring.link import Connection, Greeter, PeerError, Server, greet_server
+from wormfs.workers.mirroring.link import Greeter, LinkConnection, LinkServer, PeerError, greet_server
 from wormfs.workers.mirroring.site import Site
 
 log = logging.getLogger(__name__)
@@ -29,27 +29,27 @@ CONNECT_S = 3.0
 WAIT_S = 8.0
 """A request waits so long for the first connection."""
 _GREETINGS_AT_ONCE = 64
-Serve = Callable[[str, Connection], Awaitable[None]]
+Serve = Callable[[str, LinkConnection], Awaitable[None]]
 
 
 class PeerLink:
     """The connections to one peer."""
 
     def __init__(self) -> None:
-        self.connections: set[Connection] = set()
+        self.connections: set[LinkConnection] = set()
         self.problem = ""
         self.dialing = trio.CancelScope()
         self.addresses: tuple[str, ...] = ()  # that `dialing` is for
         self.last_address = ""
-        self._returned, self._idle = trio.open_memory_channel[Connection](math.inf)
+        self._returned, self._idle = trio.open_memory_channel[LinkConnection](math.inf)
         self._free_s = 0.0  # when the bandwidth limit allows the next byte
 
-    def offer(self, connection: Connection) -> None:
+    def offer(self, connection: LinkConnection) -> None:
         """A connection for this side's requests is idle."""
         self._returned.send_nowait(connection)
 
     @asynccontextmanager
-    async def lane(self) -> AsyncIterator[Connection]:
+    async def lane(self) -> AsyncIterator[LinkConnection]:
         """A connection for the block alone. An exception ends it. Raises UnavailableError."""
         connection = None
         while connection is None or connection.is_closed:
@@ -88,7 +88,7 @@ class Peers:
         self._own_host = own_host
         self.links = defaultdict[str, PeerLink](PeerLink)
         self._listening: dict[str, trio.CancelScope] = {}
-        self._server: Server | None = None
+        self._server: LinkServer | None = None
         self._greetings = trio.Semaphore(_GREETINGS_AT_ONCE)
         self._following = trio.Lock()
 
@@ -96,7 +96,7 @@ class Peers:
         cluster = self._site.machine.keeper.identity.cluster
         return Greeter(cluster.id, cluster.name, self._secret_of, self._admit)
 
-    def _peer(self, peer: str) -> Peer:
+    def _peer(self, peer: str) -> MirrorPeer:
         found = self._site.mirrors.peers.get(peer)
         if found is None or (not found.cluster_id and found.until_ns < self._site.machine.now_ns()):
             raise RefusedError("the token is unknown there, or has expired: make a new one")
@@ -155,7 +155,7 @@ class Peers:
     async def _accept(self, tcp: trio.SocketStream) -> None:
         if not self._greetings.value:
             return
-        self._server = self._server or Server(self._greeter())
+        self._server = self._server or LinkServer(self._greeter())
         try:
             async with self._greetings:
                 connection, theirs = await self._server.greet(tcp)
@@ -189,7 +189,7 @@ class Peers:
                 await trio.sleep(RETRY_S)
             await trio.sleep(RETRY_S / 20)
 
-    async def _dial(self, peer: str, address: str, *, sends: bool) -> Connection:
+    async def _dial(self, peer: str, address: str, *, sends: bool) -> LinkConnection:
         try:
             with trio.fail_after(CONNECT_S):
                 tcp = await trio.open_tcp_stream(*split_address(address))
@@ -201,7 +201,7 @@ class Peers:
             tcp.socket.close()
             raise
 
-    async def _use(self, peer: str, connection: Connection, *, sends: bool) -> None:
+    async def _use(self, peer: str, connection: LinkConnection, *, sends: bool) -> None:
         link = self.links[peer]
         link.connections.add(connection)
         link.problem = ""

@@ -38,7 +38,7 @@ Connect = Callable[[], AbstractAsyncContextManager[FileSystem]]
 
 
 @dataclass(slots=True)
-class Progress:
+class MirrorProgress:
     """What this mastership knows of a mirror. Times with `_s` are trio's."""
 
     lock: trio.Lock = field(default_factory=trio.Lock)
@@ -85,7 +85,7 @@ class Site:
         self._connect = connect
         self._idle: list[tuple[FileSystem, trio.CancelScope]] = []
         self._pinned = Counter[int]()
-        self.progress = defaultdict[int, Progress](Progress)
+        self.progress = defaultdict[int, MirrorProgress](MirrorProgress)
         self.worker = Worker(
             "mirrors", "sends and receives the snapshots of mirrors", log, errors=(WormError, OSError)
         )
@@ -168,7 +168,7 @@ class Site:
     # --- work ---------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def alone(self, share: int) -> AsyncIterator[Progress]:
+    async def alone(self, share: int) -> AsyncIterator[MirrorProgress]:
         """One task at a time works on a share. A later one interrupts it: the block raises BusyError then."""
         progress = self.progress[share]
         if progress.holder is not None:

@@ -17,7 +17,7 @@ from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.link import TEXT_MAX, Connection, PeerError
+from wormfs.workers.mirroring.link import TEXT_MAX, LinkConnection, PeerError
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import Site
@@ -30,7 +30,7 @@ class BothWritableError(BusyError):
     """The target was promoted, and this site has not given way."""
 
 
-class Source:
+class MirrorSource:
     """The sending end of all mirrors."""
 
     def __init__(self, site: Site, peers: Peers, settings: Settings) -> None:
@@ -53,7 +53,7 @@ class Source:
             return False
         return state.kept.changed_at.get(share, 0) <= snapshot.sequence
 
-    async def ask(self, share: int, connection: Connection) -> pb.LinkAnswer:
+    async def ask(self, share: int, connection: LinkConnection) -> pb.LinkAnswer:
         """Make an offer. Raises WormError."""
         site, mirror, instants = self._site, self._site.mirror(share), self._site.instants(share)
         offer = pb.LinkOffer(
@@ -98,7 +98,7 @@ class Source:
             f"both sites are writable: run `wormfs mirror failback {name}` at the one that is to give way"
         )
 
-    async def _hand_over(self, share: int, connection: Connection) -> None:
+    async def _hand_over(self, share: int, connection: LinkConnection) -> None:
         site = self._site
         if site.mirror(share).role == MirrorRole.HANDING_OVER and (shown := site.shown(share)):
             await self._settings.suspend(share)
@@ -109,7 +109,7 @@ class Source:
             await connection.answer()
             site.update(share, role=MirrorRole.TARGET)
 
-    async def _catch_up(self, share: int, connection: Connection, answer: pb.LinkAnswer) -> Snapshot:
+    async def _catch_up(self, share: int, connection: LinkConnection, answer: pb.LinkAnswer) -> Snapshot:
         """Returns the snapshot that the target shows then."""
         site, progress, instants = self._site, self._site.progress[share], self._site.instants(share)
         since, new = instants.get(answer.instant), instants.get(answer.receiving)
@@ -144,7 +144,12 @@ class Source:
         return new
 
     async def _send(
-        self, share: int, connection: Connection, since: Snapshot | None, new: Snapshot, answer: pb.LinkAnswer
+        self,
+        share: int,
+        connection: LinkConnection,
+        since: Snapshot | None,
+        new: Snapshot,
+        answer: pb.LinkAnswer,
     ) -> None:
         site, machine, progress = self._site, self._machine, self._site.progress[share]
         mirror, link = site.mirror(share), self._peers.links[site.mirror(share).peer]

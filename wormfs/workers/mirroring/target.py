@@ -18,7 +18,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.events import InodesMarked, MirrorSet, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, UNKNOWN, Mirror, MirrorRole, Peer
+from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, UNKNOWN, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.namespace.changes import decide_make_node
 from wormfs.core.objects.editor import Draft
 from wormfs.core.shares.membership import decide_make_share
@@ -33,16 +33,16 @@ from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.link import Connection
+from wormfs.workers.mirroring.link import LinkConnection
 from wormfs.workers.mirroring.settings import Settings, directory_at
-from wormfs.workers.mirroring.site import Progress, Site
+from wormfs.workers.mirroring.site import MirrorProgress, Site
 from wormfs.workers.mirroring.verifying import send_digests
 from wormfs.workers.mirroring.working_tree import WorkingTree
 
 _ID = re.compile("[0-9a-f]{1,64}")
 
 
-class Target:
+class MirrorTarget:
     """The receiving end of all mirrors."""
 
     def __init__(self, site: Site, settings: Settings) -> None:
@@ -50,7 +50,7 @@ class Target:
         self._settings = settings
         self._shares: dict[str, int] = {}  # by the id of a mirror; may be out of date
 
-    async def serve(self, peer: str, connection: Connection) -> None:
+    async def serve(self, peer: str, connection: LinkConnection) -> None:
         """Answer requests until the connection ends. Raises UnavailableError then."""
         while True:
             request = await connection.receive()
@@ -65,7 +65,7 @@ class Target:
                     raise
             await connection.send(pb.LinkMessage(answer=answer))
 
-    async def _answer(self, peer: str, connection: Connection, request: pb.LinkMessage) -> pb.LinkAnswer:
+    async def _answer(self, peer: str, connection: LinkConnection, request: pb.LinkMessage) -> pb.LinkAnswer:
         await self._site.master.admit()
         match request.WhichOneof("kind"):
             case "offer":
@@ -161,7 +161,7 @@ class Target:
         await site.keep_only(share)
         return pb.LinkAnswer(instant=common.note)
 
-    async def _make(self, peer: Peer, offer: pb.LinkOffer) -> Mirror:
+    async def _make(self, peer: MirrorPeer, offer: pb.LinkOffer) -> Mirror:
         site, name = self._site, peer.prefix + offer.share
         if not peer.path:
             raise RefusedError("it takes no new mirrors from this cluster: make a token there")
@@ -209,7 +209,7 @@ class Target:
 
     # --- streams ------------------------------------------------------------------------------
 
-    async def _receive(self, share: int, connection: Connection, request: pb.LinkStream) -> None:
+    async def _receive(self, share: int, connection: LinkConnection, request: pb.LinkStream) -> None:
         site, equal_ns = self._site, self._site.machine.now_ns() - max(request.age_ns, 0)
         if not _ID.fullmatch(request.instant):
             raise InvalidError("the stream has no valid instant")
@@ -275,7 +275,7 @@ class Target:
 class _Records:
     """The records of one stream."""
 
-    def __init__(self, connection: Connection, progress: Progress) -> None:
+    def __init__(self, connection: LinkConnection, progress: MirrorProgress) -> None:
         self._connection = connection
         self._progress = progress
         self._waiting = deque[StreamRecord]()

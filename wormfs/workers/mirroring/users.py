@@ -14,7 +14,7 @@ from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.auth.s3_keys import check_imported, credential_of, is_s3_key
 from wormfs.core.errors import ExistsError, InvalidError
 from wormfs.core.events import AccountRemoved, AccountSet, ApiKeyRemoved, PeerSet, RightsSet
-from wormfs.core.model.mirrors import Peer
+from wormfs.core.model.mirrors import MirrorPeer
 from wormfs.core.objects.buckets import decide_forget_creator
 from wormfs.core.wording import printable
 from wormfs.master.pacer import Pacer
@@ -65,7 +65,7 @@ class MirroredUsers:
         self._share = share
 
     @property
-    def _peer(self) -> Peer:
+    def _peer(self) -> MirrorPeer:
         return self._site.mirrors.peers[self._site.mirror(self._share).peer]
 
     async def follow(self, users: Sequence[MirroredUser]) -> str:

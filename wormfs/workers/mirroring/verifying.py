@@ -24,7 +24,7 @@ from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.mirrors_pb2 import VerifyMirrorReply
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileRequest, PathChange
-from wormfs.workers.mirroring.link import Connection, checked
+from wormfs.workers.mirroring.link import LinkConnection, checked
 from wormfs.workers.mirroring.site import Site
 
 LISTED_MAX = 1000
@@ -98,7 +98,7 @@ async def _blocks(
         await filesystem.release(handle)
 
 
-async def send_digests(site: Site, share: int, connection: Connection) -> None:
+async def send_digests(site: Site, share: int, connection: LinkConnection) -> None:
     """The target's part. Raises WormError."""
     if (shown := site.shown(share)) is None:
         raise NotFoundError("it has no copy yet")
@@ -117,7 +117,7 @@ async def send_digests(site: Site, share: int, connection: Connection) -> None:
 class _Theirs:
     """The target's digests."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: LinkConnection) -> None:
         self._connection = connection
         self.waiting = deque[pb.PathDigest]()
         self.has_ended = False
@@ -143,7 +143,9 @@ def _difference(ours: pb.PathDigest, theirs: pb.PathDigest) -> str:
     return "the attributes differ" if ours.attributes != theirs.attributes else ""
 
 
-async def verify(site: Site, share: int, connection: Connection) -> AsyncGenerator[VerifyMirrorReply, None]:
+async def verify(
+    site: Site, share: int, connection: LinkConnection
+) -> AsyncGenerator[VerifyMirrorReply, None]:
     """The source's part. Raises WormError."""
     await connection.send(pb.LinkMessage(verify={"mirror": site.mirror(share).id}))
     if (snapshot := site.instants(share).get((await connection.answer()).instant)) is None:
