@@ -146,6 +146,7 @@ def _many_files(sites: Sites, files: int, seconds: float) -> Figures:
         for part, name in ((0.5, "half"), (2, "all")):
             most_mib = max(each[number] for done, each in memory_mib if done < part * files)
             figures[f"memory of the {site} for {name} of them, MiB"] = most_mib
+    sites.wait_in_sync("many")
     stop, done, lags_s = threading.Event(), list[None](), []
     writer = threading.Thread(target=_change, args=(top, files, stop, done))
     writer.start()

@@ -3,7 +3,7 @@
 import os
 import stat
 import tempfile
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, aclosing, closing, contextmanager, suppress
 from functools import partial
 from typing import IO, BinaryIO, NamedTuple
@@ -285,14 +285,15 @@ class StreamSource:
                     async for record in records:
                         yield record
             if change.xattrs_left_out:
-                async for record in self._finish_in_pieces(change, sent, place):
-                    yield record
+                async with aclosing(self._finish_in_pieces(change, sent, place)) as records:
+                    async for record in records:
+                        yield record
             else:
                 yield StreamRecord(after=after, finish=sent)
 
     async def _finish_in_pieces(
         self, change: pb.PathChange, sent: pb.PathChange, place: StreamPlace
-    ) -> AsyncIterator[StreamRecord]:
+    ) -> AsyncGenerator[StreamRecord, None]:
         """For an inode with more extended attributes than a record holds. Each record has its own place."""
         inode, end_bytes = change.new.inode, change.new.size_bytes
         names = [name for name in await self._fs.listxattrs(inode) if name not in (OWN_XATTR, *INLINE_FIELDS)]
@@ -310,7 +311,8 @@ class StreamSource:
         async with AsyncExitStack() as stack:
             handle = await self._open(stack, change.new.inode)
             old = await self._open(stack, base) if base and self._is_mirrored else None
-            async for offset, length_bytes in self._pieces(change, place.offset_bytes, base):
+            pieces = await stack.enter_async_context(aclosing(self._pieces(change, place.offset_bytes, base)))
+            async for offset, length_bytes in pieces:
                 data, before = await self._read(handle, change.path, offset, length_bytes), None
                 with suppress(DataLossError):  # the new bytes may replace lost ones
                     before = None if old is None else await read_fully(self._fs, old, offset, length_bytes)
@@ -339,7 +341,7 @@ class StreamSource:
 
     async def _pieces(
         self, change: pb.PathChange, start_bytes: int, base: int
-    ) -> AsyncIterator[tuple[int, int]]:
+    ) -> AsyncGenerator[tuple[int, int], None]:
         """The offsets and lengths of what may differ from the base."""
         request = pb.DiffFileRequest(old_inode=base, new_inode=change.new.inode, offset_bytes=start_bytes)
         step = _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES
