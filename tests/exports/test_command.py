@@ -103,6 +103,15 @@ def test_a_share_shows_its_snapshots_by_time(served):
     assert not top.exists()
 
 
+def test_the_previous_versions_of_a_share_include_its_own_snapshots(served):
+    point = served.mounts[1]
+    (point / "deep/file").write_text("old")
+    served.wormfs("snapshot create", "own", "--share", "books")
+    (point / "deep/file").write_text("new")
+    assert [(each / "deep/file").read_text() for each in (point / ".snapshots/.by-time").iterdir()] == ["old"]
+    served.wormfs("snapshot delete", "own", "--share", "books")
+
+
 def entries_after(folder, offset, flags=0):
     """Open a directory, seek, and read once, as an NFS server does. Returns offsets by name."""
     descriptor, buffer = os.open(folder, os.O_DIRECTORY | flags), ctypes.create_string_buffer(1024)

@@ -13,7 +13,16 @@ from tests.support.clusters.admin_site import Site
 WAIT_MS = 45_000
 BROWSERS = ("chromium-headless-shell", "chromium")  # the first one needs much less processor time
 PAGES = ("overview", "nodes", "files", "snapshots", "integrity", "performance", "alerts", "access/shares")
-PAGES_AND_TABS = (*PAGES, "access/machines", "access/users", "access/audit", "s3", "account", "clients")
+PAGES_AND_TABS = (
+    *PAGES,
+    "access/machines",
+    "access/users",
+    "access/audit",
+    "s3",
+    "account",
+    "clients",
+    "mirrors",
+)
 
 
 @contextmanager

@@ -61,7 +61,7 @@ function Lag({ mirrors, stepS, nowS }) {
     ${count > 0 && html`
       <${Card} title="Lag" hint="How long ago the source was as the target is.">
         <${Chart} label="Lag" colors=${charted.map((_, index) => colorOf(index))} data=${[times, ...lines]}
-          format=${duration} least=${10} onPoint=${setPoint} />
+          format=${duration} least=${20} onPoint=${setPoint} />
       <//>`}
     <${Card} title="All mirrors">
       ${mirrors.filter((each) => each.problem || each.warning).slice(0, CHARTED_MAX).map((each) => html`
