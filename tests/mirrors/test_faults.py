@@ -17,9 +17,12 @@ from tests.mirrors.churn import Churn, without_times
 from tests.mirrors.sites import snapshots_of, status, wait_in_sync
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import connect
-from tests.support.clusters.harness import run, wait_until
+from tests.support.clusters.harness import wait_until
 from tests.support.clusters.small_disks import cluster_on_small_disks, take_bytes
 from tests.support.run.sampling import rounds
+from wormfs.client.calls import Target, call_master
+from wormfs.rpc import methods
+from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(7200)]
 
@@ -124,9 +127,9 @@ def fault(kind, source, target, wan):
         source.start(master)
 
 
-def promote(target):
-    """On full disks the metadata may take no change until there is space again."""
-    return run("mirror", "promote", SHARE, "--cluster", target.addresses).returncode == 0
+def begin_promotion(target):
+    """It ends only when the metadata has space, so nobody may wait for it on full disks."""
+    call_master(Target((target.addresses,), 60), methods.MIRRORS_PROMOTE_MIRROR, MirrorRequest(share=SHARE))
 
 
 def test_each_promotion_finds_a_state_that_the_source_had(short_folder, tmp_path):
@@ -166,9 +169,10 @@ def test_each_promotion_finds_a_state_that_the_source_had(short_folder, tmp_path
             for kind in random.sample(FAULTS, len(FAULTS)):
                 with fault(kind, a, b, wan):
                     time.sleep(random.uniform(0, 2))
-                    is_done = kind in promoted and promote(b)
+                    if kind in promoted:
+                        begin_promotion(b)
                 if kind in promoted:
-                    wait_until(lambda: is_done or promote(b), "the promotion", 90)  # noqa: B023
+                    b.wormfs("mirror promote", SHARE)
                     steps.append(step_of_files(there, writers))
                     assert step_of_database(there / "database", folder / "sockets-b") - steps[-1] in (0, 1)
                     promotions += 1
