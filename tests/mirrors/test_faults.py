@@ -17,7 +17,7 @@ from tests.mirrors.churn import Churn, without_times
 from tests.mirrors.sites import snapshots_of, status, wait_in_sync
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import connect
-from tests.support.clusters.harness import wait_until
+from tests.support.clusters.harness import run, wait_until
 from tests.support.clusters.small_disks import cluster_on_small_disks, take_bytes
 from tests.support.run.sampling import rounds
 from wormfs.client.calls import Target, call_master
@@ -116,6 +116,8 @@ def fault(kind, source, target, wan):
         yield
         for each in ballast:
             each.unlink()
+        probe = "mkdir", f"/{time.time_ns()}", "--cluster", target.addresses
+        wait_until(lambda: run(*probe).returncode == 0, "the node sees the free space")
     elif kind == "kill the target":
         target.stop(1, kill=True)
         target.start(1)
