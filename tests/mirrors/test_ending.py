@@ -44,6 +44,18 @@ def test_a_token_is_revoked_by_its_text_which_reaches_no_record(sites):
     assert unused not in [each["id"] for each in peers_of(sites.b)]
 
 
+def test_a_share_that_the_other_site_refuses_is_not_dropped_from_all_shares(sites):
+    (sites.at_b / "clash").mkdir()
+    sites.a.wormfs("mirror add", "--all", "--to", sites.token)
+    sites.share("clash")
+    assert "does not work yet" in refusal(sites.a, "mirror", "add", "clash", "--to", sites.token)
+    assert "clash already" in status(sites.a, "clash").problem
+    sites.a.wormfs("mirror remove", "clash")
+    assert "gets all shares but 1" in sites.a.wormfs("mirror list")
+    sites.a.wormfs("mirror unpair", sites.token, "--only-new-shares")
+    assert "gets all shares" not in sites.a.wormfs("mirror list")
+
+
 def test_a_target_site_cuts_off_its_source_and_keeps_what_it_has(sites):
     here, there = sites.share("cut")
     write(here / "file", b"good")
@@ -53,6 +65,8 @@ def test_a_target_site_cuts_off_its_source_and_keeps_what_it_has(sites):
     write(here / "file", b"evil")
     wait_until(lambda: status(sites.a, "cut").problem, "the source is refused")
     assert (status(sites.b, "cut").state, peers_of(sites.b)) == ("ended", [])
-    sites.b.wormfs("mirror remove", "cut", "--yes")
+    sites.b.wormfs("mirror promote", "cut")
+    assert (status(sites.b, "cut").state, status(sites.b, "cut").problem) == ("ended", "")
+    sites.b.wormfs("mirror remove", "cut")
     assert (there / "file").read_bytes() == b"good"
     write(there / "file", b"writable")

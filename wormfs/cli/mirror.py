@@ -33,7 +33,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.settings.kinds import rate
-from wormfs.workers.mirroring.tokens import PREFIX, parse_token
+from wormfs.workers.mirroring.tokens import PREFIX, REFUSAL, parse_token
 
 _POLL_S = 0.1
 _CONTACT_S = 30.0
@@ -73,7 +73,7 @@ def _token_parser(actions: Subparsers) -> argparse.ArgumentParser:
     hosts = {"action": "append", "default": [], "type": argument_text, "metavar": "HOST:PORT"}
     add("--address", help="under which the other site reaches that port (the nodes' own)", **hosts)  # type: ignore[arg-type]
     add("--connect", help="connect to this server of the other site instead; once for each", **hosts)  # type: ignore[arg-type]
-    add("--valid", type=validity, default=0, metavar="TIME", help="it must be used within this time (1d)")
+    add("--valid", type=validity, default=86400, metavar="TIME", help="it must be used within this time (1d)")
     return parser
 
 
@@ -222,6 +222,8 @@ def _status(target: Target, share: str) -> pb.MirrorStatus:
 
 
 def _token(arguments: argparse.Namespace) -> int:
+    if not arguments.valid:
+        raise InvalidError("--valid must be at least a second")
     request = pb.CreateMirrorTokenRequest(
         path=os.fsencode(arguments.path),
         prefix=arguments.prefix,
@@ -237,7 +239,7 @@ def _token(arguments: argparse.Namespace) -> int:
         way = (
             f"It connects to {', '.join(reply.addresses)}."
             if reply.addresses
-            else "This site connects to it."
+            else "This site connects to it. Add --listen there, unless it is to listen on that port."
         )
         until = time_text(reply.until_ns)
         print(
@@ -264,6 +266,10 @@ def _add(arguments: argparse.Namespace) -> int:
         _target(arguments),
         sys.stdin.readline(_TOKEN_MAX) if arguments.to == "-" else arguments.to,
     )
+    if not token.strip():
+        raise InvalidError(
+            "the token is empty: give what `wormfs mirror token` has printed at the other site"
+        )
     before = _all(target)
     request = pb.AddMirrorRequest(
         share=arguments.share,
@@ -277,6 +283,8 @@ def _add(arguments: argparse.Namespace) -> int:
     try:
         added = _wait_for_contact(target, shares)
     except WormError as error:
+        if any(each.all_shares for each in before.peers):  # a removal would leave the share out for good
+            raise type(error)(f"the mirror was added, but does not work yet: {error.message}") from error
         with suppress(WormError):
             known = {each.id: each.all_shares for each in before.peers}
             for peer in [each.id for each in after.peers if each.all_shares != known.get(each.id)]:
@@ -296,14 +304,15 @@ def _add(arguments: argparse.Namespace) -> int:
 
 
 def _wait_for_contact(target: Target, shares: set[str]) -> list[pb.MirrorStatus]:
-    """Until the other site has accepted one of the new mirrors. Raises UnavailableError."""
+    """Until the other site has accepted one of the new mirrors. Raises WormError."""
     until_s = time.monotonic() + _CONTACT_S
     while True:
         found = [each for each in _all(target).mirrors if each.share in shares]
         if not found or any(each.has_contact for each in found):
             return found
         if all(each.failures for each in found) or time.monotonic() > until_s:
-            raise UnavailableError(escaped(found[0].problem) or "the other site does not answer")
+            kind = WormError if found[0].problem.startswith(REFUSAL) else UnavailableError
+            raise kind(escaped(found[0].problem) or "the other site does not answer")
         time.sleep(_POLL_S)
 
 
@@ -325,6 +334,12 @@ def _set(arguments: argparse.Namespace) -> int:
         f"{status.share}: every {has.every_s} s, bandwidth {bandwidth}, alert after {has.lag_limit_s} s, "
         f"keeps up to {human_bytes(has.keep_bytes)}, {'with' if has.users else 'without'} users"
     )
+    if arguments.address:
+        text += (
+            f"\nall mirrors to {escaped(status.peer)} connect to {escaped(', '.join(arguments.address))} now"
+        )
+    if has.every_s >= has.lag_limit_s:
+        text += "\nthe alert will fire between two snapshots: raise --max-lag at both sites"
     return report(arguments, to_plain(status), text)
 
 
@@ -382,7 +397,9 @@ def _switch(arguments: argparse.Namespace) -> int:
         peer = _wait_for(target, share, "target", remedy).peer
         return f"{share} is writable at {escaped(peer)} now, and follows here"
 
-    return _for_shares(arguments, lambda each: each.role in ("source", "switching"), switch)
+    return _for_shares(
+        arguments, lambda each: each.role in ("source", "switching") and each.state != "ended", switch
+    )
 
 
 def _fail_back(arguments: argparse.Namespace) -> int:

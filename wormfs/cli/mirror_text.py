@@ -33,7 +33,9 @@ def _peer_row(peer: pb.PeerStatus) -> list[str]:
         peer.id,
         escaped(peer.name) or "-",
         escaped(way),
-        escaped(state) + "; gets all shares" * peer.all_shares,
+        escaped(state)
+        + "; gets all shares" * peer.all_shares
+        + f" but {peer.left_out}" * bool(peer.left_out),
     ]
 
 

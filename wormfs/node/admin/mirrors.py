@@ -137,7 +137,7 @@ async def create_token(
         )
     if request.valid_s > _VALID_MAX_S:
         raise InvalidError("a token can wait for its use for at most 30 days")
-    check_name(request.prefix + "x", "prefix")
+    check_name(request.prefix or "none", "prefix")
     schedule = stored_schedule(request.schedule) if request.HasField("schedule") else SCHEDULE
     if sum(parse_schedule(schedule).values()) > SHARE_LIMIT:
         raise InvalidError(f"the schedule of a new share can keep at most {SHARE_LIMIT} snapshots")
@@ -379,7 +379,9 @@ async def switch(cluster: Cluster, principal: Principal, request: pb.MirrorReque
         (status,) = keeper.statuses(lambda share: share == mirror.share)
         if status.problem or not status.HasField("lag_s") or status.lag_s > BEHIND_S + status.limits.every_s:
             why = status.problem or "the target is too far behind"
-            raise BusyError(f"the share would be read-only for too long, so nothing has changed: {why}")
+            raise BusyError(
+                f"the share {request.share} would be read-only for too long, so nothing has changed: {why}"
+            )
         keeper.site.update(mirror.share, role=MirrorRole.FREEZING)
     keeper.hurry(mirror.share)
     return await _changed(keeper, principal)

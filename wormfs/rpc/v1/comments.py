@@ -874,6 +874,7 @@ COMMENTS = {
     'PeerStatus.problem': 'why not',
     'PeerStatus.all_shares': 'each share gets a mirror to it',
     'PeerStatus.until_ns': 'of an unused token',
+    'PeerStatus.left_out': 'with `all_shares`: so many shares have no mirror at all',
     'ListMirrorsReply': 'All mirrors.',
     'ListMirrorsReply.mirrors': 'by share',
     'ListMirrorsReply.peers': 'by id',

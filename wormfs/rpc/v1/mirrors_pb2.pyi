@@ -138,7 +138,7 @@ class MirrorStatus(_message.Message):
     def __init__(self, share: _Optional[str] = ..., peer: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., lag_s: _Optional[float] = ..., problem: _Optional[str] = ..., is_late: _Optional[bool] = ..., link_bytes: _Optional[int] = ..., changes_done: _Optional[int] = ..., changes: _Optional[int] = ..., kept_bytes: _Optional[int] = ..., limits: _Optional[_Union[MirrorLimits, _Mapping]] = ..., warning: _Optional[str] = ..., has_contact: _Optional[bool] = ..., failures: _Optional[int] = ..., is_writable_twice: _Optional[bool] = ..., past_lags_s: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
-    __slots__ = ("id", "name", "addresses", "listen", "is_connected", "problem", "all_shares", "until_ns")
+    __slots__ = ("id", "name", "addresses", "listen", "is_connected", "problem", "all_shares", "until_ns", "left_out")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
@@ -147,6 +147,7 @@ class PeerStatus(_message.Message):
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     ALL_SHARES_FIELD_NUMBER: _ClassVar[int]
     UNTIL_NS_FIELD_NUMBER: _ClassVar[int]
+    LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     addresses: _containers.RepeatedScalarFieldContainer[str]
@@ -155,7 +156,8 @@ class PeerStatus(_message.Message):
     problem: str
     all_shares: bool
     until_ns: int
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., listen: _Optional[str] = ..., is_connected: _Optional[bool] = ..., problem: _Optional[str] = ..., all_shares: _Optional[bool] = ..., until_ns: _Optional[int] = ...) -> None: ...
+    left_out: int
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., listen: _Optional[str] = ..., is_connected: _Optional[bool] = ..., problem: _Optional[str] = ..., all_shares: _Optional[bool] = ..., until_ns: _Optional[int] = ..., left_out: _Optional[int] = ...) -> None: ...
 
 class ListMirrorsReply(_message.Message):
     __slots__ = ("mirrors", "peers", "past_step_s")

@@ -125,6 +125,10 @@ class MirrorKeeper:
     def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
         if mirror.role == MirrorRole.TARGET or progress.lock.locked():
             return math.inf
+        if mirror.role == MirrorRole.SOURCE and not self.site.mirrors.peers[mirror.peer].cluster_id:
+            return math.inf  # it was promoted after its peer was removed
+        if progress.is_writable_twice:  # a failback at the other site should show soon
+            return progress.began_s + 1
         if progress.failures:
             return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
         if mirror.role != MirrorRole.SOURCE:
@@ -264,7 +268,7 @@ class MirrorKeeper:
             problem = "a transfer has failed; an admin of all files can see why"
         if not link.connections and not problem:
             problem = link.problem or ("the other site is not connected" if is_target else "")
-        if mirror.has_ended:
+        if has_ended := mirror.has_ended or not peer.cluster_id:
             state, problem = "ended", ""
         elif progress.is_transferring:
             state = "first copy" if lag_s is None else "receiving" if is_target else "sending"
@@ -283,7 +287,7 @@ class MirrorKeeper:
             state=state,
             lag_s=lag_s,
             problem="; ".join(filter(None, (problem, progress.dropped))),
-            is_late=is_late and not mirror.has_ended,
+            is_late=is_late and not has_ended,
             link_bytes=progress.link_bytes,
             changes_done=progress.changes_done if progress.is_transferring else 0,
             changes=progress.changes if progress.is_transferring else 0,
@@ -303,6 +307,12 @@ class MirrorKeeper:
 
     def peer_statuses(self) -> Iterator[pb.PeerStatus]:
         """Of all peers and unused tokens."""
+        shares = self.site.machine.keeper.identity.shares.all.values()
+        unmirrored = [
+            each
+            for each in shares
+            if each.number not in self.site.mirrors.all and not each.name.startswith(RETIRED_PREFIX)
+        ]
         for peer in [each for each in self.site.mirrors.peers.values() if each.cluster_id or each.until_ns]:
             link = self.peers.links[peer.id]
             yield pb.PeerStatus(
@@ -313,6 +323,7 @@ class MirrorKeeper:
                 is_connected=bool(link.connections),
                 problem="" if link.connections else link.problem,
                 all_shares=peer.all_shares,
+                left_out=len(unmirrored) if peer.all_shares else 0,
                 until_ns=0 if peer.cluster_id else peer.until_ns,
             )
 

@@ -24,6 +24,7 @@ from wormfs.core.errors import RefusedError, UnavailableError, WormError
 from wormfs.core.wording import printable
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkGreeting, LinkMessage
 from wormfs.security.ca import CertificateAuthority
+from wormfs.workers.mirroring.tokens import REFUSAL
 
 M = TypeVar("M", bound=Message)
 PING_S = 3.0
@@ -144,7 +145,7 @@ class LinkConnection:
 def checked(answer: LinkAnswer) -> LinkAnswer:
     """Raises PeerError if it has an error."""
     if answer.HasField("error"):
-        raise PeerError(f"the other site says: {printable(answer.error.message, TEXT_MAX)}")
+        raise PeerError(f"{REFUSAL}{printable(answer.error.message, TEXT_MAX)}")
     return answer
 
 
@@ -181,7 +182,7 @@ def _proof(secret: bytes, side: bytes, certificate: bytes, *greetings: LinkGreet
 
 def _check(greeting: LinkGreeting, proof: bytes) -> None:
     if greeting.refusal:
-        raise PeerError(f"the other site says: {printable(greeting.refusal, TEXT_MAX)}")
+        raise PeerError(f"{REFUSAL}{printable(greeting.refusal, TEXT_MAX)}")
     if not hmac.compare_digest(greeting.proof, proof):
         raise RefusedError("the other side does not know the token, or something in between ends TLS")
 

@@ -194,7 +194,9 @@ class Peers:
             with trio.fail_after(CONNECT_S):
                 tcp = await trio.open_tcp_stream(*split_address(address))
         except (OSError, UnicodeError, trio.TooSlowError) as error:
-            raise UnavailableError("cannot connect: check the other site, and the firewall") from error
+            raise UnavailableError(
+                "cannot connect: the other site is down, behind a firewall, or has ended the pairing"
+            ) from error
         try:
             return await greet_server(tcp, self._greeter(), peer, sends=sends)
         except BaseException:

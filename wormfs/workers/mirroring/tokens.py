@@ -9,6 +9,8 @@ from wormfs.core.errors import InvalidError
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 
 PREFIX = "wormfs-mirror1."
+REFUSAL = "the other site says: "
+"""A problem that begins so is not one of the link."""
 SECRET_BYTES = 32
 _CHECK_BYTES = 4
 _TEXT_MAX = 16_384
