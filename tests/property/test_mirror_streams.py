@@ -1,0 +1,126 @@
+"""A mirror's stream gives the source's tree, wherever its receiver crashes and whatever it then repeats."""
+
+import os
+import stat
+from contextlib import aclosing, suppress
+from functools import partial
+from random import Random
+from unittest.mock import AsyncMock
+
+import pytest
+
+from tests.support.run.sampling import rounds
+from tests.unit.node.space_world import space_world
+from wormfs.core.errors import WormError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.snapshot_inodes import number_in
+from wormfs.core.namespace.changes import existing_inode
+from wormfs.fs.namespace import DirectoryReader
+from wormfs.fs.replication.receiver import follow_stream
+from wormfs.fs.replication.sender import StreamSource, diff_request, empty_spool, read_fully
+from wormfs.fs.replication.writer import TreeWriter
+from wormfs.master.snapshots.diffing import differences, file_differences
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+FOLDER = stat.S_IFDIR | 0o755
+
+
+class CrashError(Exception):
+    pass
+
+
+async def entries(fs, directory, path=b""):
+    found = []
+    async for page in DirectoryReader(fs, directory):
+        for name, has in page:
+            found.append((path + b"/" + name, directory, name, has))
+            found += await entries(fs, has.inode, found[-1][0]) if stat.S_ISDIR(has.mode) else []
+    return sorted(found, key=lambda each: each[0])
+
+
+async def described(fs, top):
+    found, first_names = {}, {}
+    for path, _, _, listed in await entries(fs, top):
+        has, data = (await fs.getattr(listed.inode)).attributes, None
+        if stat.S_ISREG(has.mode):
+            handle = await fs.open(has.inode, os.O_RDONLY)
+            data = await read_fully(fs, handle, 0, has.size_bytes)
+            await fs.release(handle)
+        found[path] = has.mode, has.mtime_ns, data, first_names.setdefault(has.inode, path)
+    return found
+
+
+async def change(fs, top, random):
+    """There are few names, so that directories often come to the paths of others."""
+    listed = await entries(fs, top)
+    folders = [top] + [has.inode for *_, has in listed if stat.S_ISDIR(has.mode)]
+    new = random.choice(folders), random.choice((b"a", b"b", b"c"))
+    kind = random.choice(["mkdir", "write"] + ["move", "move", "move", "link", "remove"] * bool(listed))
+    _, parent, name, has = random.choice(listed) if listed else (None,) * 4
+    with suppress(WormError):
+        if kind == "mkdir":
+            await fs.make_node(*new, FOLDER, 0, 0)
+        elif kind == "write":
+            _, handle = await fs.create(*new, 0o644, 0, 0, os.O_WRONLY)
+            await fs.write(handle, random.choice((0, 5000)), random.randbytes(20))
+            await fs.flush(handle)
+            await fs.release(handle)
+        elif kind == "move":
+            await fs.rename(parent, name, *new, 0)
+        elif kind == "link":
+            await fs.link(has.inode, *new)
+        else:
+            await (fs.rmdir if stat.S_ISDIR(has.mode) else fs.unlink)(parent, name)
+
+
+async def records_of(world, since, new, top, start):
+    machine, records = world.node.machine, []
+    head = StreamHead(
+        snapshot={"taken_ns": new.taken_ns}, since={"taken_ns": since.taken_ns}, for_mirror=True
+    )
+    head.start.change, head.start.offset_bytes = start
+    tops = [machine.read(partial(existing_inode, inode=number_in(each.number, top))) for each in (since, new)]
+    with empty_spool(head) as changes:
+        request = diff_request(head, with_retention=True)
+        async with aclosing(differences(machine, since, new, *tops, request)) as replies:
+            async for reply in replies:
+                for each in reply.changes:
+                    changes.add(each)
+        ranges_of = AsyncMock(
+            side_effect=lambda asked: machine.read(partial(file_differences, request=asked))
+        )
+        await StreamSource(world.one, changes, ranges_of).send(AsyncMock(side_effect=records.extend))
+    return records
+
+
+@pytest.mark.parametrize("seed", range(rounds(2, 100)))
+async def test_a_stream_may_be_cut_off_anywhere(tmp_path, seed):
+    random = Random(seed)
+    async with space_world(tmp_path) as world:
+        fs, keeper = world.one, SnapshotKeeper(world.node.machine, world.node.master)
+        source, copy = [
+            (await fs.make_node(ROOT_INODE, name, FOLDER, 0, 0)).attributes.inode
+            for name in (b"source", b"copy")
+        ]
+        since = await keeper.take("first")
+        for number in range(12):
+            for _ in range(25):
+                await change(fs, source, random)
+            new, places = await keeper.take(f"sent-{number}"), [(0, 0)]
+            for crashes_left in (2, 1, 0):
+                head, *records = await records_of(world, since, new, source, places[-1])
+                writer = TreeWriter(fs, copy, number_in(since.number, copy))
+                writer.mirror(head.head, AsyncMock())
+                arriving = (
+                    [*records[: random.randrange(len(records))], CrashError] if crashes_left else records
+                )
+                with suppress(CrashError):
+                    note = AsyncMock(side_effect=places.append)
+                    await follow_stream(
+                        writer, AsyncMock(side_effect=arriving), places[-1], note, AsyncMock()
+                    )
+                await writer._close()
+            assert await described(fs, copy) == await described(fs, source)
+            since = await keeper.take(f"received-{number}")
