@@ -127,6 +127,12 @@ def test_users_come_and_go_with_their_keys_and_get_nothing_else(buckets):
         assert get(at_b, "team", "k") == b"hers"
         assert [each["Name"] for each in at_b.list_buckets()["Buckets"]] == ["team"]
         assert key.secret_key not in buckets.a.log() + buckets.b.log() + buckets.b.cluster.wormfs("audit")
+        buckets.at_a.create_bucket(Bucket="without-users")
+        buckets.add("without-users")
+        buckets.b.grant("without-users", "anna")
+        buckets.sync("without-users")
+        assert [each["Name"] for each in at_b.list_buckets()["Buckets"]] == ["team", "without-users"]
+        buckets.b.cluster.wormfs("share revoke", "without-users", "user/anna")
         buckets.a.cluster.wormfs("user remove", "anna", "--yes")
         buckets.sync("team")
         assert "anna" not in buckets.b.cluster.wormfs("user list")

@@ -124,3 +124,31 @@ async def test_a_stream_may_be_cut_off_anywhere(tmp_path, seed):
                 await writer._close()
             assert await described(fs, copy) == await described(fs, source)
             since = await keeper.take(f"received-{number}")
+
+
+async def test_a_file_that_was_half_replaced_is_not_written_in_place(tmp_path):
+    async with space_world(tmp_path) as world:
+        fs, keeper = world.one, SnapshotKeeper(world.node.machine, world.node.master)
+        source, copy = [
+            (await fs.make_node(ROOT_INODE, name, FOLDER, 0, 0)).attributes.inode
+            for name in (b"source", b"copy")
+        ]
+
+        async def write(top, data):
+            _, handle = await fs.create(top, b"file", 0o644, 0, 0, os.O_WRONLY)
+            await fs.write(handle, 0, data)
+            await fs.flush(handle)
+            await fs.release(handle)
+
+        for top in (source, copy):
+            await write(top, b"old" * 5000)
+        since = await keeper.take("first")
+        await write(source, b"new")
+        head, *records = await records_of(world, since, await keeper.take("second"), source, (0, 0))
+        assert any(each.begin.in_place for each in records)
+        await fs.unlink(copy, b"file")
+        await write(copy, b"o")
+        writer = TreeWriter(fs, copy, number_in(since.number, copy))
+        writer.mirror(head.head, AsyncMock())
+        await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
+        assert await described(fs, copy) == await described(fs, source)

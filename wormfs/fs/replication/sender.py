@@ -329,7 +329,7 @@ class StreamSource:
         try:
             data = await read_fully(self._fs, handle, offset, length_bytes)
         except DataLossError as error:
-            raise DataLossError(f"{path.decode(errors='replace')}: {error.message}") from error
+            raise type(error)(f"{path.decode(errors='replace')}: {error.message}") from error
         if len(data) < length_bytes:
             raise DataLossError(f"{path.decode(errors='replace')}: no bytes at {offset + len(data)}")
         return data

@@ -17,6 +17,7 @@ import trio
 
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import (
+    BusyError,
     DataLossError,
     ExistsError,
     IsADirectoryWormError,
@@ -26,11 +27,13 @@ from wormfs.core.errors import (
     NotPermittedError,
     NoXattrError,
     RetainedError,
+    UnavailableError,
     WormError,
 )
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import SEALED
+from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
@@ -104,6 +107,8 @@ class TreeWriter:
                 if self._overrides is None:
                     raise
                 await self._force(self._overrides, record, path)
+        except (UnavailableError, BusyError):
+            raise  # the file is not the cause
         except WormError as error:
             raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
 
@@ -226,7 +231,7 @@ class TreeWriter:
             with suppress(ExistsError):
                 await fs.make_node(parent, name, new.mode, new.uid, new.gid)
             return
-        if begin.in_place:
+        if begin.in_place and await self._has_base(parent, name, begin.base):
             self._open = change.path, await fs.open(await self._find(parent, name), os.O_WRONLY)
             return
         if change.HasField("old") or self.may_repeat:
@@ -242,6 +247,16 @@ class TreeWriter:
                 await self._copy_base(begin.base, handle, new.size_bytes)
         else:
             await fs.make_node(parent, name, new.mode, new.uid, new.gid, rdev=new.rdev, target=change.target)
+
+    async def _has_base(self, parent: int, name: bytes, base: bytes) -> bool:
+        """An earlier receive may have begun to replace the file, and then it can lack bytes of the base."""
+        if not self.may_repeat:
+            return True
+        try:
+            inode = await self._find(parent, name)
+        except NotFoundError:
+            return False
+        return not base or inode == real_inode(await self._find(self._base, base))
 
     async def _copy_base(self, path: bytes, handle: Handle, size_bytes: int) -> None:
         source = await self._fs.open(await self._find(self._base, path), os.O_RDONLY)

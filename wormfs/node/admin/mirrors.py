@@ -15,6 +15,7 @@ from wormfs.core.errors import (
     NoSpaceError,
     NotFoundError,
     UnavailableError,
+    WormError,
 )
 from wormfs.core.events import MirrorSet, PeerRemoved, PeerSet
 from wormfs.core.features import Feature
@@ -42,7 +43,7 @@ from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 from wormfs.workers.mirroring import roles, tokens
 from wormfs.workers.mirroring.keeper import BEHIND_S, MirrorKeeper, new_mirror
-from wormfs.workers.mirroring.site import PAST_STEP_S
+from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
 from wormfs.workers.mirroring.verifying import verify
 
 Limited = TypeVar("Limited", Mirror, MirrorPeer)
@@ -170,7 +171,8 @@ async def create_token(
 
 
 def _peer_named(keeper: MirrorKeeper, text: str) -> MirrorPeer:
-    found = [each for each in keeper.site.mirrors.peers.values() if text and text in (each.id, each.name)]
+    peers = keeper.site.mirrors.peers.values()
+    found = [each for each in peers if text == each.id or (text == each.name and each.cluster_id)]
     if len(found) > 1:
         raise InvalidError(
             f"several peers have that name: give the id, one of {', '.join(each.id for each in found)}"
@@ -391,19 +393,30 @@ async def switch(cluster: Cluster, principal: Principal, request: pb.MirrorReque
 async def fail_back(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -> pb.FailBackReply:
     """Give way to the other site, which is writable, too. Raises InvalidError, UnavailableError."""
     keeper = await _keeper(cluster)
-    mirror, site = _mirror(cluster, keeper, request.share), keeper.site
+    mirror, site, name = _mirror(cluster, keeper, request.share), keeper.site, request.share
     share = mirror.share
     cluster.machine.read(roles.check_may_show)
-    async with site.alone(share) as progress:
-        if site.mirror(share).role not in (MirrorRole.SOURCE, *FROZEN):
-            raise InvalidError(f"the share {request.share} is a target already")
-        async with keeper.peers.links[mirror.peer].lane() as connection:
-            answer = await keeper.source.ask(share, connection)
-        if not answer.is_source:
-            raise InvalidError("the other site was not promoted: `wormfs mirror switch` changes the roles")
-        name = await roles.give_way(site, keeper.settings, share)
-        progress.succeed()
-    return pb.FailBackReply(snapshot=name)
+    try:
+        async with site.alone(share) as progress:
+            if site.mirror(share).role not in (MirrorRole.SOURCE, *FROZEN):
+                raise InvalidError(f"the share {name} is a target already")
+            async with keeper.peers.links[mirror.peer].lane() as connection:
+                answer = await keeper.source.ask(share, connection)
+            if not answer.is_source:
+                raise InvalidError(
+                    "the other site was not promoted: `wormfs mirror switch` changes the roles"
+                )
+            await roles.give_way(site, keeper.settings, share)
+            progress.succeed()
+    except WormError as error:
+        if (role := site.mirror(share).role) == MirrorRole.YIELDING:
+            remedy = (
+                f"{name} is read-only while the master goes on trying; `wormfs mirror promote` gives that up"
+            )
+            raise type(error)(f"{error.message}; {remedy}") from error
+        if role != MirrorRole.TARGET or not isinstance(error, InterruptedWorkError):  # by the first offer
+            raise
+    return pb.FailBackReply(snapshot=site.progress[share].kept_as)
 
 
 @stream_operation(m.MIRRORS_VERIFY_MIRROR, Permission.ADMINISTER)

@@ -1639,6 +1639,7 @@ COMMENTS = {
     'ShareSettings.quotas': 'by path',
     'ShareSettings.rules': 'of retention, with paths below the share',
     'ShareSettings.users': 'by name',
+    'ShareSettings.has_users': '`users` is meant, even if it is empty',
     'LinkOffer': 'A source begins a round. The target makes the share if it has none for this mirror.',
     'LinkOffer.mirror': 'its id',
     'LinkOffer.share': 'the name at the source',

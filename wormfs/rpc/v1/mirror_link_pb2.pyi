@@ -79,14 +79,16 @@ class MirroredUser(_message.Message):
     def __init__(self, name: _Optional[str] = ..., password_hash: _Optional[str] = ..., rights: _Optional[_Union[_access_pb2.Rights, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[MirroredKey, _Mapping]]] = ...) -> None: ...
 
 class ShareSettings(_message.Message):
-    __slots__ = ("quotas", "rules", "users")
+    __slots__ = ("quotas", "rules", "users", "has_users")
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
+    HAS_USERS_FIELD_NUMBER: _ClassVar[int]
     quotas: _containers.RepeatedCompositeFieldContainer[MirroredQuota]
     rules: _containers.RepeatedCompositeFieldContainer[_retention_pb2.Retained]
     users: _containers.RepeatedCompositeFieldContainer[MirroredUser]
-    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ...) -> None: ...
+    has_users: bool
+    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ..., has_users: _Optional[bool] = ...) -> None: ...
 
 class LinkOffer(_message.Message):
     __slots__ = ("mirror", "share", "encrypted", "instants", "is_current", "settings")

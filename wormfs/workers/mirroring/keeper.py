@@ -269,7 +269,7 @@ class MirrorKeeper:
         if not link.connections and not problem:
             problem = link.problem or ("the other site is not connected" if is_target else "")
         if has_ended := mirror.has_ended or not peer.cluster_id:
-            state, problem = "ended", ""
+            state, problem = "ended", problem if mirror.role == MirrorRole.PROMOTING else ""
         elif progress.is_transferring:
             state = "first copy" if lag_s is None else "receiving" if is_target else "sending"
         else:

@@ -85,12 +85,11 @@ async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: Mirro
     await settings.suspend(share)
 
 
-async def give_way(site: Site, settings: Settings, share: int) -> str:
-    """Make a source a target, and return the name of the snapshot that keeps its state. Can be repeated."""
+async def give_way(site: Site, settings: Settings, share: int) -> None:
+    """Make a source a target, and keep its state as a snapshot. Can be repeated."""
     await freeze(site, share, MirrorRole.YIELDING)
-    name = await site.keep_for_admin(share, "before-failback")
+    site.progress[share].kept_as = await site.keep_for_admin(share, "before-failback")
     await demote(site, settings, await site.take(share), MirrorRole.TARGET)
-    return name
 
 
 async def promote(site: Site, settings: Settings, share: int) -> None:

@@ -82,7 +82,7 @@ class Settings:
         )
 
     def _collect(self, state: SqliteState, share: int, with_users: bool, is_fresh: bool) -> ShareSettings:
-        found, top = ShareSettings(), self._site.share(share).inode
+        found, top = ShareSettings(has_users=with_users), self._site.share(share).inode
         for inode in dict.fromkeys((top, *self._directories(state, share, is_fresh=is_fresh))):
             path = _path_below(state, top, inode)
             if limits := state.quotas.all.get(inode):
@@ -96,13 +96,18 @@ class Settings:
 
     async def follow(self, share: int, sent: ShareSettings) -> str:
         """Take a source's settings. Returns what was left out, if anything. Raises InvalidError."""
-        packed = ShareSettings(quotas=sent.quotas, rules=sent.rules).SerializeToString()
+        packed = ShareSettings(
+            quotas=sent.quotas, rules=sent.rules, has_users=sent.has_users
+        ).SerializeToString()
         if len(packed) > STORED_MAX_BYTES:
             raise InvalidError(f"the share's quotas and rules have over {STORED_MAX_BYTES >> 10} KiB")
+        user_left_out = ""
+        if sent.has_users or self._machine.read(partial(stored_settings, share=share)).has_users:
+            user_left_out = await MirroredUsers(self._site, share).follow(sent.users)
         if packed != self._machine.read(lambda state: state.mirrors.settings(share)):
             self._site.log(MirrorSettingsSet(share, packed))
         left_out = "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
-        return await MirroredUsers(self._site, share).follow(sent.users) or left_out
+        return user_left_out or left_out
 
     def _set_rules(self, share: int, *, received: bool) -> str:
         """Returns what was left out: a rule must not stand in the way of a promotion."""

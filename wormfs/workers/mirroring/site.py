@@ -53,7 +53,10 @@ class MirrorProgress:
     may_name_files: bool = False  # the problem
     failing_s: float = math.inf  # since when
     failures: int = 0
-    refusals: int = 0  # the failures of one transfer that were not the link's
+    place: tuple[int, ...] = ()  # the number of the snapshot that is sent, and where it last resumed
+    advanced_ns: int = 0  # since when it is there
+    refusals: int = 0  # the failures there that were not the link's
+    kept_as: str = ""  # the snapshot that a failback has taken
     warning: str = ""
     is_transferring: bool = False
     link_bytes: int = 0
@@ -136,10 +139,13 @@ class Site:
         wanted = Wanted(share, instant or secrets.token_hex(8), of_working_tree=True)
         return await self.snapshots.take(f"{MIRRORED}-{secrets.token_hex(6)}", MIRRORED, wanted=wanted)
 
-    async def keep_for_admin(self, share: int, prefix: str) -> str:
+    async def keep_for_admin(self, share: int, prefix: str, note: str = "") -> str:
         """Take a listed snapshot of what users see, and return its name. Raises WormError."""
+        for each in self.machine.keeper.identity.snapshots.of(share).in_order if note else ():
+            if each.note == note:  # of an earlier try
+                return each.name
         name = time_name(prefix, self.machine.now_ns())
-        await self.snapshots.take(name, wanted=Wanted(share, is_needed=True))
+        await self.snapshots.take(name, wanted=Wanted(share, note, is_needed=True))
         return name
 
     async def keep_only(self, share: int, *kept: Snapshot | None, keeps_pinned: bool = True) -> None:

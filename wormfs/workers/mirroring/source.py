@@ -12,6 +12,7 @@ from wormfs.core.shares.membership import share_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import printable
 from wormfs.fs.replication.sender import SpooledChanges, StreamSource, diff_request, empty_spool
+from wormfs.fs.replication.stream import order_of
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
@@ -20,10 +21,10 @@ from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.link import TEXT_MAX, LinkConnection, PeerError
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
-from wormfs.workers.mirroring.site import Site
+from wormfs.workers.mirroring.site import InterruptedWorkError, Site
 
-TRIES_MAX = 4
-"""A transfer that fails so often, and not for the link, begins anew with a newer snapshot."""
+TRIES_MIN = 3
+"""A transfer begins anew only after so many failures that were not the link's."""
 
 
 class BothWritableError(BusyError):
@@ -113,11 +114,10 @@ class MirrorSource:
         """Returns the snapshot that the target shows then."""
         site, progress, instants = self._site, self._site.progress[share], self._site.instants(share)
         since, new = instants.get(answer.instant), instants.get(answer.receiving)
-        if since is not None and new is not None and progress.refusals >= TRIES_MAX:
+        if new is not None and self._is_stuck(share, new, order_of(answer.place)):
             # The share may have got rid of the cause, such as a lost file or one that is too large.
-            progress.refusals = 0
             await site.keep_only(share, since)
-            return await self._catch_up(share, connection, await self.ask(share, connection))
+            raise InterruptedWorkError("the transfer begins anew")
         await site.keep_only(share, since, new)
         if (
             since is not None
@@ -138,10 +138,18 @@ class MirrorSource:
             progress.refusals += 1
             raise
         progress.acknowledged, progress.equal_ns = new.number, new.taken_ns
-        progress.kept_bytes = progress.refusals = 0
+        progress.kept_bytes = 0
         site.update(share, synced_ns=new.taken_ns)
         await site.keep_only(share, new)
         return new
+
+    def _is_stuck(self, share: int, new: Snapshot, place: tuple[int, int]) -> bool:
+        """Whether a transfer has failed at one place for longer than it took to get there."""
+        progress, now_ns = self._site.progress[share], self._machine.now_ns()
+        if progress.place != (new.number, *place):
+            progress.place, progress.advanced_ns, progress.refusals = (new.number, *place), now_ns, 0
+        is_long = now_ns - progress.advanced_ns > progress.advanced_ns - new.taken_ns
+        return is_long and progress.refusals >= TRIES_MIN
 
     async def _send(
         self,

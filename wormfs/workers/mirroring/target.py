@@ -121,6 +121,8 @@ class MirrorTarget:
         site = self._site
         found = self._find(peer, offer.mirror) or await self._make(site.mirrors.peers[peer], offer)
         share = found.share
+        if found.role == MirrorRole.YIELDING:  # else both sites could give way
+            raise BusyError("it has not finished its failback")
         if found.role not in (MirrorRole.TARGET, MirrorRole.HANDING_OVER):
             return pb.LinkAnswer(is_source=True)
         async with site.alone(share) as progress:
@@ -232,7 +234,7 @@ class MirrorTarget:
                 base = site.top_in(shown).inode if request.since else 0
                 await self._follow(share, tree, _Records(connection, progress), base, may_repeat=resumes)
                 if mirror.synced_ns and not request.since:  # a restored source may have the older state
-                    await site.keep_for_admin(share, "before-resend")
+                    await site.keep_for_admin(share, "before-resend", f"the mirror's instant {shown.note}")
                 new = await site.take(share, request.instant)
                 await roles.show(site, new, receiving="", since="", synced_ns=equal_ns, wants_locks=False)
                 progress.equal_ns, progress.contact_s = equal_ns, trio.current_time()

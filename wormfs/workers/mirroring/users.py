@@ -93,9 +93,8 @@ class MirroredUsers:
 
     def _is_the_peers(self, name: str) -> bool:
         rights, peer, mirrors = self._rights(name), self._peer, self._site.mirrors.all
-        has_own_shares = any(
-            each.share not in mirrors or mirrors[each.share].peer != peer.id for each in rights.shares
-        )
+        shares = {each.share for each in rights.shares} & self._machine.keeper.identity.shares.all.keys()
+        has_own_shares = any(each not in mirrors or mirrors[each].peer != peer.id for each in shares)
         return name in peer.accounts and rights.role == Role.NONE and not (rights.all_files or has_own_shares)
 
     def _follow_user(self, user: MirroredUser) -> None:
@@ -117,7 +116,10 @@ class MirroredUsers:
             )
         elif not self._is_the_peers(name):
             if name in self._peer.accounts:
-                raise ExistsError("this site has given that user more rights")
+                self._remove_keys(user)
+                raise ExistsError(
+                    "that user has a role at this site, or a share that is no mirror of this peer"
+                )
             if any(each.share == share for each in had.shares):  # this site was the source before
                 return
             raise ExistsError("this site has a user of that name")
@@ -129,13 +131,20 @@ class MirroredUsers:
             machine.change(partial(decide_set_rights, rights=rights))
         self._follow_keys(user)
 
+    def _remove_keys(self, user: MirroredUser) -> None:
+        made_ns = {each.key.name: each.key.made_ns for each in user.keys}
+        for name, old in list(self._machine.keeper.identity.access.table.api_keys.items()):
+            if (
+                old.account == user.name
+                and old.share in (0, self._share)
+                and made_ns.get(name) != old.made_ns
+            ):
+                self._site.log(ApiKeyRemoved(name))
+
     def _follow_keys(self, user: MirroredUser) -> None:
         machine, share = self._machine, self._share
+        self._remove_keys(user)
         wanted = {each.key.name: each for each in user.keys if each.key.name.startswith(f"{user.name}/")}
-        for name, old in list(machine.keeper.identity.access.table.api_keys.items()):
-            is_same = name in wanted and wanted[name].key.made_ns == old.made_ns
-            if old.account == user.name and old.share in (0, share) and not is_same:
-                self._site.log(ApiKeyRemoved(name))
         for name, sent in wanted.items():
             if name in machine.keeper.identity.access.table.api_keys:
                 continue
