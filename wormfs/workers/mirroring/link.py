@@ -10,7 +10,6 @@ A message is its length (4 bytes, big endian) and its protobuf.
 import datetime
 import hashlib
 import hmac
-import os
 import secrets
 import ssl
 from collections.abc import Callable, Iterator
@@ -24,6 +23,7 @@ from wormfs.core.errors import RefusedError, UnavailableError, WormError
 from wormfs.core.wording import printable
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkGreeting, LinkMessage
 from wormfs.security.ca import CertificateAuthority
+from wormfs.system import linux
 from wormfs.workers.mirroring.tokens import REFUSAL
 
 M = TypeVar("M", bound=Message)
@@ -196,7 +196,7 @@ class LinkServer:
         self._certificate = ssl.PEM_cert_to_DER_cert(made.certificate_pem.decode())
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._context.minimum_version = ssl.TLSVersion.TLSv1_3
-        with open(os.memfd_create("key"), "wb", buffering=0) as file:  # `ssl` takes keys only from files
+        with open(linux.memfd_create("key"), "wb", buffering=0) as file:  # `ssl` takes keys only from files
             file.write(made.pem)
             self._context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
 
