@@ -407,8 +407,9 @@ class SessionLink:
     async def _note_expiries(self) -> NoReturn:
         while True:
             await trio.sleep_until(self.lease.valid_until_s)
-            self._note_expiry()
-            await self.lease.wait_extended()
+            if not self.lease.valid_s():  # else they were extended, and might end between the next two lines
+                self._note_expiry()
+                await self.lease.wait_extended()
 
     async def _keep_alive(self) -> NoReturn:
         unrenewed = RepeatFilter()
