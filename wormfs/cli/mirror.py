@@ -33,14 +33,13 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.settings.kinds import rate
-from wormfs.workers.mirroring.tokens import PREFIX, REFUSAL, parse_token
+from wormfs.workers.mirroring.tokens import PREFIX, REFUSAL, TOKEN_MAX, parse_token
 
 _POLL_S = 0.1
 _CONTACT_S = 30.0
 _FAILING_S = 60.0
 """A command gives up waiting when the mirror has failed for so long."""
 _DAY_S = 86400
-_TOKEN_MAX = 16_384
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -264,7 +263,7 @@ def _limits(arguments: argparse.Namespace) -> pb.MirrorLimits:
 def _add(arguments: argparse.Namespace) -> int:
     target, token = (
         _target(arguments),
-        sys.stdin.readline(_TOKEN_MAX) if arguments.to == "-" else arguments.to,
+        sys.stdin.readline(TOKEN_MAX) if arguments.to == "-" else arguments.to,
     )
     if not token.strip():
         raise InvalidError(

@@ -250,10 +250,10 @@ class MirrorKeeper:
             for share, each in site.mirrors.all.items()
             if is_shown(share)
         }
-        for share in sorted(found, key=lambda each: -max(site.progress[each].past_lags_s, default=0))[
-            : _CHARTED * with_past
-        ]:
-            found[share].past_lags_s.extend(site.progress[share].past_lags_s)
+        if with_past:
+            worst = sorted(found, key=lambda each: -max(site.progress[each].past_lags_s, default=0))
+            for share in worst[:_CHARTED]:
+                found[share].past_lags_s.extend(site.progress[share].past_lags_s)
         return sorted(found.values(), key=lambda each: each.share)
 
     def _status(self, mirror: Mirror, progress: MirrorProgress, *, with_paths: bool) -> pb.MirrorStatus:

@@ -13,7 +13,7 @@ REFUSAL = "the other site says: "
 """A problem that begins so is not one of the link."""
 SECRET_BYTES = 32
 _CHECK_BYTES = 4
-_TEXT_MAX = 16_384
+TOKEN_MAX = 16_384
 
 
 def _check(packed: bytes) -> bytes:
@@ -30,7 +30,7 @@ def token_text(token: MirrorToken) -> str:
 def parse_token(text: str) -> MirrorToken:
     """The reverse. Raises InvalidError, which does not repeat the text."""
     try:
-        found = urlsafe_b64decode(text[:_TEXT_MAX].strip().removeprefix(PREFIX) + "==")
+        found = urlsafe_b64decode(text[:TOKEN_MAX].strip().removeprefix(PREFIX) + "==")
         packed, check = found[:-_CHECK_BYTES], found[-_CHECK_BYTES:]
         if check == _check(packed) and len((token := MirrorToken.FromString(packed)).secret) == SECRET_BYTES:
             return token
