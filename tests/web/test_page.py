@@ -297,7 +297,7 @@ def test_upkeep_is_started_and_shown(tab: Tab, mount: Path) -> None:
     tab.go("snapshots")
     tab.do("Take a snapshot", {"Name": "monday"})
     tab.do("Delete monday")
-    expect(tab.card("All snapshots")).not_to_contain_text("monday")
+    expect(tab.card("Snapshots of the whole cluster")).not_to_contain_text("monday")
     tab.do("Change the schedule", {"Periods and counts": "weekly=2"})
     tab.shows("taken regularly: weekly=2")
     tab.do("Change the schedule", {"Periods and counts": ""})
