@@ -10,25 +10,28 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
 from benches import fs, programs, results
-from benches.mirror.sites import BYTES_S, ROUND_TRIP_S, Sites
+from benches.mirror.sites import BYTES_S, ROUND_TRIP_S, Sites, two_sites
 from benches.mirror.wan import free_port, wan_to
 from benches.scale import stopped
 from wormfs.system.durable import fsync_folder
+from wormfs.workers.mirroring.pace import BUSY_EVERY_S
 
 LINK_GOAL, LAG_GOAL_S, RATE_GOAL, MEMORY_GOAL = 0.8, 15.0, 0.9, 1.25
 MIB = 1 << 20
 _FILES_EACH = 1000
 _CHANGES_S = 100
 _RSYNC_LIMIT_S = 60
+_SHORT_S, _LONG_S = 20, 2 * BUSY_EVERY_S + 5
+"""For so long a program runs. One that saturates the master needs the latter to meet two rounds."""
 Figures = dict[str, float]
 
 
@@ -79,10 +82,19 @@ def _first_copy(sites: Sites, name: str, count: int, file_bytes: int) -> Figures
     }
 
 
-def _small_files(top: Path) -> Iterator[None]:
+def _rewritten_files(top: Path) -> Iterator[None]:
     data = os.urandom(16 << 10)
     for number in itertools.count():
         (top / str(number % 2000)).write_bytes(b"%d" % time.time_ns() + data)
+        yield
+
+
+def _new_files(top: Path) -> Iterator[None]:
+    data, run = os.urandom(16 << 10), time.time_ns()
+    for number in itertools.count():
+        if not number % _FILES_EACH:
+            (folder := top / f"{run}-{number}").mkdir()
+        (folder / str(number)).write_bytes(b"%d" % time.time_ns() + data)
         yield
 
 
@@ -111,30 +123,53 @@ def _rate(work: Callable[[Path], Iterator[None]], top: Path, seconds: float) -> 
     return count / (time.monotonic() - began_s)
 
 
-def _users(sites: Sites, rounds: int) -> Figures:
-    """The rate of a program that never rests in a mirrored share, as a part of that in another share."""
-    figures = {}
-    for work in (_small_files, _database, _large_file):
-        name = work.__name__.strip("_").replace("_", "-")
-        plain, mirrored, ratios = sites.share(f"{name}-alone"), sites.share(name), []
-        sites.mirror(name)
+@contextmanager
+def _lags(sites: Sites, name: str, lags_s: list[float]) -> Iterator[None]:
+    """Samples a mirror's lag during the block."""
+    stop = threading.Event()
+
+    def sample() -> None:
+        while not stop.wait(0.25):
+            lags_s.append(sites.status(name).lag_s)
+
+    with ThreadPoolExecutor(1) as pool:
+        sampling = pool.submit(sample)
+        try:
+            yield
+        finally:
+            stop.set()
+        sampling.result()
+
+
+def _user(sites: Sites, work: Callable[[Path], Iterator[None]], rounds: int, seconds: float) -> Figures:
+    """The rate of a program that never rests in a mirrored share, as a part of that in another share.
+
+    The other share is measured before and after, because a cluster gets slower as it fills.
+    """
+    name, ratios, lags_s = work.__name__.strip("_").replace("_", "-"), [], list[float]()
+    plain, mirrored = sites.share(f"{name}-alone"), sites.share(name)
+    sites.mirror(name)
+    with _lags(sites, name, lags_s):
+        alone = [_rate(work, plain, _SHORT_S)]
         for _ in range(rounds):
-            alone = _rate(work, plain, 12)
-            ratios.append(_rate(work, mirrored, 12) / alone)
+            rate = _rate(work, mirrored, seconds)
             sites.wait_in_sync(name)
-        print(name, *map(results.figure, ratios), file=sys.stderr)
-        figures[f"rate kept, {name}"] = statistics.median(ratios)
-    return figures
+            alone.append(_rate(work, plain, _SHORT_S))
+            ratios.append(rate / statistics.mean(alone[-2:]))
+    print(name, *map(results.figure, ratios), file=sys.stderr)
+    return {f"rate kept, {name}": statistics.median(ratios), f"longest lag, {name}, s": max(lags_s)}
 
 
-def _change(top: Path, files: int, stop: threading.Event, done: list[None]) -> None:
-    """Write files all over the tree, at a steady rate."""
-    random, began_s = Random(1), time.monotonic()
-    while not stop.wait(max(began_s + len(done) / _CHANGES_S - time.monotonic(), 0)):
+def _change(top: Path, files: int, seconds: float) -> int:
+    """Write files all over the tree, at a steady rate. Returns how many."""
+    random, began_s, count = Random(1), time.monotonic(), 0
+    while time.monotonic() < began_s + seconds:
+        time.sleep(max(began_s + count / _CHANGES_S - time.monotonic(), 0))
         number = random.randrange(files)
         path = top / (stopped.DIRECTORY_NAME % (number // _FILES_EACH)) / (stopped.FILE_NAME % number)
         path.write_bytes(random.randbytes(4096))
-        done.append(None)
+        count += 1
+    return count
 
 
 def _many_files(sites: Sites, files: int, seconds: float) -> Figures:
@@ -147,18 +182,10 @@ def _many_files(sites: Sites, files: int, seconds: float) -> Figures:
             most_mib = max(each[number] for done, each in memory_mib if done < part * files)
             figures[f"memory of the {site} for {name} of them, MiB"] = most_mib
     sites.wait_in_sync("many")
-    stop, done, lags_s = threading.Event(), list[None](), []
-    writer = threading.Thread(target=_change, args=(top, files, stop, done))
-    writer.start()
-    try:
-        began_s = time.monotonic()
-        while not stop.wait(0.25) and time.monotonic() < began_s + seconds:
-            lags_s.append(sites.status("many").lag_s)
-    finally:
-        stop.set()
-        writer.join()
+    with _lags(sites, "many", lags_s := list[float]()):
+        count = _change(top, files, seconds)
     figures |= {
-        "changes/s": len(done) / seconds,
+        "changes/s": count / seconds,
         "median lag, s": statistics.median(lags_s),
         "longest lag, s": max(lags_s),
     }
@@ -194,13 +221,20 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3, help="of each program that uses the source (3)")
     arguments, figures = parser.parse_args(), Figures()
     programs.from_debian("rsync", "rsync")
-    with tempfile.TemporaryDirectory(prefix="wormfs-mirror-") as folder, ExitStack() as stack:
-        sites = Sites(Path(folder), stack)
-        if "copy" in arguments.only:
+    if "copy" in arguments.only:
+        with two_sites() as sites:
             figures |= _first_copy(sites, "large", 32, 8 * MIB) | _first_copy(sites, "small", 3000, 64 << 10)
-        if "users" in arguments.only:
-            figures |= _users(sites, arguments.rounds)
-        if "lag" in arguments.only:
+    if "users" in arguments.only:
+        with two_sites(target_in_memory=True) as sites:
+            for work, seconds in (
+                (_large_file, _SHORT_S),
+                (_database, _SHORT_S),
+                (_rewritten_files, _LONG_S),
+            ):
+                figures |= _user(sites, work, arguments.rounds, seconds)
+            figures |= _user(sites, _new_files, 1, _LONG_S)  # the target needs minutes to catch up
+    if "lag" in arguments.only:
+        with two_sites() as sites:
             figures |= _many_files(sites, arguments.files, arguments.seconds)
     missed = list(_missed(figures))
     rows = [[name, results.figure(value), "missed" * (name in missed)] for name, value in figures.items()]

@@ -2,9 +2,10 @@
 
 import json
 import os
+import tempfile
 import time
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from benches import fs, programs
@@ -21,16 +22,30 @@ ROUND_TRIP_S, BYTES_S = 0.05, 100e6 / 8
 _PATIENCE_S = 7200
 _SOURCE = ("--nodes=3", "--disks=2", "--policy=4+2", "--engine=etcd")
 _TARGET = ("--nodes=1", "--disks=3", "--policy=2+1")
-_IDLE = ("chrt", "--idle", "0")
+_CGROUPS = (Path("/sys/fs/cgroup/cpu"), Path("/sys/fs/cgroup"))
+
+
+@contextmanager
+def _idle_cgroup() -> Iterator[Path]:
+    """Gives the file that takes process ids. `chrt --idle` would only count within a session (autogroups)."""
+    root = next(each for each in _CGROUPS if (each / "cgroup.procs").exists())
+    (cgroup := root / f"wormfs-mirror-{os.getpid()}").mkdir()
+    try:
+        (cgroup / "cpu.idle").write_text("1")
+        yield cgroup / "cgroup.procs"
+    finally:
+        programs.wait_until(lambda: not (cgroup / "cgroup.procs").read_text(), "the target's end", 30)
+        cgroup.rmdir()
 
 
 class Sites:
     """`a` is the source. Its methods raise BenchError."""
 
-    def __init__(self, folder: Path, stack: ExitStack) -> None:
+    def __init__(self, folder: Path, target_folder: Path, stack: ExitStack) -> None:
         """`stack` takes all down."""
+        self._idle = "sh", "-c", 'echo $$ > "$0" && exec "$@"', stack.enter_context(_idle_cgroup())
         self.folder, self.at_a, self.at_b = folder, folder / "at-a", folder / "at-b"
-        self._a, self._b = DevFolder(folder / "a"), DevFolder(folder / "b")
+        self._a, self._b = DevFolder(folder / "a"), DevFolder(target_folder / "b")
         for site, mount, size in ((self._a, self.at_a, _SOURCE), (self._b, self.at_b, _TARGET)):
             stack.callback(fs.wormfs, "dev", "down", "--dir", site.path)
             self._up(site, *size)
@@ -45,7 +60,7 @@ class Sites:
 
     def _up(self, site: DevFolder, *size: str) -> None:
         up = ("dev", "up", f"--dir={site.path}", "--no-admin", "--no-s3", "--wait=600", *size)
-        programs.run(*(_IDLE if site is self._b else ()), fs.WORMFS, *up)
+        programs.run(*(self._idle if site is self._b else ()), fs.WORMFS, *up)
 
     def _wormfs(self, site: DevFolder, *arguments: str | Path) -> str:
         return fs.wormfs(*arguments, "--config", site.client_config)
@@ -110,3 +125,14 @@ class Sites:
         """Of the largest node of each site."""
         pids = [[int(node.pid_file.read_text()) for node in site.nodes()] for site in (self._a, self._b)]
         return [max(map(resident_bytes, each)) / 2**20 for each in pids]
+
+
+@contextmanager
+def two_sites(*, target_in_memory: bool = False) -> Iterator[Sites]:
+    """`target_in_memory`: its flushes do not delay those of the source, as if it had disks of its own."""
+    with (
+        tempfile.TemporaryDirectory(prefix="wormfs-mirror-") as folder,
+        tempfile.TemporaryDirectory(dir="/dev/shm" if target_in_memory else folder) as target_folder,
+        ExitStack() as stack,
+    ):
+        yield Sites(Path(folder), Path(target_folder), stack)
