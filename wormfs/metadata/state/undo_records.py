@@ -14,6 +14,7 @@ A kept stripe has no values of its own. It points to a row of `stripes` under a 
 """
 
 import sqlite3
+from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
@@ -139,12 +140,15 @@ class SqliteUndoRecords:
         self._index = index
         self._real_row = real_row
         self._take_stripe = take_stripe
-        self._cached_for = 0  # the version of `snapshots` that the next two are true for
+        self._cached_for = 0  # the version of `snapshots` that the next three are true for
         self._showing: dict[int, int] = {}
         self._kept_inodes: dict[int, int] = {}  # the snapshot that has the inode's row
+        self._kept_keys: set[tuple[str, int, int | bytes]] = set()  # of stripes and patches with undo records
         self._keeps = True
         self.changed_at: dict[int, int] = {}
         """By share with a mirror: no later log entry has changed it. Not known before its first change."""
+        self.entry_counts = Counter[int]()
+        """By share with a mirror: how many log entries have changed it since the state was opened."""
 
     # --- reading ------------------------------------------------------------------------------
 
@@ -195,11 +199,12 @@ class SqliteUndoRecords:
     def _prepare(self, inode: int) -> None:
         if inode >= MADE_UP:
             raise DataLossError(f"the log changes inode {inode}, which is in a snapshot")
-        is_full = len(self._showing) + len(self._kept_inodes) > CACHED_INODES
+        is_full = max(len(self._showing) + len(self._kept_inodes), len(self._kept_keys)) > CACHED_INODES
         if is_full or self._cached_for != self.snapshots.version:
             self._cached_for = self.snapshots.version
             self._showing.clear()
             self._kept_inodes.clear()
+            self._kept_keys.clear()
 
     def _newest_showing(self, inode: int, snapshots: Iterable[Snapshot]) -> int:
         """The number of the first of these snapshots, newest first, that has the inode; 0: none."""
@@ -224,6 +229,7 @@ class SqliteUndoRecords:
         row = self._real_row(inode) if inode <= self._head.numbers["last_inode"] else None
         newest = self.snapshots.newest(row.share if row else 0)
         if (either := new or row) and either.share in self._mirrors.all:
+            self.entry_counts[either.share] += self.changed_at.get(either.share) != self._head.applied + 1
             self.changed_at[either.share] = self._head.applied + 1
         if new is not None and (row is None or row.share != new.share):  # it enters a share
             newest = max(filter(None, (newest, self.snapshots.newest(new.share))), default=None)
@@ -243,10 +249,14 @@ class SqliteUndoRecords:
         kept = []
         if self.snapshots.by_number and self._keeps and (number := self._needed_by(inode)):
             for key in keys:
+                if (table.name, inode, key) in self._kept_keys:
+                    continue
                 if table is STRIPES:
                     self._keep_stripe(number, inode, key)
                 elif self._execute(_KEEP[table], (number, inode, key)).rowcount:
                     kept.append(key)
+                if table is STRIPES or table is PATCHES:
+                    self._kept_keys.add((table.name, inode, key))
         return kept
 
     @contextmanager
