@@ -13,8 +13,6 @@ from typing import NamedTuple
 
 import trio
 
-from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
@@ -42,7 +40,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.compaction import compact_stripes, would_decrypt
-from wormfs.workers.space_work import Connect, FilesBelow, Shift, shift
+from wormfs.workers.space_work import Connect, FilesBelow, Shift, read_by_map, shift
 from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
@@ -227,17 +225,12 @@ async def _read(machine: Machine, work: Shift, row: Inode) -> bytes:
     if not _is_unchanged(machine, row):
         return b""
     shown = machine.read(lambda state: map_reply(state, row))
-    file = InodeState(shown.attributes)
     try:
-        await fs.keys.have_keys(shown.extents)
-        file.adopt_map(shown, fs.keys.decrypted(shown.extents, row.stripe_size_bytes))
-        buffer = bytearray(max([row.size_bytes, *map(whole_bytes, file.stripes.values())]))
-        await fs.reader.fill_base(file, 0, buffer)
+        return await read_by_map(fs, shown)
     except (DataLossError, NoKeyError) as error:
         if shown.stripes == machine.read(lambda state: map_reply(state, row)).stripes:
             work.skip(row.inode, error.message)  # else the collector has deleted old chunks
         return b""
-    return bytes(buffer[: row.size_bytes])
 
 
 async def _store(fs: FileSystem, master: MasterService, kind: PackKind, contents: dict[Inode, bytes]) -> None:

@@ -1,4 +1,4 @@
-"""What packing and dedup share: the files below a directory, a client for their bytes, and rests."""
+"""What workers on file content share: the files below a directory, a client for their bytes, and rests."""
 
 import logging
 import stat
@@ -9,11 +9,14 @@ from typing import Self, TypeAlias
 
 import trio
 
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.pacing import REST_MAX_S
 from wormfs.master.mirror_gate import PACKING_LABEL
 from wormfs.metadata.machine.machine import Machine
+from wormfs.rpc.v1.metadata_pb2 import FileMapReply
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.tally import JobTally
 
@@ -41,6 +44,19 @@ Connect: TypeAlias = Callable[[], AbstractAsyncContextManager[FileSystem]]
 def connector(addresses: Sequence[str]) -> Connect:
     """Opens clients of the cluster at these addresses."""
     return partial(open_filesystem, addresses, label=SESSION_LABEL, options=_OPTIONS)
+
+
+async def read_by_map(fs: FileSystem, shown: FileMapReply) -> bytes:
+    """The bytes of a file of at most one stripe, without an open or a lease.
+
+    Raises NoKeyError; DataLossError, also if the stripes were replaced after the map was read.
+    """
+    size_bytes = shown.attributes.size_bytes
+    await fs.keys.have_keys(shown.extents)
+    file = InodeState.of_map(shown, fs.keys.decrypted(shown.extents, shown.attributes.stripe_size_bytes))
+    buffer = bytearray(max([size_bytes, *map(whole_bytes, file.stripes.values())]))
+    await fs.reader.fill_base(file, 0, buffer)
+    return bytes(memoryview(buffer)[:size_bytes])
 
 
 class EndedError(Exception):

@@ -47,6 +47,9 @@ CREATE TABLE bases (inode INTEGER PRIMARY KEY, path BLOB, shown INTEGER, stripe_
 CREATE TABLE first_names (inode INTEGER PRIMARY KEY, path BLOB);
 """
 RangesOf = Callable[[pb.DiffFileRequest], Awaitable[pb.DiffFileReply]]
+ShortFile = Callable[[int], Awaitable[bytes | None]]
+"""Gives all bytes of an inode more cheaply than an open would. None: it must be opened."""
+_Read = Callable[[int, int], Awaitable[bytes]]
 
 
 class _Base(NamedTuple):
@@ -201,7 +204,14 @@ class _Item(NamedTuple):
 class StreamSource:
     """Makes the records of a stream. Raises WormError, OSError."""
 
-    def __init__(self, filesystem: FileSystem, changes: SpooledChanges, ranges_of: RangesOf) -> None:
+    def __init__(
+        self,
+        filesystem: FileSystem,
+        changes: SpooledChanges,
+        ranges_of: RangesOf,
+        short_file: ShortFile | None = None,
+    ) -> None:
+        self._short_file = short_file
         self._fs = filesystem
         self._changes = changes
         self._ranges_of = ranges_of
@@ -309,13 +319,13 @@ class StreamSource:
         self, change: pb.PathChange, place: StreamPlace, base: int
     ) -> AsyncGenerator[StreamRecord, None]:
         async with AsyncExitStack() as stack:
-            handle = await self._open(stack, change.new.inode)
-            old = await self._open(stack, base) if base and self._is_mirrored else None
+            new = self._reader(stack, change.new.inode)
+            old = self._reader(stack, base) if base and self._is_mirrored else None
             pieces = await stack.enter_async_context(aclosing(self._pieces(change, place.offset_bytes, base)))
             async for offset, length_bytes in pieces:
-                data, before = await self._read(handle, change.path, offset, length_bytes), None
+                data, before = await _read_all(new, change.path, offset, length_bytes), None
                 with suppress(DataLossError):  # the new bytes may replace lost ones
-                    before = None if old is None else await read_fully(self._fs, old, offset, length_bytes)
+                    before = None if old is None else await old(offset, length_bytes)
                 for start, end in [(0, length_bytes)] if before is None else _differing(before, data):
                     record = StreamRecord(after=StreamPlace(change=place.change, offset_bytes=offset + end))
                     record.content.path, record.content.offset_bytes = change.path, offset + start
@@ -325,19 +335,22 @@ class StreamSource:
                         record.content.data = piece
                     yield record
 
-    async def _read(self, handle: Handle, path: bytes, offset: int, length_bytes: int) -> bytes:
-        try:
-            data = await read_fully(self._fs, handle, offset, length_bytes)
-        except DataLossError as error:
-            raise type(error)(f"{path.decode(errors='replace')}: {error.message}") from error
-        if len(data) < length_bytes:
-            raise DataLossError(f"{path.decode(errors='replace')}: no bytes at {offset + len(data)}")
-        return data
+    def _reader(self, stack: AsyncExitStack, inode: int) -> _Read:
+        """Opens the file at the first read: often only its attributes have changed."""
+        found: bytes | Handle | None = None
 
-    async def _open(self, stack: AsyncExitStack, inode: int) -> Handle:
-        handle = await self._fs.open(inode, os.O_RDONLY)
-        stack.push_async_callback(self._fs.release, handle)
-        return handle
+        async def read(offset: int, length_bytes: int) -> bytes:
+            nonlocal found
+            if found is None and self._short_file is not None:
+                found = await self._short_file(inode)
+            if found is None:
+                found = await self._fs.open(inode, os.O_RDONLY)
+                stack.push_async_callback(self._fs.release, found)
+            if isinstance(found, bytes):
+                return found[offset : offset + length_bytes]
+            return await read_fully(self._fs, found, offset, length_bytes)
+
+        return read
 
     async def _pieces(
         self, change: pb.PathChange, start_bytes: int, base: int
@@ -345,9 +358,11 @@ class StreamSource:
         """The offsets and lengths of what may differ from the base."""
         request = pb.DiffFileRequest(old_inode=base, new_inode=change.new.inode, offset_bytes=start_bytes)
         step = _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES
+        # A mirror compares the bytes, so for a short file the question only pays if they may be the same.
+        is_written = self._is_mirrored and change.old.mtime_ns != change.new.mtime_ns
         while True:
             page = pb.DiffFileReply(ranges=[pb.ByteRange(length_bytes=change.new.size_bytes)])
-            if base or change.new.size_bytes > WHOLE_BYTES:
+            if (base and not is_written) or change.new.size_bytes > WHOLE_BYTES:
                 page = await self._ranges_of(request)
             for each in page.ranges:
                 end = each.offset_bytes + each.length_bytes
@@ -356,6 +371,16 @@ class StreamSource:
             if not page.next_bytes:
                 return
             request.offset_bytes = page.next_bytes
+
+
+async def _read_all(read: _Read, path: bytes, offset: int, length_bytes: int) -> bytes:
+    try:
+        data = await read(offset, length_bytes)
+    except DataLossError as error:
+        raise type(error)(f"{path.decode(errors='replace')}: {error.message}") from error
+    if len(data) < length_bytes:
+        raise DataLossError(f"{path.decode(errors='replace')}: no bytes at {offset + len(data)}")
+    return data
 
 
 async def read_fully(filesystem: FileSystem, handle: Handle, offset: int, length_bytes: int) -> bytes:

@@ -1,20 +1,25 @@
 """The rounds of a source: it asks the target where that stands, and sends what is missing."""
 
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 
 import trio
 
+from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import BusyError, DataLossError
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import share_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import printable
-from wormfs.fs.replication.sender import SpooledChanges, StreamSource, diff_request, empty_spool
+from wormfs.fs.replication.sender import WHOLE_BYTES, SpooledChanges, StreamSource, diff_request, empty_spool
 from wormfs.fs.replication.stream import order_of
 from wormfs.master.snapshots.diffing import differences, file_differences
+from wormfs.metadata.operations.replies import map_reply
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
+from wormfs.rpc.v1.metadata_pb2 import FileMapReply
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
 from wormfs.workers.mirroring import roles
@@ -22,6 +27,7 @@ from wormfs.workers.mirroring.link import TEXT_MAX, LinkConnection, PeerError
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
+from wormfs.workers.space_work import read_by_map
 
 TRIES_MIN = 3
 """A transfer begins anew only after so many failures that were not the link's."""
@@ -54,6 +60,11 @@ class MirrorSource:
             return False
         return state.kept.changed_at.get(share, 0) <= snapshot.sequence
 
+    def _seems_current(self, share: int) -> bool:
+        """Whether the state equals the mirror's newest snapshot."""
+        newest = list(self._site.instants(share).values())[-1:]
+        return any(self.is_unchanged(share, each.number) for each in newest)
+
     async def ask(self, share: int, connection: LinkConnection) -> pb.LinkAnswer:
         """Make an offer. Raises WormError."""
         site, mirror, instants = self._site, self._site.mirror(share), self._site.instants(share)
@@ -62,7 +73,7 @@ class MirrorSource:
             share=site.share(share).name,
             encrypted=newest_key(self._machine.keeper.identity, share) > 0,
             instants=instants,
-            is_current=any(self.is_unchanged(share, each.number) for each in list(instants.values())[-1:]),
+            is_current=self._seems_current(share),
             settings=self._settings.collect(
                 share, with_users=mirror.with_users, is_fresh=mirror.role != MirrorRole.SOURCE
             ),
@@ -82,7 +93,8 @@ class MirrorSource:
             while (role := site.mirror(share).role) in (MirrorRole.SOURCE, MirrorRole.FREEZING):
                 if role == MirrorRole.FREEZING:
                     await roles.freeze(site, share, MirrorRole.FREEZING)
-                elif share in self.written_shares():
+                elif share in self.written_shares() and self._seems_current(share):
+                    # Dirty data may be the only change. If there are others, the snapshot flushes it.
                     await site.master.admit_to_content(share)
                 answer = await self.ask(share, connection)
                 if answer.is_source:
@@ -188,9 +200,22 @@ class MirrorSource:
                 )
             )
             async with site.client() as filesystem:
-                await StreamSource(filesystem, changes, ranges_of).send(write)
+                short_file = partial(self._short_file, filesystem)
+                await StreamSource(filesystem, changes, ranges_of, short_file).send(write)
         await connection.answer()
         progress.contact_s, progress.is_transferring = trio.current_time(), False
+
+    async def _short_file(self, filesystem: FileSystem, inode: int) -> bytes | None:
+        def map_of(state: SqliteState) -> FileMapReply | None:
+            row = existing_inode(state, inode)
+            return (
+                map_reply(state, row) if row.size_bytes <= min(WHOLE_BYTES, row.stripe_size_bytes) else None
+            )
+
+        if (shown := self._machine.read(map_of)) is not None:
+            with suppress(DataLossError):  # an open file follows repairs, and waits for disks
+                return await read_by_map(filesystem, shown)
+        return None
 
     async def _collect(
         self, changes: SpooledChanges, since: Snapshot | None, new: Snapshot, *, with_all_locks: bool
