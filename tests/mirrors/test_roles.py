@@ -6,6 +6,7 @@ import threading
 
 import pytest
 
+from tests.cluster.test_retention import COMPLIANCE
 from tests.cluster.test_snapshots import errno_of
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.mirrors.sites import MIB, refusal, snapshots_of, status, wait_in_sync, write
@@ -137,6 +138,53 @@ def test_a_failback_that_cannot_keep_the_state_waits_and_never_hands_over(sites)
     kept = [each for each in snapshots_of(sites.a, "stuck") if each.startswith("before-failback")]
     assert (here / ".snapshots" / kept[0] / "only here").read_bytes() == b"kept"
     assert os.listdir(here) == os.listdir(there) == []
+
+
+def test_a_resend_stores_no_sealed_file_twice(sites):
+    here, there = sites.share("archive")
+    (here / "year").mkdir()
+    for name, length in (("long", 3 << 20), ("short", 100), ("empty", 0)):
+        write(here / "year" / name, os.urandom(length))
+        os.setxattr(here / "year" / name, "user.name", name.encode())
+        sites.a.wormfs("retention set", f"/archive/year/{name}", *COMPLIANCE)
+    sites.add("archive")
+    sites.sync("archive")
+    inodes = {each.name: each.stat().st_ino for each in (there / "year").iterdir()}
+    for _ in range(2):
+        sites.a.wormfs("mirror set", "archive", "--resend")
+        sites.sync("archive")
+    assert describe(there) == describe(here)
+    assert {each.name: each.stat().st_ino for each in (there / "year").iterdir()} == inodes
+    sites.verify("archive")
+    sites.a.wormfs("mirror switch", "archive")
+    assert os.listdir(there) == ["year"]
+    assert errno_of((there / "year/long").unlink) == errno.EPERM
+    sites.b.fsck()
+
+
+def test_a_sealed_file_with_other_bytes_does_not_come_back(sites):
+    here, there = sites.share("forged")
+
+    def make(folder, last):
+        write(folder / "deed", bytes(2 << 20) + last)
+        os.utime(folder / "deed", ns=(1, 1))
+
+    make(here, b"a")
+    sites.add("forged")
+    sites.sync("forged")
+    sites.wan.cut()
+    sites.b.wormfs("mirror promote", "forged")
+    sites.b.wormfs("retention set", "/forged/deed", *COMPLIANCE)
+    make(here, b"b")
+    sites.a.wormfs("retention set", "/forged/deed", *COMPLIANCE)
+    sites.a.wormfs("mirror set", "forged", "--resend")
+    sites.wan.mend()
+    wait_until(lambda: status(sites.b, "forged").is_writable_twice, "the sites have met")
+    sites.b.wormfs("mirror failback", "forged")
+    sites.sync("forged")
+    assert (there / "deed").read_bytes()[-1:] == b"b"
+    sites.a.wormfs("mirror switch", "forged")
+    assert [each.read_bytes()[-1:] for each in (there / ".wormfs-superseded").iterdir()] == [b"a"]
 
 
 def test_a_resend_keeps_the_state_that_it_replaces(sites):

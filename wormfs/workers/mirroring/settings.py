@@ -33,12 +33,17 @@ STORED_MAX_BYTES = 512 << 10
 _INDEX_S = 1.0
 
 
-def directory_at(state: SqliteState, top: int, path: bytes) -> int:
-    """The directory at a path below another one; 0: there is none."""
+def inode_at(state: SqliteState, top: int, path: bytes) -> int:
+    """The inode at a path below a directory; 0: there is none."""
     for name in path.split(b"/") if path else ():
         top = state.names.get(top, name) or 0
-    row = state.inodes.get(top)
-    return top if row is not None and row.is_dir else 0
+    return top
+
+
+def directory_at(state: SqliteState, top: int, path: bytes) -> int:
+    """As `inode_at`, but 0 unless it is a directory."""
+    row = state.inodes.get(inode_at(state, top, path))
+    return row.inode if row is not None and row.is_dir else 0
 
 
 def _path_below(state: SqliteState, top: int, directory: int) -> bytes:

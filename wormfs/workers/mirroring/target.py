@@ -3,6 +3,7 @@
 import re
 import stat
 from collections import deque
+from functools import partial
 
 import trio
 
@@ -259,7 +260,7 @@ class MirrorTarget:
             writer.may_repeat = may_repeat
             site.master.mirrors.receivers[share] = filesystem.session.link.session_id
             try:
-                await follow_stream(writer, records.read, start, note, tree.protect)
+                await follow_stream(writer, records.read, start, note, partial(tree.protect, filesystem))
             finally:
                 del site.master.mirrors.receivers[share]
 

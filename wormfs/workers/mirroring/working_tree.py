@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
+from wormfs.client.filesystem import FileSystem
 from wormfs.core import events as ev
 from wormfs.core.errors import InvalidError, NotPermittedError, WormError
 from wormfs.core.model.inode_flags import KEPT, SEALED
@@ -32,6 +33,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
+from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy, have_same_bytes
 from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
 
@@ -119,13 +121,26 @@ class WorkingTree:
         await self._site.master.end_exclusive(self._share)
         await self._change(decide)
 
-    async def protect(self, retained: Sequence[Retained]) -> None:
-        """Give paths the flags and the locks that they have at the source."""
+    async def protect(self, filesystem: FileSystem, retained: Sequence[Retained]) -> None:
+        """Give paths the flags and the locks that they have at the source. `filesystem`: the receiver's."""
         for each in retained:
+            await self._prefer_earlier_copy(filesystem, each.path)
             if (row := self._at(each.path)[2]) is not None:
                 await self._set_flags(row.inode, each.flags)
                 if row.is_file:
                     await self._set_lock(row.inode, lock_record(each.lock))
+
+    async def _prefer_earlier_copy(self, filesystem: FileSystem, path: bytes) -> None:
+        (parent, name, new), shown = self._at(path), self._site.shown(self._share)
+        if new is None or not new.is_file or shown is None:
+            return
+        shown_top = self._site.top_in(shown).inode
+        old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, path, new))
+        if old and await have_same_bytes(filesystem, old, new):
+            now_ns = self._machine.now_ns()
+            await self._change(
+                partial(decide_put_back, top=self._top, old=old, parent=parent, name=name, now_ns=now_ns)
+            )
 
     async def remove_superseded(self) -> None:
         """After a transfer: remove what was set aside, unless it has a date in compliance mode."""
