@@ -77,6 +77,8 @@ class FileWriter:
         self._slots = self.stripes.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
         self._writes = 0
+        self.is_repeatable = False
+        """The client's user writes everything again after an error, so dropped bytes are no loss."""
         self.kept: KeptWrites | None = None
         self.delegated_kind: Callable[[InodeState, int], PackKind | None] = lambda _state, _index: None
         """Says whether a delegated close may commit the stripe at this index."""
@@ -557,7 +559,8 @@ class FileWriter:
         """
         if not state.has_dirty:
             return
-        log.error(
+        log.log(
+            logging.DEBUG if self.is_repeatable else logging.ERROR,
             "data is lost: inode %d was closed with %s that could not be written: %s",
             state.inode,
             counted(len(state.dirty) + len(state.storing), "stripe"),

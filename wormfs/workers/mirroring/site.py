@@ -226,6 +226,7 @@ class Site:
     ) -> None:
         with suppress(InterruptedWorkError):
             async with self._connect() as filesystem:
+                filesystem.writer.is_repeatable = True
                 with trio.move_on_after(IDLE_S) as scope:
                     task_status.started((filesystem, scope))
                     await trio.sleep_forever()
