@@ -6,7 +6,7 @@ in a temporary file, so memory does not grow with the number of changes.
 """
 
 import posixpath
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
@@ -38,6 +38,18 @@ CREATE INDEX moved_by_path ON moved (old_path);
 """
 _ADD_NAME = "INSERT OR IGNORE INTO names VALUES (?, ?, ?)"
 _ADD_WANTED = "INSERT OR IGNORE INTO names SELECT ?1, ?2, ?3 FROM wanted WHERE directory = ?1 AND inode = ?3"
+
+
+async def undo_pages(
+    machine: Machine, pacer: Pacer, table: UndoTable, share: int, *numbers: int
+) -> AsyncGenerator[list[Key], None]:
+    """The undo records that may be a share's. `numbers`: of the first snapshot, and the end, if any."""
+    for each in machine.read(lambda state: numbers_from(state, share, *numbers)):
+        last: Key = ()
+        while page := machine.read(partial(records_before, table=table, numbers=each, last=last, limit=PAGE)):
+            yield page
+            last = page[-1]
+            await pacer.rest_if_due()
 
 
 class ChangedNames:
@@ -96,15 +108,8 @@ class ChangedNames:
             await self._find_names(directory := found)
         return True
 
-    async def _records(self, table: UndoTable, *numbers: int) -> AsyncIterator[list[Key]]:
-        for each in self._machine.read(lambda state: numbers_from(state, self._share, *numbers)):
-            last: Key = ()
-            while page := self._machine.read(
-                partial(records_before, table=table, numbers=each, last=last, limit=PAGE)
-            ):
-                yield page
-                last = page[-1]
-                await self._pacer.rest_if_due()
+    def _records(self, table: UndoTable, *numbers: int) -> AsyncIterator[list[Key]]:
+        return undo_pages(self._machine, self._pacer, table, self._share, *numbers)
 
     def _rows(self, state: SqliteState, inode: int) -> tuple[Inode | None, Inode | None]:
         return state.kept.row_in(self._first, inode), state.kept.row_in(self._last, inode)

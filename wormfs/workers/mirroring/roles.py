@@ -1,6 +1,7 @@
 """Changes what a share's users see: another instant, the working tree, or a snapshot in its place."""
 
 from collections import defaultdict
+from contextlib import aclosing
 from functools import partial
 from typing import Any
 
@@ -12,8 +13,8 @@ from wormfs.core.model.snapshot_inodes import MIRROR_SLOT
 from wormfs.core.state import StateView
 from wormfs.master.mirror_gate import Changed
 from wormfs.master.pacer import Pacer
+from wormfs.master.snapshots.changed_names import undo_pages
 from wormfs.metadata.state.undo_records import ENTRIES, INODES
-from wormfs.metadata.state.undo_scans import Key, numbers_from, records_before
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import Site
 from wormfs.workers.mirroring.working_tree import WorkingTree
@@ -34,18 +35,13 @@ async def _changed_between(site: Site, old: Snapshot, new: Snapshot) -> Changed 
     names = defaultdict[int, set[bytes]](set)
     count, pacer, (first, end) = 0, Pacer(site.machine), sorted((old.number, new.number))
     for table in (INODES, ENTRIES):
-        for numbers in site.machine.read(partial(numbers_from, share=new.share, first=first, end=end)):
-            last: Key = ()
-            while page := site.machine.read(
-                partial(records_before, table=table, numbers=numbers, last=last, limit=_PAGE)
-            ):
+        async with aclosing(undo_pages(site.machine, pacer, table, new.share, first, end)) as pages:
+            async for page in pages:
                 inodes.update([row[1] for row in page])
                 for _, directory, name, _ in page if table is ENTRIES else ():
                     names[directory].add(name)
                 if (count := count + len(page)) > RECALLED_MAX:
                     return None
-                last = page[-1]
-                await pacer.rest_if_due()
     return Changed(inodes, names)
 
 

@@ -4,6 +4,7 @@ A peer changes only the accounts that it has made, while they have no role and n
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
 
@@ -34,7 +35,10 @@ _CLOCKS_NS = 86400 * 10**9
 
 def users_of(site: Site, state: SqliteState, share: int) -> Iterator[MirroredUser]:
     """Those with a grant for a source. Raises NoKeyError."""
-    table = state.access.table
+    table, keys = state.access.table, defaultdict(list)
+    for key in table.api_keys.values():
+        if key.share in (0, share):
+            keys[key.account].append(key)
     for rights in table.rights.values():
         kind, _, name = rights.identity.partition("/")
         grants = tuple([each for each in rights.shares if each.share == share])
@@ -46,13 +50,12 @@ def users_of(site: Site, state: SqliteState, share: int) -> Iterator[MirroredUse
             password_hash=account.password_hash,
             rights=rights_message(rights._replace(shares=grants)),
         )
-        for key in table.api_keys.values():
-            if key.account == name and key.share in (0, share):
-                sent = user.keys.add(key=api_key_message(key._replace(share=min(key.share, 1))))
-                if is_s3_key(key):
-                    credential, sent.key.secret_hash = credential_of(key), ""
-                    sent.access_key = credential.access_key
-                    sent.secret_key = site.master.share_keys.s3_secret(credential)
+        for key in keys[name]:
+            sent = user.keys.add(key=api_key_message(key._replace(share=min(key.share, 1))))
+            if is_s3_key(key):
+                credential, sent.key.secret_hash = credential_of(key), ""
+                sent.access_key = credential.access_key
+                sent.secret_key = site.master.share_keys.s3_secret(credential)
         yield user
 
 
