@@ -78,7 +78,7 @@ def test_an_absent_target_raises_an_alert_and_fills_nothing(sites):
         return [(each["alert"], each["subject"]) for each in json.loads(done.stdout)["problems"]]
 
     wait_until(lambda: ("MirrorBehind", "mirror of absent") in alerts(), "the alert")
-    wait_until(lambda: "given up 8.0 MiB" in status(sites.a, "absent").problem, "the limit", 60)
+    wait_until(lambda: "discarded 8.0 MiB" in status(sites.a, "absent").problem, "the limit", 60)
     assert sorted(os.listdir(there)) == ["old", "stays"]
     sites.wan.mend()
     sites.sync("absent")

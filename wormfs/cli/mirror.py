@@ -38,7 +38,7 @@ from wormfs.workers.mirroring.tokens import PREFIX, REFUSAL, TOKEN_MAX, parse_to
 _POLL_S = 0.1
 _CONTACT_S = 30.0
 _FAILING_S = 60.0
-"""A command gives up waiting when the mirror has failed for so long."""
+"""A command stops waiting when the mirror has failed for so long."""
 _DAY_S = 86400
 
 
@@ -84,7 +84,12 @@ def _add_limits(parser: argparse.ArgumentParser) -> None:
         metavar="RATE",
         help="such as 10MB/s, for all mirrors to the peer; 0: no limit",
     )
-    add("--every", type=whole_seconds(_DAY_S), metavar="TIME", help="from one snapshot to the next (5s)")
+    add(
+        "--every",
+        type=whole_seconds(_DAY_S),
+        metavar="TIME",
+        help="from one snapshot to the next (5s; 1m under full load)",
+    )
     add("--max-lag", type=whole_seconds(30 * _DAY_S), metavar="TIME", help="beyond it the alert fires (5m)")
     add(
         "--keep",
@@ -348,7 +353,7 @@ def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorSt
     with Progress(f"waiting for {share}", unit="changes") as progress:
         while (status := _status(target, share)).role != role:
             if status.role not in ("switching", "promoting"):
-                raise UnavailableError(f"{share} is a {status.role} again: somebody has given up the change")
+                raise UnavailableError(f"{share} is a {status.role} again: somebody has cancelled the change")
             well_s = well_s if status.failures else time.monotonic()
             if time.monotonic() > well_s + _FAILING_S:
                 raise UnavailableError(f"{share}: {escaped(status.problem)}; {remedy}")

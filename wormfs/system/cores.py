@@ -1,7 +1,8 @@
-"""How many cores and how much memory this process may use."""
+"""How many cores and how much memory this process may use, and how busy it is."""
 
 import math
 import os
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -32,3 +33,12 @@ def usable_memory_bytes(root: Path = Path("/")) -> int:
             with suppress(OSError, ValueError):
                 most_bytes = min(most_bytes, int((group / name).read_bytes()))
     return most_bytes
+
+
+def runnable_s() -> float:
+    """For how long this thread has run, or waited for a core. Some kernels only count the former."""
+    try:
+        _, waited_ns, _ = Path("/proc/thread-self/schedstat").read_bytes().split()
+    except (OSError, ValueError):
+        return time.thread_time()
+    return time.thread_time() + int(waited_ns) / 1e9

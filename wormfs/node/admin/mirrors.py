@@ -28,7 +28,7 @@ from wormfs.core.namespace.snapshots import (
     parse_schedule,
     stored_schedule,
 )
-from wormfs.core.shares.membership import RETIRED_PREFIX, share_below, share_named
+from wormfs.core.shares.membership import share_below, share_named
 from wormfs.core.shares.share_access import check_marked
 from wormfs.core.values.addresses import MIRROR_PORT, complete_address, split_address
 from wormfs.core.wording import human_time, printable
@@ -222,12 +222,7 @@ async def add(cluster: Cluster, principal: Principal, request: pb.AddMirrorReque
     def shares() -> list[int]:
         state = machine.keeper.identity
         if request.all_shares:
-            left = [each for each in state.shares.all.values() if each.number not in state.mirrors.all]
-            return [
-                each.number
-                for each in left
-                if each.number not in state.shares.unmarked and not each.name.startswith(RETIRED_PREFIX)
-            ]
+            return [each.number for each in keeper.unmirrored() if each.number not in state.shares.unmarked]
         check_marked(state, share := share_named(state, request.share))
         if share.number in state.mirrors.all:
             raise ExistsError(f"the share {share.name} has a mirror already, and can have only one")
@@ -357,7 +352,7 @@ async def remove_peer(cluster: Cluster, _: Principal, request: pb.RemovePeerRequ
 
 @operation(m.MIRRORS_PROMOTE_MIRROR, Permission.ADMINISTER)
 async def promote(cluster: Cluster, principal: Principal, request: pb.MirrorRequest) -> pb.ListMirrorsReply:
-    """Make a target writable, or give up a switch. Raises NotFoundError."""
+    """Make a target writable, or cancel a switch. Raises NotFoundError."""
     keeper = await _keeper(cluster)
     mirror, site = _mirror(cluster, keeper, request.share), keeper.site
     if mirror.role not in (MirrorRole.SOURCE, MirrorRole.PROMOTING):
@@ -411,7 +406,7 @@ async def fail_back(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -
     except WormError as error:
         if (role := site.mirror(share).role) == MirrorRole.YIELDING:
             remedy = (
-                f"{name} is read-only while the master goes on trying; `wormfs mirror promote` gives that up"
+                f"{name} is read-only while the master goes on trying; `wormfs mirror promote` cancels that"
             )
             raise type(error)(f"{error.message}; {remedy}") from error
         if role != MirrorRole.TARGET or not isinstance(error, InterruptedWorkError):  # by the first offer

@@ -28,7 +28,9 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
+from wormfs.system.cores import runnable_s
 from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring.pace import Pace
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -42,7 +44,7 @@ CONTACT_S = 10.0
 """A source without changes tells its target so this often."""
 RETRY_MAX_S = 10.0
 BEHIND_S = 60.0
-"""From this lag on, or after a failure, the source counts the old data that it keeps."""
+"""When the lag exceeds the interval by so much, or after a failure, the source counts its old data."""
 _NEW_NS = 60 * 10**9
 _CHARTED = 8
 _OPTIONS = ClientOptions(
@@ -79,6 +81,7 @@ class MirrorKeeper:
         self.source = MirrorSource(site, self.peers, self.settings)
         self._listed_s: dict[str, float] = {}  # by peer
         self._sampled_s = -math.inf
+        self._pace = Pace()
         self.is_ready = trio.Event()
 
     async def run(self) -> None:
@@ -91,11 +94,12 @@ class MirrorKeeper:
             site.nursery.cancel_scope.cancel()
 
     async def _look(self) -> None:
-        site, now_s = self.site, trio.current_time()
+        site = self.site
         if not (site.mirrors.peers or self.peers.links):
             return
         await site.master.admit()
         await self.peers.follow()
+        now_s = trio.current_time()
         for peer in list(site.mirrors.peers.values()):
             self._look_at_peer(peer, now_s)
         for share in site.progress.keys() - site.mirrors.all.keys():
@@ -104,6 +108,7 @@ class MirrorKeeper:
         written = self.source.written_shares() if site.mirrors.all else set()
         if samples := now_s >= self._sampled_s + PAST_STEP_S:
             self._sampled_s = max(self._sampled_s + PAST_STEP_S, now_s - PAST_STEP_S)
+            self._pace.sample(now_s, runnable_s(), site.machine.keeper.identity.kept.entry_counts)
         for share, mirror in list(site.mirrors.all.items()):
             progress = site.progress[share]
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
@@ -115,7 +120,7 @@ class MirrorKeeper:
             lag_s = self._lag_s(mirror, progress)
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
-            is_behind = progress.problem or lag_s is None or lag_s > BEHIND_S
+            is_behind = progress.problem or lag_s is None or lag_s > BEHIND_S + self._pace.interval_s(mirror)
             if mirror.role == MirrorRole.SOURCE and is_behind and not is_equal and now_s >= progress.count_s:
                 progress.count_s = math.inf
                 self._start(
@@ -133,7 +138,7 @@ class MirrorKeeper:
             return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
         if mirror.role != MirrorRole.SOURCE:
             return -math.inf
-        every_s = mirror.every_s or EVERY_S
+        every_s = self._pace.interval_s(mirror)
         return progress.began_s + (max(CONTACT_S, every_s) if is_equal else every_s)
 
     def hurry(self, share: int) -> None:
@@ -167,21 +172,23 @@ class MirrorKeeper:
     # --- peers --------------------------------------------------------------------------------
 
     def _look_at_peer(self, peer: MirrorPeer, now_s: float) -> None:
-        site, state = self.site, self.site.machine.keeper.identity
+        site = self.site
         if not peer.cluster_id and peer.until_ns < site.machine.now_ns():
             if all(each.peer != peer.id for each in site.mirrors.all.values()):
                 site.log(PeerRemoved(peer.id))
             return
-        for share in list(state.shares.all.values()) if peer.all_shares else ():
-            if (
-                share.number not in site.mirrors.all
-                and share.number not in peer.left_out
-                and self._may_mirror(share)
-            ):
+        for share in self.unmirrored() if peer.all_shares else ():
+            if share.number not in peer.left_out and self._may_mirror(share):
                 site.log(MirrorSet(new_mirror(share.number, peer)))
         if self.peers.links[peer.id].connections and now_s >= self._listed_s.get(peer.id, 0):
             self._listed_s[peer.id] = math.inf
             self._start(f"the peer {peer.name}", partial(self._tell_mirrors, peer.id))
+
+    def unmirrored(self) -> list[Share]:
+        """The shares that `mirror add --all` is for."""
+        state = self.site.machine.keeper.identity
+        shares = [each for each in state.shares.all.values() if each.number not in state.mirrors.all]
+        return [each for each in shares if not each.name.startswith(RETIRED_PREFIX)]
 
     def _may_mirror(self, share: Share) -> bool:
         """A new bucket is often encrypted right after it is made, which makes it another share."""
@@ -193,8 +200,7 @@ class MirrorKeeper:
                 is_young and not state.names.has_any(share.inode)
             )
 
-        has_place = len(site.mirrors.all) < MIRRORS_MAX and not share.name.startswith(RETIRED_PREFIX)
-        return has_place and not site.machine.read(is_new)
+        return len(site.mirrors.all) < MIRRORS_MAX and not site.machine.read(is_new)
 
     async def _tell_mirrors(self, peer: str) -> None:
         """So that a target knows a mirror that was removed from one that is late."""
@@ -222,9 +228,11 @@ class MirrorKeeper:
             limit_bytes = min(self.keep_bytes(site.mirror(share)), self._nodes.available_bytes())
             if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
                 kept, name = human_bytes(progress.kept_bytes), site.share(share).name
-                log.warning("the mirror of %s has kept %s for its target, and gives that up", name, kept)
+                log.warning(
+                    "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
+                )
                 await self.resend(share)
-                progress.dropped = f"it has given up {kept} of old data, so the whole share is sent again"
+                progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
         finally:
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
 
@@ -307,12 +315,6 @@ class MirrorKeeper:
 
     def peer_statuses(self) -> Iterator[pb.PeerStatus]:
         """Of all peers and unused tokens."""
-        shares = self.site.machine.keeper.identity.shares.all.values()
-        unmirrored = [
-            each
-            for each in shares
-            if each.number not in self.site.mirrors.all and not each.name.startswith(RETIRED_PREFIX)
-        ]
         for peer in [each for each in self.site.mirrors.peers.values() if each.cluster_id or each.until_ns]:
             link = self.peers.links[peer.id]
             yield pb.PeerStatus(
@@ -323,7 +325,7 @@ class MirrorKeeper:
                 is_connected=bool(link.connections),
                 problem="" if link.connections else link.problem,
                 all_shares=peer.all_shares,
-                left_out=len(unmirrored) if peer.all_shares else 0,
+                left_out=len(self.unmirrored()) if peer.all_shares else 0,
                 until_ns=0 if peer.cluster_id else peer.until_ns,
             )
 
