@@ -30,8 +30,8 @@ MIB = 1 << 20
 _FILES_EACH = 1000
 _CHANGES_S = 100
 _RSYNC_LIMIT_S = 60
-_SHORT_S, _LONG_S = 20, 2 * BUSY_EVERY_S + 5
-"""For so long a program runs. One that saturates the master needs the latter to meet two rounds."""
+_SHORT_S, _LONG_S = 20, 2 * BUSY_EVERY_S
+"""For so long a program is timed. One that saturates the master needs the latter to meet two whole rounds."""
 Figures = dict[str, float]
 
 
@@ -117,8 +117,13 @@ def _large_file(top: Path) -> Iterator[None]:
 
 
 def _rate(work: Callable[[Path], Iterator[None]], top: Path, seconds: float) -> float:
-    began_s = time.monotonic()
-    count = sum(1 for _ in itertools.takewhile(lambda _: time.monotonic() < began_s + seconds, work(top)))
+    """After a quarter of that time, so that the timing begins and ends between two rounds."""
+    began_s = time.monotonic() + seconds / 4
+    times_s = itertools.takewhile(
+        lambda at_s: at_s < began_s + seconds, (time.monotonic() for _ in work(top))
+    )
+    count = sum(at_s > began_s for at_s in times_s)
+    del times_s  # closes the program's files
     fsync_folder(top)
     return count / (time.monotonic() - began_s)
 
