@@ -24,7 +24,7 @@ class Wan:
 
     def __init__(self, port: int, round_trip_s: float = 0.0, bytes_s: float = 0.0) -> None:
         self._port = port
-        self._delay_s, self._bytes_s = round_trip_s / 2, bytes_s
+        self.delay_s, self._bytes_s = round_trip_s / 2, bytes_s
         self._server = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._server.getsockname()[1]}"
         self.moved_bytes = 0
@@ -76,7 +76,7 @@ class Wan:
                     sent_s = self._free_s[direction] = max(self._free_s[direction], time.monotonic()) + busy_s
                 if self.moved_bytes >= self._cut_at_bytes:
                     self.cut()
-                pieces.put((sent_s + self._delay_s, piece))
+                pieces.put((sent_s + self.delay_s, piece))
         pieces.put((0, b""))
 
     def _write(self, target: socket.socket, pieces: queue.Queue[tuple[float, bytes]]) -> None:

@@ -3,6 +3,8 @@
 import errno
 import os
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
@@ -12,8 +14,10 @@ from tests.cluster.trees import change_tree, describe, make_tree
 from tests.mirrors.sites import MIB, refusal, snapshots_of, status, wait_in_sync, write
 from tests.support.clusters.harness import wait_until
 from wormfs.client.calls import Target, call_master
+from wormfs.core.errors import WormError
 from wormfs.core.namespace.snapshots import _BEYOND_LIMIT
 from wormfs.rpc import methods
+from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 from wormfs.rpc.v1.snapshots_pb2 import CreateSnapshotRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -138,6 +142,30 @@ def test_a_failback_that_cannot_keep_the_state_waits_and_never_hands_over(sites)
     kept = [each for each in snapshots_of(sites.a, "stuck") if each.startswith("before-failback")]
     assert (here / ".snapshots" / kept[0] / "only here").read_bytes() == b"kept"
     assert os.listdir(here) == os.listdir(there) == []
+
+
+def test_two_failbacks_at_once_leave_a_source(sites):
+    sites.share("polite")
+    sites.add("polite")
+    sites.sync("polite")
+    sites.b.wormfs("mirror promote", "polite")
+    both = sites.a, sites.b
+    wait_until(lambda: all(status(each, "polite").is_writable_twice for each in both), "the sites have met")
+
+    def fail_back(cluster):
+        target = Target(tuple(cluster.addresses.split(",")), 60)
+        with suppress(WormError):
+            call_master(target, methods.MIRRORS_FAIL_BACK_MIRROR, MirrorRequest(share="polite"))
+
+    sites.wan.delay_s = 0.3  # so that the two questions cross
+    try:
+        with ThreadPoolExecutor(2) as pool:
+            list(pool.map(fail_back, both))
+    finally:
+        sites.wan.delay_s = 0
+    assert "source" in [status(each, "polite").role for each in both]
+    assert "every 1 s" in sites.a.wormfs("mirror set", "polite")
+    assert "up to a minute" in sites.a.wormfs("mirror set", "polite", "--every", "auto")
 
 
 def test_a_resend_stores_no_sealed_file_twice(sites):

@@ -43,6 +43,7 @@ from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 from wormfs.workers.mirroring import roles, tokens
 from wormfs.workers.mirroring.keeper import BEHIND_S, MirrorKeeper, new_mirror
+from wormfs.workers.mirroring.pace import BUSY_EVERY_S
 from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
 from wormfs.workers.mirroring.verifying import verify
 
@@ -374,7 +375,8 @@ async def switch(cluster: Cluster, principal: Principal, request: pb.MirrorReque
         _check_source(mirror, request.share)
         cluster.machine.read(roles.check_may_show)
         (status,) = keeper.statuses(lambda share: share == mirror.share)
-        if status.problem or not status.HasField("lag_s") or status.lag_s > BEHIND_S + status.limits.every_s:
+        most_s = BEHIND_S + (mirror.every_s or BUSY_EVERY_S)
+        if status.problem or not status.HasField("lag_s") or status.lag_s > most_s:
             why = status.problem or "the target is too far behind"
             raise BusyError(
                 f"the share {request.share} would be read-only for too long, so nothing has changed: {why}"
@@ -395,6 +397,7 @@ async def fail_back(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -
         async with site.alone(share) as progress:
             if site.mirror(share).role not in (MirrorRole.SOURCE, *FROZEN):
                 raise InvalidError(f"the share {name} is a target already")
+            progress.may_give_way = True
             async with keeper.peers.links[mirror.peer].lane() as connection:
                 answer = await keeper.source.ask(share, connection)
             if not answer.is_source:

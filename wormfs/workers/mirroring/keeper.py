@@ -13,7 +13,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.core.events import MirrorSet, PeerRemoved
-from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
+from wormfs.core.model.mirrors import LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import RETIRED_PREFIX
@@ -30,7 +30,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import runnable_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import Pace
+from wormfs.workers.mirroring.pace import BUSY_EVERY_S, Pace
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -44,7 +44,7 @@ CONTACT_S = 10.0
 """A source without changes tells its target so this often."""
 RETRY_MAX_S = 10.0
 BEHIND_S = 60.0
-"""When the lag exceeds the interval by so much, or after a failure, the source counts its old data."""
+"""From this lag on, or after a failure, a source counts its old data. The automatic interval adds to it."""
 _NEW_NS = 60 * 10**9
 _CHARTED = 8
 _OPTIONS = ClientOptions(
@@ -120,7 +120,11 @@ class MirrorKeeper:
             lag_s = self._lag_s(mirror, progress)
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
-            is_behind = progress.problem or lag_s is None or lag_s > BEHIND_S + self._pace.interval_s(mirror)
+            is_behind = (
+                progress.problem
+                or lag_s is None
+                or lag_s > BEHIND_S + (0 if mirror.every_s else BUSY_EVERY_S)
+            )
             if mirror.role == MirrorRole.SOURCE and is_behind and not is_equal and now_s >= progress.count_s:
                 progress.count_s = math.inf
                 self._start(
@@ -302,7 +306,7 @@ class MirrorKeeper:
             kept_bytes=progress.kept_bytes,
             limits=pb.MirrorLimits(
                 rate_bytes=peer.rate_bytes,
-                every_s=mirror.every_s or EVERY_S,
+                every_s=mirror.every_s,
                 lag_limit_s=limit_s,
                 keep_bytes=self.keep_bytes(mirror),
                 users=mirror.with_users,

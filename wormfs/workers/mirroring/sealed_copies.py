@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import events as ev
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import ChunksOfflineError, ChunksRefusedError, DataLossError
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
@@ -46,18 +46,20 @@ def earlier_copy(state: SqliteState, top: int, shown_top: int, path: bytes, new:
 
 async def have_same_bytes(filesystem: FileSystem, old: int, new: Inode) -> bool:
     """Of two files of one length. A damaged file differs: the resend may be meant to replace it."""
-    async with AsyncExitStack() as stack:
-        handles = []
-        for inode in (old, new.inode):
-            handles.append(await filesystem.open(inode, os.O_RDONLY))
-            stack.push_async_callback(filesystem.release, handles[-1])
-        try:
+    try:
+        async with AsyncExitStack() as stack:
+            handles = []
+            for inode in (old, new.inode):
+                handles.append(await filesystem.open(inode, os.O_RDONLY))
+                stack.push_async_callback(filesystem.release, handles[-1])
             for offset in range(0, new.size_bytes, _BLOCK_BYTES):
                 one, other = [await read_fully(filesystem, each, offset, _BLOCK_BYTES) for each in handles]
                 if one != other:
                     return False
-        except DataLossError:
-            return False
+    except DataLossError as error:
+        if isinstance(error.__cause__, ChunksOfflineError | ChunksRefusedError):  # the stream tries again
+            raise
+        return False
     return True
 
 

@@ -66,6 +66,7 @@ class MirrorProgress:
     count_s: float = 0.0  # when `kept_bytes` is counted next
     dropped: str = ""  # why the next stream has all of the share
     is_writable_twice: bool = False
+    may_give_way: bool = False  # a failback asks the other site; ends with `alone`
     superseded_after: bytes = b""
     past_lags_s: deque[float] = field(default_factory=lambda: deque(maxlen=PAST_STEPS))
 
@@ -186,7 +187,7 @@ class Site:
                     yield progress
                     return
                 finally:
-                    progress.holder, progress.is_transferring = None, False
+                    progress.holder, progress.is_transferring, progress.may_give_way = None, False, False
         raise InterruptedWorkError("another operation on the mirror has come between: try again")
 
     @contextmanager

@@ -122,7 +122,8 @@ class MirrorTarget:
         site = self._site
         found = self._find(peer, offer.mirror) or await self._make(site.mirrors.peers[peer], offer)
         share = found.share
-        if found.role == MirrorRole.YIELDING:  # else both sites could give way
+        is_asking = site.progress[share].may_give_way and found.role != MirrorRole.TARGET
+        if is_asking or found.role == MirrorRole.YIELDING:  # else both sites could give way
             raise BusyError("it has not finished its failback")
         if found.role not in (MirrorRole.TARGET, MirrorRole.HANDING_OVER):
             return pb.LinkAnswer(is_source=True)
