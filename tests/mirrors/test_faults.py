@@ -130,8 +130,12 @@ def fault(kind, source, target, wan):
 
 
 def begin_promotion(target):
-    """It ends only when the metadata has space, so nobody may wait for it on full disks."""
-    call_master(Target((target.addresses,), 60), methods.MIRRORS_PROMOTE_MIRROR, MirrorRequest(share=SHARE))
+    """It ends only when the metadata has space, so nobody may wait for it on full disks.
+
+    A single node whose last commit found the disk full answers nobody while it rebuilds its state.
+    """
+    request = MirrorRequest(share=SHARE)
+    call_master(Target((target.addresses,), 60), methods.MIRRORS_PROMOTE_MIRROR, request, patience_s=60)
 
 
 def test_each_promotion_finds_a_state_that_the_source_had(short_folder, tmp_path):
