@@ -22,6 +22,8 @@ ROUND_TRIP_S, BYTES_S = 0.05, 100e6 / 8
 _PATIENCE_S = 7200
 _SOURCE = ("--nodes=3", "--disks=2", "--policy=4+2", "--engine=etcd")
 _TARGET = ("--nodes=1", "--disks=3", "--policy=2+1")
+_SMALL_CACHE = "metadata_cache: 16MiB\n"
+"""The target's is full early then. The default one fills for a million files, which looks like growth."""
 _CGROUPS = (Path("/sys/fs/cgroup/cpu"), Path("/sys/fs/cgroup"))
 
 
@@ -49,6 +51,10 @@ class Sites:
         for site, mount, size in ((self._a, self.at_a, _SOURCE), (self._b, self.at_b, _TARGET)):
             stack.callback(fs.wormfs, "dev", "down", "--dir", site.path)
             self._up(site, *size)
+            if site is self._b:
+                fs.wormfs("dev", "down", "--dir", site.path)
+                site.node(1).config.write_text(site.node(1).config.read_text() + _SMALL_CACHE)
+                self._up(site)
             mount.mkdir()
             self._mount(site, mount)
             stack.callback(fs.wormfs, "umount", mount)
