@@ -12,7 +12,7 @@ from tests.cluster.test_retention import COMPLIANCE
 from tests.cluster.test_snapshots import errno_of
 from tests.cluster.trees import change_tree, describe, make_tree
 from tests.mirrors.sites import MIB, refusal, snapshots_of, status, wait_in_sync, write
-from tests.support.clusters.harness import wait_until
+from tests.support.clusters.harness import run, wait_until
 from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import WormError
 from wormfs.core.namespace.snapshots import _BEYOND_LIMIT
@@ -142,6 +142,19 @@ def test_a_failback_that_cannot_keep_the_state_waits_and_never_hands_over(sites)
     kept = [each for each in snapshots_of(sites.a, "stuck") if each.startswith("before-failback")]
     assert (here / ".snapshots" / kept[0] / "only here").read_bytes() == b"kept"
     assert os.listdir(here) == os.listdir(there) == []
+
+
+def test_several_shares_switch_together_and_a_refused_one_is_named(sites):
+    theirs = [sites.share(name)[1] for name in ("one", "two")]
+    for name in ("one", "two"):
+        sites.add(name)
+        sites.sync(name)
+    done = run("mirror", "switch", "one", "absent", "two", "--cluster", sites.a.addresses)
+    assert done.returncode
+    assert "absent" in done.stderr
+    assert done.stdout.count("is writable at") == 2
+    for there in theirs:
+        write(there / "new", b"writable")
 
 
 def test_two_failbacks_at_once_leave_a_source(sites):

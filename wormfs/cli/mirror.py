@@ -37,6 +37,7 @@ from wormfs.workers.mirroring.tokens import PREFIX, REFUSAL, TOKEN_MAX, parse_to
 
 _POLL_S = 0.1
 _CONTACT_S = 30.0
+_GOES_ON = "the master goes on trying"
 _FAILING_S = 60.0
 """A command stops waiting when the mirror has failed for so long."""
 _DAY_S = 86400
@@ -371,43 +372,60 @@ def _for_shares(
     arguments: argparse.Namespace,
     applies: Callable[[pb.MirrorStatus], bool],
     act: Callable[[Target, str], str],
+    begin: Callable[[Target, str], None] = lambda _target, _share: None,
 ) -> int:
+    """`begin` runs for all shares first: the master then finishes them all, even if the command ends."""
     if arguments.all == bool(arguments.shares):
         raise InvalidError("name the shares, or give --all")
     target = _target(arguments)
     shares = arguments.shares or [each.share for each in _all(target).mirrors if applies(each)]
     if not shares:
         raise NotFoundError("it applies to no share here: see `wormfs mirror list`")
-    return report_each(arguments, shares, lambda share: act(target, share))
+    failures: dict[str, WormError] = {}
+    for share in shares:
+        try:
+            begin(target, share)
+        except WormError as error:
+            failures[share] = error
 
+    def finish(share: str) -> str:
+        if share in failures:
+            raise failures[share]
+        return act(target, share)
 
-def _make_source(target: Target, share: str) -> None:
-    call_master(target, m.MIRRORS_PROMOTE_MIRROR, pb.MirrorRequest(share=share))
-    _wait_for(target, share, "source", "the master goes on trying")
+    return report_each(arguments, shares, finish)
 
 
 def _promote(arguments: argparse.Namespace) -> int:
-    def promote(target: Target, share: str) -> str:
-        before = _status(target, share)
-        if before.role == "source":
-            return f"{share} is writable already"
-        if not before.HasField("lag_s"):
-            raise InvalidError(f"{share} has no complete copy: see `wormfs mirror remove`")
-        _make_source(target, share)
-        return f"{share} is writable, and is as the source was {lag_text(before)} ago"
+    lags: dict[str, str] = {}
 
-    return _for_shares(arguments, lambda each: each.role != "source" and each.state != "ended", promote)
+    def begin(target: Target, share: str) -> None:
+        if (before := _status(target, share)).role != "source":
+            if not before.HasField("lag_s"):
+                raise InvalidError(f"{share} has no complete copy: see `wormfs mirror remove`")
+            lags[share] = lag_text(before)
+            call_master(target, m.MIRRORS_PROMOTE_MIRROR, pb.MirrorRequest(share=share))
+
+    def wait(target: Target, share: str) -> str:
+        if share not in lags:
+            return f"{share} is writable already"
+        _wait_for(target, share, "source", _GOES_ON)
+        return f"{share} is writable, and is as the source was {lags[share]} ago"
+
+    return _for_shares(arguments, lambda each: each.role != "source" and each.state != "ended", wait, begin)
 
 
 def _switch(arguments: argparse.Namespace) -> int:
-    def switch(target: Target, share: str) -> str:
+    def begin(target: Target, share: str) -> None:
         call_master(target, m.MIRRORS_SWITCH_MIRROR, pb.MirrorRequest(share=share))
+
+    def wait(target: Target, share: str) -> str:
         remedy = f"it is read-only until the switch is done, or until `wormfs mirror promote {share}`"
         peer = _wait_for(target, share, "target", remedy).peer
         return f"{share} is writable at {escaped(peer)} now, and follows here"
 
     return _for_shares(
-        arguments, lambda each: each.role in ("source", "switching") and each.state != "ended", switch
+        arguments, lambda each: each.role in ("source", "switching") and each.state != "ended", wait, begin
     )
 
 
@@ -428,7 +446,8 @@ def _remove(arguments: argparse.Namespace) -> int:
         if _status(target, share).role != "source":
             if not arguments.yes:
                 raise InvalidError(f"{share} is a target, and would become writable: add --yes")
-            _make_source(target, share)
+            call_master(target, m.MIRRORS_PROMOTE_MIRROR, pb.MirrorRequest(share=share))
+            _wait_for(target, share, "source", _GOES_ON)
         call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
         return f"{share} has no mirror any more; the files of both sites stay"
 

@@ -285,7 +285,8 @@ class MirrorKeeper:
         elif progress.is_transferring:
             state = "first copy" if lag_s is None else "receiving" if is_target else "sending"
         else:
-            state = "failing" if problem else "connecting" if lag_s is None else "following"
+            has_met = lag_s is not None and progress.contact_s > -math.inf
+            state = "failing" if problem else "following" if has_met else "connecting"
         is_late = (
             (lag_s or 0) > limit_s
             or trio.current_time() - progress.failing_s > limit_s

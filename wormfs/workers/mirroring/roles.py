@@ -1,5 +1,6 @@
 """Changes what a share's users see: another instant, the working tree, or a snapshot in its place."""
 
+import math
 from collections import defaultdict
 from contextlib import aclosing
 from functools import partial
@@ -102,3 +103,4 @@ async def promote(site: Site, settings: Settings, share: int) -> None:
     await site.master.mirrors.show(share, _all_of_top(site, share), switch)
     progress = site.progress[share]
     progress.watched, progress.acknowledged, progress.warning = None, 0, ""
+    progress.contact_s = -math.inf

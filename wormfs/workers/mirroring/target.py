@@ -225,7 +225,7 @@ class MirrorTarget:
                     request.since and (shown.note != request.since or (mirror.receiving and not resumes))
                 ):
                     raise InvalidError("the stream builds on another state than the target has")
-                progress.is_transferring = True
+                progress.is_transferring, progress.changes = True, 0  # only the source knows how many
                 if not resumes:
                     if not request.since:
                         await self._settings.suspend(share)
