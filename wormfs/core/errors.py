@@ -284,6 +284,10 @@ class UncertainError(UnavailableError):
     """The request was sent and no reply came: it was done, will still be done, or never will be."""
 
 
+class GracePeriodError(UnavailableError):
+    """A new master makes no change of its own while clients may still bring entries of the last one."""
+
+
 class NotMasterError(UnavailableError):
     """The node asked is not the master; ask for the cluster map."""
 

@@ -140,6 +140,8 @@ class SessionAdmission:
         self.has_served = False  # a request was served: kept entries can no longer be replayed
         self.has_ended = False  # no session is ended any more: requests would wait for ever
         self._grace_changed = trio.Event()
+        self._has_admitted = False
+        machine.protect_replay(lambda: self.confirmed and self.leases.in_grace and not self._has_admitted)
 
     async def admit(self, session: int, connection: Connection | None) -> None:
         """Return when the session may be served; 0: a request without a session.
@@ -155,6 +157,7 @@ class SessionAdmission:
         self.check(session, connection)
         if not self.has_served:
             # With either engine, the log may have lost entries that clients saw.
+            self._has_admitted = True
             self.machine.handover.begin_serving()
             self.has_served = True
 

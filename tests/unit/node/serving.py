@@ -199,6 +199,7 @@ async def serving(
     lease_s: float = 6.0,
     address: str | None = None,
     cluster_keys: ClusterKeys | None = None,
+    confirmed: bool = False,
 ) -> AsyncIterator[Served]:
     """Serve the Metadata service of the machine in `folder` on a unix socket in `folder`."""
     machine = open_machine(folder)
@@ -212,7 +213,7 @@ async def serving(
         capability_keys=CAPABILITY_KEYS.copy,
     )
     registry = Registry()
-    master.register(registry)
+    master.register(registry, confirmed=confirmed)
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(upkeep.run, machine.keeper)

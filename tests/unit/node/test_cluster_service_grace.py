@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -13,7 +13,10 @@ from tests.support.waiting import until
 from tests.unit.master.test_kept_entries import MINE, OTHER, Kept, kept, mounts, resume
 from tests.unit.node.serving import Served, cluster_parts, cluster_registry, serving
 from wormfs.core.auth.access import Principal
-from wormfs.core.errors import NotFoundError
+from wormfs.core.errors import GracePeriodError, NotFoundError
+from wormfs.core.events import NewFormatUsed
+from wormfs.core.state import Decision
+from wormfs.node.admin import operations
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
 from wormfs.rpc.stream_client import StreamConnection, open_connection
@@ -79,6 +82,35 @@ async def test_a_file_is_located_once_it_was_handed_over(kept: Kept) -> None:
             assert not found
             assert not (await resume(mine, MINE, kept.entries)).entries_lost
         assert [reply.attributes for reply in found] == [kept.told[1]]
+
+
+async def test_no_worker_comes_before_the_kept_entries(kept: Kept) -> None:
+    async with serving(kept.folder, confirmed=True) as served, mounts(served) as (mine, other):
+        await resume(other, OTHER)
+        with pytest.raises(GracePeriodError):
+            served.machine.change(lambda _: Decision((NewFormatUsed(),)))
+        assert not (await resume(mine, MINE, kept.entries)).entries_lost
+        served.machine.change(lambda _: Decision((NewFormatUsed(),)))
+
+
+async def test_an_admin_who_comes_too_early_waits(kept: Kept, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def careless(cluster, *_):
+        cluster.machine.change(lambda _: Decision((NewFormatUsed(),)))
+        return pb.LocateReply()
+
+    known, number = operations._all_operations(), m.CLUSTER_LOCATE.number
+    monkeypatch.setitem(known, number, replace(known[number], function=careless))
+    async with (
+        serving(kept.folder, confirmed=True) as served,
+        mounts(served) as (mine, other),
+        cluster_of(served, kept.folder) as cluster,
+    ):
+        await resume(other, OTHER)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(cluster.locate, b"/")
+            await trio.testing.wait_all_tasks_blocked(0.05)
+            assert not (await resume(mine, MINE, kept.entries)).entries_lost
+        assert served.machine.keeper.state.content.new_format_used
 
 
 async def test_the_check_begins_once_all_was_handed_over(kept: Kept) -> None:

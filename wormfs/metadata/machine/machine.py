@@ -172,6 +172,10 @@ class Machine:
         """Have `check` called before an entry is logged that sessions cannot replay. It may raise."""
         self._sequencer.gates.append(check)
 
+    def protect_replay(self, is_awaited: Callable[[], bool]) -> None:
+        """While this returns True, a change after which no kept entry can follow raises GracePeriodError."""
+        self._sequencer.awaits_kept_entries = is_awaited
+
     def together(self) -> AbstractContextManager[None]:
         """Write the entries of all commands in the body to the log at its end, in one write to each disk.
 

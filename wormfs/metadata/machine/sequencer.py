@@ -10,7 +10,14 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 from google.protobuf.message import Message
 
-from wormfs.core.errors import DataLossError, FatalError, TooLargeError, UnavailableError, WormError
+from wormfs.core.errors import (
+    DataLossError,
+    FatalError,
+    GracePeriodError,
+    TooLargeError,
+    UnavailableError,
+    WormError,
+)
 from wormfs.core.events import Event
 from wormfs.core.leases.ordering import is_independent, is_maintenance
 from wormfs.core.state import At, Decision
@@ -42,6 +49,8 @@ class Sequencer:
         self._clock = clock
         self.gates: list[Callable[[Sequence[Event]], None]] = []
         """See Machine.gate_events."""
+        self.awaits_kept_entries: Callable[[], bool] = lambda: False
+        """See Machine.protect_replay."""
         self._first_served = (
             0  # the first entry of this mastership that is not independent (core.leases.ordering)
         )
@@ -80,6 +89,8 @@ class Sequencer:
         self, decision: Decision, at: At, caller: types_pb2.Caller | None, reply: Message | None
     ) -> None:
         """Log and apply a decision; `reply` is remembered for the caller's next try."""
+        if not self._first_served and not is_independent(decision.events) and self.awaits_kept_entries():
+            raise GracePeriodError("the new master waits for its clients: try again in a few seconds")
         done = None
         if caller is not None and reply is not None and caller.session_id and caller.operation:
             done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())

@@ -22,7 +22,7 @@ import importlib
 import logging
 import pkgutil
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
@@ -33,7 +33,7 @@ from google.protobuf.message import DecodeError, Message
 from wormfs.audit.records import RecordKind
 from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.auth.access import Permission, Principal, authorize, resolve
-from wormfs.core.errors import InvalidError, UnavailableError, WormError
+from wormfs.core.errors import GracePeriodError, InvalidError, UnavailableError, WormError
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -225,6 +225,9 @@ def register_operations(registry: Registry, cluster: Cluster) -> None:
 def _handler(cluster: Cluster, served: _Operation) -> Callable[..., Coroutine[Any, Any, Any]]:
     async def handle(context: RequestContext, request: Any, _: DataBuffer | None) -> Any:
         with served.noted(cluster, context.principal, request):
+            with suppress(GracePeriodError):
+                return await served.function(cluster, context.principal, request)
+            await cluster.master.wait_kept_entries()
             return await served.function(cluster, context.principal, request)
 
     return handle
