@@ -154,13 +154,16 @@ def _user(sites: Sites, work: Callable[[Path], Iterator[None]], rounds: int, sec
     name, ratios, lags_s = work.__name__.strip("_").replace("_", "-"), [], list[float]()
     plain, mirrored = sites.share(f"{name}-alone"), sites.share(name)
     sites.mirror(name)
-    with _lags(sites, name, lags_s):
-        alone = [_rate(work, plain, _SHORT_S)]
-        for _ in range(rounds):
+    alone = [_rate(work, plain, _SHORT_S)]
+    for _ in range(rounds):
+        with _lags(sites, name, lags_s):
             rate = _rate(work, mirrored, seconds)
+        if work is _new_files:  # they come faster than the link takes them
+            sites.end_mirror(name)
+        else:
             sites.wait_in_sync(name)
-            alone.append(_rate(work, plain, _SHORT_S))
-            ratios.append(rate / statistics.mean(alone[-2:]))
+        alone.append(_rate(work, plain, _SHORT_S))
+        ratios.append(rate / statistics.mean(alone[-2:]))
     print(name, *map(results.figure, ratios), file=sys.stderr)
     return {f"rate kept, {name}": statistics.median(ratios), f"longest lag, {name}, s": max(lags_s)}
 
@@ -237,7 +240,7 @@ def main() -> int:
                 (_rewritten_files, _LONG_S),
             ):
                 figures |= _user(sites, work, arguments.rounds, seconds)
-            figures |= _user(sites, _new_files, 1, _LONG_S)  # the target needs minutes to catch up
+            figures |= _user(sites, _new_files, 1, _LONG_S)
     if "lag" in arguments.only:
         with two_sites() as sites:
             figures |= _many_files(sites, arguments.files, arguments.seconds)

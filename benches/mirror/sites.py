@@ -123,6 +123,10 @@ class Sites:
             lambda: time.monotonic() - began_s > self.status(name).lag_s + 0.1, "the mirror", _PATIENCE_S
         )
 
+    def end_mirror(self, name: str) -> None:
+        """Remove it at the source."""
+        self._wormfs(self._a, "mirror", "remove", name)
+
     def verify(self, name: str) -> None:
         """Fails unless both sites are equal."""
         self._wormfs(self._a, "mirror", "verify", name)
