@@ -18,6 +18,7 @@ from tests.cluster.joined_servers import LIMIT_S, Server
 from tests.storm.disks import LoopDisk
 from tests.support.clusters.harness import WORMFS, run, run_command, spawn, wait_until
 from tests.support.clusters.live_files import contents_under
+from wormfs.metadata.log.pointers import is_replica
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
 _STEPS_OF_THE_MOVE = (
@@ -530,6 +531,7 @@ def test_a_cluster_that_was_set_up_by_hand_replaces_its_first_server_with_its_di
     wait_until(lambda: len(two.online()) == 3, "the cluster has formed", LIMIT_S)
     known = _files(point := mounted(two), 1)
     one.kill()
+    assert is_replica(one.disks)
     # An empty server with its configuration forms no second cluster.
     shutil.rmtree(one.folder / "home")
     one.disks, four.disks = four.disks, one.disks

@@ -189,7 +189,7 @@ class Candidate:
             replica.keeper.replicas_full = followers.space.refusal
             role = MasterRole(parts, machine, self._own.seen, status, resign=mastership.end)
             await role.register_self()
-            await parts.start_store(self._services, machine.cluster.id)
+            await self._own.start_store(self._services, machine.cluster.id)
             registry = Registry()
             await nursery.start(
                 lambda task_status: role.run(registry, confirmed=True, task_status=task_status)

@@ -111,6 +111,13 @@ class OwnReplica:
                 if disk.online:
                     pointers.mark_replica(disk.path)
 
+    async def start_store(self, nursery: trio.Nursery, cluster_id: str) -> None:
+        """As NodeParts.start_store. The disks are marked first: the server may be lost at any moment."""
+        if self.parts.store is None and self.parts.credentials is not None:
+            with trio.move_on_after(_UNMARKED_S):  # a disk may hang
+                await trio.to_thread.run_sync(self._mark_disks, abandon_on_cancel=True)
+        await self.parts.start_store(nursery, cluster_id)
+
     async def _keep_disks_marked(self) -> None:
         is_marked = False
 

@@ -205,7 +205,7 @@ class ReplicaRole:
             if not self._own.is_named:  # its reports would count as those of its namesake
                 await self._own.name()
                 nursery.start_soon(follower.run)
-            await self._parts.start_store(self._nursery, registration.cluster_id)
+            await self._own.start_store(self._nursery, registration.cluster_id)
             self._registration = registration
             nursery.start_soon(registration.beat)
 
