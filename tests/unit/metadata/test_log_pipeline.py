@@ -178,8 +178,9 @@ async def test_requests_that_arrive_together_share_one_transaction_at_once(world
     assert (world.stored(), trio.current_time()) == (list(range(1, 22)), began_s)
 
 
-@pytest.mark.parametrize(("crowd", "most"), [(1, 3), (CROWD, 14)])
+@pytest.mark.parametrize(("crowd", "most"), [(1, 3), (CROWD, 3 + 9 + 3)])
 async def test_endless_requests_do_not_hold_a_transaction_back(world, nursery, autojump_clock, crowd, most):
+    """The log wakes within 3 turns. A crowd adds 9 for GATHER_S, and 3 between two looks at the clock."""
     async for _ in _burst(world, nursery, 30, crowd):
         autojump_clock.jump(GATHER_S / 8)
     await world.step("take", 1)
