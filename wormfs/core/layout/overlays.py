@@ -97,7 +97,7 @@ def replace_patches(
     for page, numbers in doubtful.items():
         indexes = range(page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT)
         held = view.content.patches(row.inode, indexes.start, indexes.stop)
-        held |= {index: packed for index, packed in put.items() if index in indexes}
+        held |= {index: put[index] for index in indexes if index in put}
         gone = sorted(unused(numbers, held.values()))
         freed += filter(None, [view.content.stripe(row.inode, overlay_index(page, each)) for each in gone])
     added_bytes = sum(map(patched_bytes, new.values())) - sum(map(patched_bytes, old.values()))
