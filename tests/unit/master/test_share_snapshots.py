@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.support.waiting import until
 from tests.unit.master.test_share_gate import ADMIN, FOLDER, shared
 from wormfs.core.auth.access import Principal
 from wormfs.core.auth.rights import ShareGrant
@@ -117,23 +118,25 @@ async def test_a_share_at_its_limit_blocks_no_other_share_and_no_restore(tmp_pat
             await world.cluster.snapshots.delete("a")
 
 
-async def test_each_share_follows_its_own_schedule(tmp_path, autojump_clock):
+async def test_each_share_follows_its_own_schedule(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.master.snapshots.keeper.LOOK_S", 0.01)
     async with shared(tmp_path) as world, trio.open_nursery() as nursery:
-        began_ns = 10**18
-        world.served.machine._clock = world.served.machine._sequencer._clock = lambda: (
-            began_ns + int(trio.current_time() * 1e9)
-        )
-        nursery.start_soon(world.cluster.snapshots.run)
+        machine, began_s, passed_s = world.served.machine, 4 * 10**9, 0
+        machine._clock = machine._sequencer._clock = lambda: (began_s + passed_s) * 10**9
         for share, schedule in (("photos", "10s=3"), ("music", "20s=2")):
             await admin.set_schedule(
                 world.cluster, ADMIN, pb.SetScheduleRequest(share=share, schedule=schedule)
             )
-        await trio.sleep(45)
-        early = await listed(world, all_shares=True)
-        await trio.sleep(60)
-        late = await listed(world, all_shares=True)
-        assert [share for share, _ in late] == ["photos"] * 3 + ["music"] * 2
-        assert not set(early) & set(late)
+        nursery.start_soon(world.cluster.snapshots.run)
+
+        def taken_at(share):
+            own = machine.keeper.identity.snapshots.of(share).in_order
+            return [each.taken_ns // 10**9 - began_s for each in own]
+
+        for passed_s in range(0, 70, 10):
+            wanted = list(range(0, passed_s + 1, 10))[-3:], list(range(0, passed_s + 1, 20))[-2:]
+            await until(lambda wanted=wanted: (taken_at(1), taken_at(2)) == wanted, str(wanted))
+        assert [share for share, _ in await listed(world, all_shares=True)] == ["photos"] * 3 + ["music"] * 2
         nursery.cancel_scope.cancel()
 
 
