@@ -7,12 +7,13 @@ and its disks with it.
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 import trio
 
 from wormfs.core.auth.identities import owner_of
-from wormfs.core.errors import InvalidError, NotFoundError, WrongClusterError
+from wormfs.core.errors import InvalidError, NoSpaceError, NotFoundError, UnavailableError, WrongClusterError
 from wormfs.core.features import Feature, Needs, node_features
 from wormfs.core.placement.domains import FailureDomains
 from wormfs.core.placement.doubts import Doubts, with_their_owners
@@ -112,6 +113,7 @@ class Nodes:
         self._missing: dict[int, dict[str, str]] = {}  # node -> path -> why no disk can be used there
         self._listeners: list[tuple[Callable[[], None], Callable[[], None]]] = []
         self._doubts = Doubts()
+        self._left: set[int] = set()  # nodes whose disks have moved, and that may have to be forgotten
         # Grows over restarts too: a client must never take a newer map for an older one.
         self.version = wall_time_ns() // 1_000_000
         self.own_node = 0
@@ -236,7 +238,9 @@ class Nodes:
             else:
                 named.number = self._machine.cluster.register_disk(named)
             answer.disks.append(named)
-        self._forget_nodes_left(known, {disk.uuid for disk in request.disks}, number)
+        uuids = {disk.uuid for disk in request.disks}
+        self._left |= {disk.node for disk in known.disks if disk.uuid in uuids} - {number}
+        self._forget_nodes_left()
         self._learn_nodes()
         self._hear(number, answer.disks, node.version, request.features, node.load)
         log_labels(self._machine, node, answer, self.is_up)
@@ -252,13 +256,22 @@ class Nodes:
             return not self._machine.keeper.state.cluster.is_skipped_disk(disk)
         return counts.stripes()[disk] > 0
 
-    def _forget_nodes_left(self, before: cluster_pb2.ClusterMap, uuids: set[str], heir: int) -> None:
-        """An offline node leaves the cluster with its last disk, as it does when that disk is forgotten."""
-        left = {disk.node for disk in before.disks if disk.uuid in uuids and not self.is_up(disk.node)}
-        for node in left - {heir} - {disk.node for disk in self._machine.cluster.disks()}:
-            log.warning("%s is forgotten: all its disks have moved", self._called(node))
-            self._machine.cluster.forget_node(node)
-            self._nodes.pop(node, None)
+    def _forget_nodes_left(self) -> bool:
+        """An offline node leaves the cluster with its last disk, as it does when that disk is forgotten.
+
+        A new master cannot log that during its grace period: `sweep` does it later. True if one has left.
+        """
+        cluster, has_left = self._machine.cluster, False
+        diskless = {node.number for node in cluster.nodes()} - {disk.node for disk in cluster.disks()}
+        self._left = {node for node in self._left & diskless if not self.is_up(node)}
+        for node in sorted(self._left):
+            with suppress(UnavailableError, NoSpaceError):
+                name = self._called(node)
+                cluster.forget_node(node)
+                log.warning("%s is forgotten: all its disks have moved", name)
+                self._nodes.pop(node, None)
+                has_left = True
+        return has_left
 
     def _miss(self, node: int, served: set[int]) -> None:
         """Mark disks offline that the node no longer serves: a folder was emptied, or a setting removed."""
@@ -392,6 +405,8 @@ class Nodes:
                 life.suspected = True
                 self._renew_map()
                 log.info("%s is suspected: silent for %g s", self._called(number), self._suspect_after_s)
+        if self._left and self._forget_nodes_left():
+            self.touch()
         if lost:
             self.touch(by_host=all(map(self._is_hosted, lost)))
 

@@ -16,6 +16,7 @@ from wormfs.core.auth.access import Principal
 from wormfs.core.errors import GracePeriodError, NotFoundError
 from wormfs.core.events import NewFormatUsed
 from wormfs.core.state import Decision
+from wormfs.master.nodes import Nodes
 from wormfs.node.admin import operations
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import Registry, RequestContext
@@ -91,6 +92,22 @@ async def test_no_worker_comes_before_the_kept_entries(kept: Kept) -> None:
             served.machine.change(lambda _: Decision((NewFormatUsed(),)))
         assert not (await resume(mine, MINE, kept.entries)).entries_lost
         served.machine.change(lambda _: Decision((NewFormatUsed(),)))
+
+
+async def test_disks_can_move_to_another_node_before_the_kept_entries(kept: Kept) -> None:
+    def register(nodes, name):
+        node = pb.NodeInfo(name=name, addresses=[f"{name}:1"])
+        disk = pb.DiskInfo(uuid="moves", path="/disk", state=pb.DISK_STATE_ONLINE)
+        nodes.register(pb.RegisterNodeRequest(node=node, disks=[disk]))
+
+    async with serving(kept.folder, confirmed=True) as served, mounts(served) as (mine, other):
+        register(Nodes(served.machine, silent_after_s=3), "dead")
+        await resume(other, OTHER)
+        register(served.nodes, "heir")
+        served.nodes.sweep()
+        assert not (await resume(mine, MINE, kept.entries)).entries_lost
+        served.nodes.sweep()
+        assert {each.name for each in served.nodes.map().nodes} & {"dead", "heir"} == {"heir"}
 
 
 async def test_an_admin_who_comes_too_early_waits(kept: Kept, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -227,7 +227,7 @@ def _handler(cluster: Cluster, served: _Operation) -> Callable[..., Coroutine[An
         with served.noted(cluster, context.principal, request):
             with suppress(GracePeriodError):
                 return await served.function(cluster, context.principal, request)
-            await cluster.master.wait_kept_entries()
+            await cluster.master.admit()
             return await served.function(cluster, context.principal, request)
 
     return handle
