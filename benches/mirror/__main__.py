@@ -6,6 +6,7 @@ it had its own. Exits 1 if a goal is missed.
 
 import argparse
 import itertools
+import multiprocessing
 import os
 import statistics
 import subprocess
@@ -13,7 +14,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
@@ -23,15 +24,14 @@ from benches.mirror.sites import BYTES_S, ROUND_TRIP_S, Sites, two_sites
 from benches.mirror.wan import free_port, wan_to
 from benches.scale import stopped
 from wormfs.system.durable import fsync_folder
-from wormfs.workers.mirroring.pace import BUSY_EVERY_S
 
 LINK_GOAL, LAG_GOAL_S, RATE_GOAL, MEMORY_GOAL = 0.8, 15.0, 0.9, 1.25
 MIB = 1 << 20
 _FILES_EACH = 1000
 _CHANGES_S = 100
 _RSYNC_LIMIT_S = 60
-_SHORT_S, _LONG_S = 20, 2 * BUSY_EVERY_S
-"""For so long a program is timed. One that saturates the master needs the latter to meet two whole rounds."""
+_WARM_UP_S, _TIMED_S = 6, 28
+"""A program is timed from the mirror's first snapshot on."""
 Figures = dict[str, float]
 
 
@@ -116,11 +116,16 @@ def _large_file(top: Path) -> Iterator[None]:
             yield
 
 
-def _rate(work: Callable[[Path], Iterator[None]], top: Path, seconds: float) -> float:
-    """After a quarter of that time, so that the timing begins and ends between two rounds."""
-    began_s = time.monotonic() + seconds / 4
+def _rate(work: Callable[[Path], Iterator[None]], top: Path) -> float:
+    """In a process of its own: the link's threads would take the interpreter's lock from the program."""
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        return pool.submit(_timed, work, top).result()
+
+
+def _timed(work: Callable[[Path], Iterator[None]], top: Path) -> float:
+    began_s = time.monotonic() + _WARM_UP_S
     times_s = itertools.takewhile(
-        lambda at_s: at_s < began_s + seconds, (time.monotonic() for _ in work(top))
+        lambda at_s: at_s < began_s + _TIMED_S, (time.monotonic() for _ in work(top))
     )
     count = sum(at_s > began_s for at_s in times_s)
     del times_s  # closes the program's files
@@ -146,26 +151,35 @@ def _lags(sites: Sites, name: str, lags_s: list[float]) -> Iterator[None]:
         sampling.result()
 
 
-def _user(sites: Sites, work: Callable[[Path], Iterator[None]], rounds: int, seconds: float) -> Figures:
-    """The rate of a program that never rests in a mirrored share, as a part of that in another share.
+def _user(
+    sites: Sites, work: Callable[[Path], Iterator[None]], rounds: int, *, rests: bool = True
+) -> Figures:
+    """The rate of a program that never pauses in a mirrored share, as a part of that in another share.
 
-    The other share is measured before and after, because a cluster gets slower as it fills.
+    The other share is measured before and after, because a cluster gets slower as it fills. Without `rests`
+    the mirror's lag is always near its limit, so it does not rest for users.
     """
-    name, ratios, lags_s = work.__name__.strip("_").replace("_", "-"), [], list[float]()
-    plain, mirrored = sites.share(f"{name}-alone"), sites.share(name)
-    sites.mirror(name)
-    alone = [_rate(work, plain, _SHORT_S)]
-    for _ in range(rounds):
-        with _lags(sites, name, lags_s):
-            rate = _rate(work, mirrored, seconds)
-        if work is _new_files:  # they come faster than the link takes them
-            sites.end_mirror(name)
+    name = work.__name__.strip("_").replace("_", "-") + ("" if rests else "-no-rests")
+    plain, ratios, lags_s = sites.share(f"{name}-alone"), [], list[float]()
+    alone = [_rate(work, plain)]
+    for number in range(rounds):
+        if work is _new_files or not number:
+            mirrored = sites.share(f"{name}-{number}")
+            sites.mirror(mirrored.name, options=() if rests else ("--max-lag=5s",))
+        rate = _rate(work, mirrored)
+        status = sites.status(
+            mirrored.name
+        )  # only now: each call costs a TLS handshake, and slows the program
+        lags_s += [*status.past_lags_s, status.lag_s]
+        if work is _new_files:  # they come faster than the target takes them
+            sites.end_mirror(mirrored.name)
         else:
-            sites.wait_in_sync(name)
-        alone.append(_rate(work, plain, _SHORT_S))
+            sites.wait_in_sync(mirrored.name)
+        alone.append(_rate(work, plain))
         ratios.append(rate / statistics.mean(alone[-2:]))
-    print(name, *map(results.figure, ratios), file=sys.stderr)
-    return {f"rate kept, {name}": statistics.median(ratios), f"longest lag, {name}, s": max(lags_s)}
+    print(name, *map(results.figure, ratios), "of", *map(results.figure, alone), file=sys.stderr)
+    row = "rate kept" if rests else "rate near the limit of the lag"
+    return {f"{row}, {name}": statistics.median(ratios), f"longest lag, {name}, s": max(lags_s)}
 
 
 def _change(top: Path, files: int, seconds: float) -> int:
@@ -234,13 +248,9 @@ def main() -> int:
             figures |= _first_copy(sites, "large", 32, 8 * MIB) | _first_copy(sites, "small", 3000, 64 << 10)
     if "users" in arguments.only:
         with two_sites(target_in_memory=True) as sites:
-            for work, seconds in (
-                (_large_file, _SHORT_S),
-                (_database, _SHORT_S),
-                (_rewritten_files, _LONG_S),
-            ):
-                figures |= _user(sites, work, arguments.rounds, seconds)
-            figures |= _user(sites, _new_files, 1, _LONG_S)
+            for work in _large_file, _database, _rewritten_files, _new_files:
+                figures |= _user(sites, work, arguments.rounds)
+            figures |= _user(sites, _new_files, arguments.rounds, rests=False)
     if "lag" in arguments.only:
         with two_sites() as sites:
             figures |= _many_files(sites, arguments.files, arguments.seconds)

@@ -4,7 +4,7 @@ import json
 import os
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -104,12 +104,14 @@ class Sites:
     def status(self, name: str) -> MirrorStatus:
         """As the source has it."""
         target = Target(tuple(node.addresses().streams for node in self._a.nodes()), 60)
-        listed = call_master(target, methods.MIRRORS_LIST_MIRRORS, ListMirrorsRequest()).mirrors
+        listed = call_master(target, methods.MIRRORS_LIST_MIRRORS, ListMirrorsRequest(with_past=True)).mirrors
         return next(each for each in listed if each.share == name)
 
-    def mirror(self, name: str, watch: Callable[[int], object] = lambda _: None) -> None:
+    def mirror(
+        self, name: str, watch: Callable[[int], object] = lambda _: None, options: Sequence[str] = ()
+    ) -> None:
         """Add a mirror, and wait for its first copy. `watch` gets the count of paths so far, often."""
-        self._wormfs(self._a, "mirror", "add", name, "--to", self._token)
+        self._wormfs(self._a, "mirror", "add", name, "--to", self._token, *options)
         while not (found := self.status(name)).HasField("lag_s"):
             if found.failures:
                 raise programs.BenchError(f"the first copy has failed: {found.problem}")
