@@ -177,8 +177,6 @@ def test_two_failbacks_at_once_leave_a_source(sites):
     finally:
         sites.wan.delay_s = 0
     assert "source" in [status(each, "polite").role for each in both]
-    assert "every 1 s" in sites.a.wormfs("mirror set", "polite")
-    assert "up to a minute" in sites.a.wormfs("mirror set", "polite", "--every", "auto")
 
 
 def test_a_resend_stores_no_sealed_file_twice(sites):

@@ -77,10 +77,6 @@ def _token_parser(actions: Subparsers) -> argparse.ArgumentParser:
     return parser
 
 
-def _interval_s(text: str) -> int:
-    return 0 if text == "auto" else whole_seconds(_DAY_S)(text)
-
-
 def _add_limits(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
@@ -89,12 +85,7 @@ def _add_limits(parser: argparse.ArgumentParser) -> None:
         metavar="RATE",
         help="such as 10MB/s, for all mirrors to the peer; 0: no limit",
     )
-    add(
-        "--every",
-        type=_interval_s,
-        metavar="TIME",
-        help="from one snapshot to the next (auto: 5s, and up to 1m while the master is saturated)",
-    )
+    add("--every", type=whole_seconds(_DAY_S), metavar="TIME", help="from one snapshot to the next (5s)")
     add("--max-lag", type=whole_seconds(30 * _DAY_S), metavar="TIME", help="beyond it the alert fires (5m)")
     add(
         "--keep",
@@ -338,10 +329,9 @@ def _set(arguments: argparse.Namespace) -> int:
     call_master(target, m.MIRRORS_SET_MIRROR, request)
     status = _status(target, arguments.share)
     has = status.limits
-    every = f"{has.every_s} s" if has.every_s else "5 s (up to a minute under load)"
     bandwidth = f"{human_bytes(has.rate_bytes)}/s" if has.rate_bytes else "no limit"
     text = (
-        f"{status.share}: every {every}, bandwidth {bandwidth}, alert after {has.lag_limit_s} s, "
+        f"{status.share}: every {has.every_s} s, bandwidth {bandwidth}, alert after {has.lag_limit_s} s, "
         f"keeps up to {human_bytes(has.keep_bytes)}, {'with' if has.users else 'without'} users"
     )
     if arguments.address:

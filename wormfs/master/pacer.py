@@ -1,5 +1,7 @@
 """Paces the master's long walks."""
 
+from collections.abc import Callable
+
 import trio
 
 from wormfs.metadata.machine.machine import Machine
@@ -11,7 +13,9 @@ WORK_S = 0.005
 class Pacer:
     """Lets the master serve users during a long walk: they get half of the time while they need it."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, extra_rest_s: Callable[[float], float] = lambda _: 0.0) -> None:
+        """`extra_rest_s` gets the time of a step of work, for a walk that leaves users more than half."""
+        self._extra_rest_s = extra_rest_s
         self._machine = machine
         self._rested_s = trio.current_time()
 
@@ -21,7 +25,7 @@ class Pacer:
         if worked_s < WORK_S:
             return False
         requests = self._machine.request_count
-        await trio.sleep(WORK_S / 5)
+        await trio.sleep(WORK_S / 5 + self._extra_rest_s(worked_s))
         if self._machine.request_count != requests:
             await trio.sleep(min(worked_s, 10 * WORK_S))
         await self._machine.log.confirm()

@@ -55,10 +55,12 @@ async def undo_pages(
 class ChangedNames:
     """Made by `changed_names`. Inodes are real ones, unless a row is given."""
 
-    def __init__(self, machine: Machine, scratch: Scratch, old: Snapshot, new: Snapshot) -> None:
+    def __init__(
+        self, machine: Machine, scratch: Scratch, old: Snapshot, new: Snapshot, pacer: Pacer
+    ) -> None:
         self._machine = machine
         self._scratch = scratch
-        self._pacer = Pacer(machine)
+        self._pacer = pacer
         self.old, self._new = old, new
         self._first, self._last = sorted((old, new))
         self._share = old.share or new.share
@@ -222,7 +224,7 @@ class ChangedNames:
 
 @asynccontextmanager
 async def changed_names(
-    machine: Machine, old: Snapshot | None, new: Snapshot
+    machine: Machine, old: Snapshot | None, new: Snapshot, pacer: Pacer | None = None
 ) -> AsyncIterator[ChangedNames | None]:
     """None: all names must be compared. Raises ScratchError.
 
@@ -232,5 +234,5 @@ async def changed_names(
         yield None
         return
     with closing(Scratch(_SCHEMA)) as scratch:
-        found = ChangedNames(machine, scratch, old, new)
+        found = ChangedNames(machine, scratch, old, new, pacer or Pacer(machine))
         yield found if await found.find() else None

@@ -36,18 +36,20 @@ async def differences(
     old: Inode | None,
     new: Inode | None,
     request: pb.DiffRequest,
+    pacer: Pacer | None = None,
 ) -> AsyncGenerator[pb.DiffReply, None]:
     """Compare the tree `old` of one snapshot with `new` of another. Raises StaleError if one is deleted."""
+    pacer = pacer or Pacer(machine)
     async with AsyncExitStack() as stack:
         with_retention = request.retention and machine.keeper.identity.retention.is_used
-        changed = await stack.enter_async_context(changed_names(machine, earlier, later))
+        changed = await stack.enter_async_context(changed_names(machine, earlier, later, pacer))
         if (
             request.for_mirror and earlier is not None and changed is None
         ):  # a resumed stream must be the same
             raise UnavailableError("the master is counting the files after an upgrade")
         if changed is not None and not await _may_skip(machine, changed, old, new, request):
             changed = None
-        reply, pacer, compared = pb.DiffReply(), Pacer(machine), 0
+        reply, compared = pb.DiffReply(), 0
         for pair, change in _changes(machine, old, new, request, changed):
             compared += not pair.leaves
             if request.for_mirror and pair.path.partition(b"/")[0] == SUPERSEDED_NAME:

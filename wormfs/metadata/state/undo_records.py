@@ -14,7 +14,6 @@ A kept stripe has no values of its own. It points to a row of `stripes` under a 
 """
 
 import sqlite3
-from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
@@ -147,8 +146,6 @@ class SqliteUndoRecords:
         self._keeps = True
         self.changed_at: dict[int, int] = {}
         """By share with a mirror: no later log entry has changed it. Not known before its first change."""
-        self.entry_counts = Counter[int]()
-        """By share with a mirror: how many log entries have changed it since the state was opened."""
 
     # --- reading ------------------------------------------------------------------------------
 
@@ -229,7 +226,6 @@ class SqliteUndoRecords:
         row = self._real_row(inode) if inode <= self._head.numbers["last_inode"] else None
         newest = self.snapshots.newest(row.share if row else 0)
         if (either := new or row) and either.share in self._mirrors.all:
-            self.entry_counts[either.share] += self.changed_at.get(either.share) != self._head.applied + 1
             self.changed_at[either.share] = self._head.applied + 1
         if new is not None and (row is None or row.share != new.share):  # it enters a share
             newest = max(filter(None, (newest, self.snapshots.newest(new.share))), default=None)

@@ -5,6 +5,8 @@ from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from typing import TypeVar
 
+import trio
+
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import check_name
 from wormfs.core.errors import (
@@ -42,8 +44,8 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 from wormfs.workers.mirroring import roles, tokens
-from wormfs.workers.mirroring.keeper import BEHIND_S, MirrorKeeper, new_mirror
-from wormfs.workers.mirroring.pace import BUSY_EVERY_S
+from wormfs.workers.mirroring.keeper import MirrorKeeper, new_mirror
+from wormfs.workers.mirroring.pace import URGENT_S, is_behind
 from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
 from wormfs.workers.mirroring.verifying import verify
 
@@ -375,9 +377,9 @@ async def switch(cluster: Cluster, principal: Principal, request: pb.MirrorReque
         _check_source(mirror, request.share)
         cluster.machine.read(roles.check_may_show)
         (status,) = keeper.statuses(lambda share: share == mirror.share)
-        most_s = BEHIND_S + (mirror.every_s or BUSY_EVERY_S)
-        if status.problem or not status.HasField("lag_s") or status.lag_s > most_s:
-            why = status.problem or "the target is too far behind"
+        if status.problem or is_behind(mirror, keeper.site.lag_s(mirror)):
+            keeper.site.progress[mirror.share].urgent_until_s = trio.current_time() + URGENT_S
+            why = status.problem or "the target is too far behind; try again when it has caught up"
             raise BusyError(
                 f"the share {request.share} would be read-only for too long, so nothing has changed: {why}"
             )

@@ -827,7 +827,7 @@ COMMENTS = {
     'MirrorTokenReply.addresses': 'to which the other cluster connects; empty: this one connects',
     'MirrorLimits': 'Limits of a mirror. Those that are absent stay, and 0 is the default.',
     'MirrorLimits.rate_bytes': 'a second, for all mirrors to the peer together; default: no limit',
-    'MirrorLimits.every_s': 'from one snapshot to the next; 0, the default: 5, up to 60 under load',
+    'MirrorLimits.every_s': 'from one snapshot to the next; default: 5',
     'MirrorLimits.lag_limit_s': 'the alert fires beyond this lag; default: 300',
     'MirrorLimits.keep_bytes': 'the most old data that the source keeps for the target; default: a tenth of the cluster',
     'MirrorLimits.users': 'send the users who have grants for the share',

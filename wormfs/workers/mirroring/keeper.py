@@ -13,7 +13,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.core.events import MirrorSet, PeerRemoved
-from wormfs.core.model.mirrors import LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
+from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import RETIRED_PREFIX
@@ -30,7 +30,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import runnable_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import BUSY_EVERY_S, Pace
+from wormfs.workers.mirroring.pace import is_behind
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -43,8 +43,6 @@ LOOK_S = 0.5
 CONTACT_S = 10.0
 """A source without changes tells its target so this often."""
 RETRY_MAX_S = 10.0
-BEHIND_S = 60.0
-"""From this lag on, or after a failure, a source counts its old data. The automatic interval adds to it."""
 _NEW_NS = 60 * 10**9
 _CHARTED = 8
 _OPTIONS = ClientOptions(
@@ -81,7 +79,6 @@ class MirrorKeeper:
         self.source = MirrorSource(site, self.peers, self.settings)
         self._listed_s: dict[str, float] = {}  # by peer
         self._sampled_s = -math.inf
-        self._pace = Pace()
         self.is_ready = trio.Event()
 
     async def run(self) -> None:
@@ -108,7 +105,7 @@ class MirrorKeeper:
         written = self.source.written_shares() if site.mirrors.all else set()
         if samples := now_s >= self._sampled_s + PAST_STEP_S:
             self._sampled_s = max(self._sampled_s + PAST_STEP_S, now_s - PAST_STEP_S)
-            self._pace.sample(now_s, runnable_s(), site.machine.keeper.identity.kept.entry_counts)
+            site.pace.sample(now_s, runnable_s(), site.machine.sequence)
         for share, mirror in list(site.mirrors.all.items()):
             progress = site.progress[share]
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
@@ -117,15 +114,11 @@ class MirrorKeeper:
             if not progress.is_running and now_s >= self._due_s(mirror, progress, is_equal=is_equal):
                 progress.is_running, progress.began_s = True, now_s
                 self._start(f"the mirror of {site.share(share).name}", partial(self._round, share, progress))
-            lag_s = self._lag_s(mirror, progress)
+            lag_s = site.lag_s(mirror)
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
-            is_behind = (
-                progress.problem
-                or lag_s is None
-                or lag_s > BEHIND_S + (0 if mirror.every_s else BUSY_EVERY_S)
-            )
-            if mirror.role == MirrorRole.SOURCE and is_behind and not is_equal and now_s >= progress.count_s:
+            keeps_data = not is_equal and (progress.problem or is_behind(mirror, lag_s))
+            if mirror.role == MirrorRole.SOURCE and keeps_data and now_s >= progress.count_s:
                 progress.count_s = math.inf
                 self._start(
                     f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
@@ -142,7 +135,7 @@ class MirrorKeeper:
             return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
         if mirror.role != MirrorRole.SOURCE:
             return -math.inf
-        every_s = self._pace.interval_s(mirror)
+        every_s = mirror.every_s or EVERY_S
         return progress.began_s + (max(CONTACT_S, every_s) if is_equal else every_s)
 
     def hurry(self, share: int) -> None:
@@ -248,10 +241,6 @@ class MirrorKeeper:
 
     # --- status -------------------------------------------------------------------------------
 
-    def _lag_s(self, mirror: Mirror, progress: MirrorProgress) -> float | None:
-        equal_ns = max(mirror.synced_ns, progress.equal_ns)
-        return max(self.site.machine.now_ns() - equal_ns, 0) / 1e9 if mirror.synced_ns else None
-
     def statuses(
         self, is_shown: Callable[[int], bool], *, with_past: bool = False, with_paths: bool = True
     ) -> list[pb.MirrorStatus]:
@@ -271,7 +260,7 @@ class MirrorKeeper:
     def _status(self, mirror: Mirror, progress: MirrorProgress, *, with_paths: bool) -> pb.MirrorStatus:
         peer, link = self.site.mirrors.peers[mirror.peer], self.peers.links[mirror.peer]
         lag_s, limit_s, is_target = (
-            self._lag_s(mirror, progress),
+            self.site.lag_s(mirror),
             mirror.lag_limit_s or LAG_LIMIT_S,
             bool(mirror.shown),
         )
@@ -307,7 +296,7 @@ class MirrorKeeper:
             kept_bytes=progress.kept_bytes,
             limits=pb.MirrorLimits(
                 rate_bytes=peer.rate_bytes,
-                every_s=mirror.every_s,
+                every_s=mirror.every_s or EVERY_S,
                 lag_limit_s=limit_s,
                 keep_bytes=self.keep_bytes(mirror),
                 users=mirror.with_users,

@@ -1,41 +1,57 @@
-"""How long a source waits from one snapshot to the next.
+"""How fast a source sends, and when it is behind. Pure arithmetic.
 
-The master's thread serves users and sends the rounds. If users need all of it, each round slows them down. A
-longer interval lets a burst finish first, and sends a file once that is rewritten again and again.
+The master's thread serves users and sends the rounds. While users need all of it, the senders rest for most
+of the time. That ends before the lag reaches its limit: then the second copy matters more than speed.
 """
 
 import math
-from collections.abc import Mapping
 
-from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, Mirror
+from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, Mirror, MirrorRole
 
-BUSY_EVERY_S = 60
 BUSY_LOAD = 0.7
 """The part of the time in which a saturated master runs, or waits for a core."""
 BUSY_ENTRIES_S = 500
-"""A share with fewer log entries a second is not the cause of the load, and keeps its interval."""
+"""With fewer log entries a second, the senders themselves may be the load."""
+BUSY_SHARE = 1 / 8
+"""The part of the time in which all senders together work while the master is saturated."""
+STEP_MAX_S = 0.25
+"""A step that takes longer has waited for a disk or a node, which costs the master nothing."""
+BEHIND_S = 60.0
+URGENT_S = 600.0
+"""After a switch was refused for its lag, the mirror does not rest for so long."""
+
+
+def is_behind(mirror: Mirror, lag_s: float | None) -> bool:
+    """Whether the target lacks much more than the changes of one interval. None: it has no copy yet."""
+    return lag_s is None or lag_s > BEHIND_S + (mirror.every_s or EVERY_S)
+
+
+def may_rest(mirror: Mirror, lag_s: float) -> bool:
+    """Until the lag is halfway from the interval to its limit. Never during a switch, which users await."""
+    most_s = ((mirror.every_s or EVERY_S) + (mirror.lag_limit_s or LAG_LIMIT_S)) / 2
+    return mirror.role == MirrorRole.SOURCE and lag_s < most_s
 
 
 class Pace:
-    """Finds the shares whose users saturate the master."""
+    """One for all senders of a master."""
 
     def __init__(self) -> None:
-        self._sampled_s, self._runnable_s = -math.inf, 0.0
-        self._entries: Mapping[int, int] = {}
-        self._busy: set[int] = set()
+        self._sampled_s, self._runnable_s, self._sequence = -math.inf, 0.0, 0
+        self._is_saturated = False
+        self._free_s = -math.inf
 
-    def sample(self, now_s: float, runnable_s: float, entries: Mapping[int, int]) -> None:
-        """Both are totals: of the master's thread, and by share the log entries that have changed it."""
-        passed_s, self._busy = now_s - self._sampled_s, set()
-        if runnable_s - self._runnable_s > BUSY_LOAD * passed_s:
-            least = BUSY_ENTRIES_S * passed_s
-            self._busy = {
-                each for each, count in entries.items() if count - self._entries.get(each, 0) > least
-            }
-        self._sampled_s, self._runnable_s, self._entries = now_s, runnable_s, dict(entries)
+    def sample(self, now_s: float, runnable_s: float, sequence: int) -> None:
+        """`runnable_s`: the total of the master's thread. `sequence`: of the last log entry."""
+        passed_s = now_s - self._sampled_s
+        self._is_saturated = (
+            runnable_s - self._runnable_s > BUSY_LOAD * passed_s
+            and sequence - self._sequence > BUSY_ENTRIES_S * passed_s
+        )
+        self._sampled_s, self._runnable_s, self._sequence = now_s, runnable_s, sequence
 
-    def interval_s(self, mirror: Mirror) -> float:
-        """One that the admin has chosen always holds. A longer one leaves time to send before the alert."""
-        if mirror.every_s or mirror.share not in self._busy:
-            return mirror.every_s or EVERY_S
-        return max(EVERY_S, min(BUSY_EVERY_S, (mirror.lag_limit_s or LAG_LIMIT_S) / 3))
+    def rest_s(self, now_s: float, worked_s: float) -> float:
+        """For how long a sender rests after a step of its work."""
+        if not self._is_saturated:
+            return 0.0
+        self._free_s = max(self._free_s, now_s) + min(worked_s, STEP_MAX_S) * (1 / BUSY_SHARE - 1)
+        return self._free_s - now_s

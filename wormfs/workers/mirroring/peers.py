@@ -48,6 +48,11 @@ class PeerLink:
         """A connection for this side's requests is idle."""
         self._returned.send_nowait(connection)
 
+    @property
+    def has_waiters(self) -> bool:
+        """Whether a request waits for a connection."""
+        return self._idle.statistics().tasks_waiting_receive > 0
+
     @asynccontextmanager
     async def lane(self) -> AsyncIterator[LinkConnection]:
         """A connection for the block alone. An exception ends it. Raises UnavailableError."""

@@ -44,8 +44,11 @@ def earlier_copy(state: SqliteState, top: int, shown_top: int, path: bytes, new:
     return old.inode if is_alike else 0
 
 
-async def have_same_bytes(filesystem: FileSystem, old: int, new: Inode) -> bool:
-    """Of two files of one length. A damaged file differs: the resend may be meant to replace it."""
+async def have_same_bytes(filesystem: FileSystem, old: int, new: Inode, *, waits: bool) -> bool:
+    """Of two files of one length. A damaged file differs: the resend may be meant to replace it.
+
+    `waits`: raise DataLossError if the disks may come back, so that the stream tries again.
+    """
     try:
         async with AsyncExitStack() as stack:
             handles = []
@@ -57,7 +60,7 @@ async def have_same_bytes(filesystem: FileSystem, old: int, new: Inode) -> bool:
                 if one != other:
                     return False
     except DataLossError as error:
-        if isinstance(error.__cause__, ChunksOfflineError | ChunksRefusedError):  # the stream tries again
+        if waits and isinstance(error.__cause__, ChunksOfflineError | ChunksRefusedError):
             raise
         return False
     return True

@@ -28,6 +28,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.mirrors import MirrorRows
 from wormfs.system.worker import Worker
 from wormfs.workers.mirroring.link import TEXT_MAX
+from wormfs.workers.mirroring.pace import Pace
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +47,7 @@ class MirrorProgress:
     is_running: bool = False  # a task works on it, or waits to
     began_s: float = -math.inf  # the last round
     contact_s: float = -math.inf
+    urgent_until_s: float = -math.inf  # its sender does not rest
     equal_ns: int = 0  # as Mirror.synced_ns, but not logged
     watched: tuple[object, int] | None = None  # undo records that have seen all changes since this snapshot
     acknowledged: int = 0  # the number of the snapshot that the target shows
@@ -90,6 +92,7 @@ class Site:
         self._idle: list[tuple[FileSystem, trio.CancelScope]] = []
         self._pinned = Counter[int]()
         self.progress = defaultdict[int, MirrorProgress](MirrorProgress)
+        self.pace = Pace()
         self.worker = Worker(
             "mirrors", "sends and receives the snapshots of mirrors", log, errors=(WormError, OSError)
         )
@@ -110,6 +113,11 @@ class Site:
         if (found := self.mirrors.all.get(share)) is None:
             raise NotFoundError(f"the share {self.share(share).name} has no mirror: see `wormfs mirror list`")
         return found
+
+    def lag_s(self, mirror: Mirror) -> float | None:
+        """None before the first copy is complete."""
+        equal_ns = max(mirror.synced_ns, self.progress[mirror.share].equal_ns)
+        return max(self.machine.now_ns() - equal_ns, 0) / 1e9 if mirror.synced_ns else None
 
     def log(self, *events: Event) -> None:
         """Log and apply events of the master's own."""

@@ -15,6 +15,7 @@ from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import printable
 from wormfs.fs.replication.sender import WHOLE_BYTES, SpooledChanges, StreamSource, diff_request, empty_spool
 from wormfs.fs.replication.stream import order_of
+from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -24,6 +25,7 @@ from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.link import TEXT_MAX, LinkConnection, PeerError
+from wormfs.workers.mirroring.pace import may_rest
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
@@ -177,14 +179,18 @@ class MirrorSource:
         if since is not None:
             head.since.taken_ns = since.taken_ns
         progress.is_transferring, progress.changes, progress.changes_done = True, 0, head.start.change
+        reading_s = 0.0  # since when the next records are being read
 
         async def write(records: list[StreamRecord]) -> None:
+            nonlocal reading_s
+            await trio.sleep(self._rest_s(new, trio.current_time() - reading_s))
             message = pb.LinkMessage(records={"records": records})
             await link.pace(message.ByteSize(), site.mirrors.peers[mirror.peer].rate_bytes)
             if connection.has_message:
                 await connection.answer()  # before the end it can only be an error
             progress.link_bytes += await connection.send(message)
             progress.changes_done = max(progress.changes_done, *[each.after.change for each in records])
+            reading_s = trio.current_time()
 
         async def ranges_of(request: DiffFileRequest) -> DiffFileReply:
             await trio.lowlevel.checkpoint()
@@ -200,10 +206,18 @@ class MirrorSource:
                 )
             )
             async with site.client() as filesystem:
-                short_file = partial(self._short_file, filesystem)
+                short_file, reading_s = partial(self._short_file, filesystem), trio.current_time()
                 await StreamSource(filesystem, changes, ranges_of, short_file).send(write)
         await connection.answer()
         progress.contact_s, progress.is_transferring = trio.current_time(), False
+
+    def _rest_s(self, new: Snapshot, worked_s: float) -> float:
+        site, mirror, now_s = self._site, self._site.mirror(new.share), trio.current_time()
+        if now_s < site.progress[new.share].urgent_until_s or self._peers.links[mirror.peer].has_waiters:
+            return 0.0
+        if (lag_s := site.lag_s(mirror)) is None:  # a first copy must end, too
+            lag_s = (self._machine.now_ns() - new.taken_ns) / 1e9
+        return site.pace.rest_s(now_s, worked_s) if may_rest(mirror, lag_s) else 0.0
 
     async def _short_file(self, filesystem: FileSystem, inode: int) -> bytes | None:
         def map_of(state: SqliteState) -> FileMapReply | None:
@@ -221,14 +235,15 @@ class MirrorSource:
         self, changes: SpooledChanges, since: Snapshot | None, new: Snapshot, *, with_all_locks: bool
     ) -> None:
         site, machine, request = self._site, self._machine, diff_request(changes.head, with_retention=True)
+        pacer = Pacer(machine, partial(self._rest_s, new))
         tops = since and site.top_in(since), site.top_in(new)
-        async with aclosing(differences(machine, since, new, *tops, request)) as replies:
+        async with aclosing(differences(machine, since, new, *tops, request, pacer)) as replies:
             async for reply in replies:
                 changes.retention.add(reply.retained)
                 for change in reply.changes:
                     changes.add(change)
         top = site.share(new.share).inode
         if since and with_all_locks and machine.read(lambda state: state.retention.is_pinned(top)):
-            async with aclosing(differences(machine, None, new, None, site.top_in(new), request)) as replies:
+            async with aclosing(differences(machine, None, new, None, tops[1], request, pacer)) as replies:
                 async for reply in replies:
                     changes.retention.add(reply.retained)

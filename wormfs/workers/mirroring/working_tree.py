@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
+import trio
+
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import events as ev
 from wormfs.core.errors import InvalidError, NotPermittedError, WormError
@@ -37,6 +39,8 @@ from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy
 from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
 
+_OFFLINE_DISKS_S = 120
+"""A resend waits so long for the disks of a sealed file that it may not have to store again."""
 _KEPT_ASIDE_AT_ONCE = 500
 """A round passes so many files that must stay aside. The next round goes on behind them."""
 
@@ -136,7 +140,8 @@ class WorkingTree:
             return
         shown_top = self._site.top_in(shown).inode
         old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, path, new))
-        if old and await have_same_bytes(filesystem, old, new):
+        waits = trio.current_time() - self._site.progress[self._share].failing_s < _OFFLINE_DISKS_S
+        if old and await have_same_bytes(filesystem, old, new, waits=waits):
             now_ns = self._machine.now_ns()
             await self._change(
                 partial(decide_put_back, top=self._top, old=old, parent=parent, name=name, now_ns=now_ns)

@@ -1,0 +1,100 @@
+"""A transfer of a real share, up to the link: when it rests, and how it reads."""
+
+import os
+from contextlib import asynccontextmanager, nullcontext
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+import trio
+import trio.testing
+
+from tests.unit.node.space_world import space_world
+from wormfs.core.errors import ChunksOfflineError, DataLossError
+from wormfs.core.events import MirrorSet, PeerSet
+from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
+from wormfs.workers.mirroring import source as module
+from wormfs.workers.mirroring.peers import Peers
+from wormfs.workers.mirroring.sealed_copies import have_same_bytes
+from wormfs.workers.mirroring.settings import Settings
+from wormfs.workers.mirroring.site import Site
+
+SHARE = 1
+
+
+@asynccontextmanager
+async def mirrored(folder, count=3):
+    async with space_world(folder) as world, trio.open_nursery() as nursery:
+        machine, master = world.node.machine, world.node.master
+        top = await world.share(await world.directory(b"top"))
+        await world.make_many(count, top, size_bytes=30_000)
+        await world.closed()
+        site = Site(machine, master, SnapshotKeeper(machine, master), None)
+        site.client = lambda: nullcontext(world.other)
+        site.log(PeerSet(MirrorPeer("peer", b"")), MirrorSet(Mirror(SHARE, "a", "peer", MirrorRole.SOURCE)))
+        site.pace.rest_s = Mock(return_value=0)
+        peers = Peers(site, None, "")
+        source, new = module.MirrorSource(site, peers, Settings(site)), await site.take(SHARE)
+
+        async def send():
+            connection = Mock(has_message=False, send=AsyncMock(return_value=1), answer=AsyncMock())
+            await source._send(SHARE, connection, None, new, LinkAnswer())
+            records = [
+                each for call in connection.send.call_args_list for each in call.args[0].records.records
+            ]
+            assert [each.content.data for each in records if each.content.data] == list(world.files.values())
+            return connection.send.call_count - 1
+
+        yield SimpleNamespace(world=world, site=site, link=peers.links["peer"], send=send, nursery=nursery)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_transfer_rests_while_it_compares_and_before_each_message(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.master.pacer.WORK_S", 0)
+    async with mirrored(tmp_path, 20) as it:
+        messages = await it.send()
+        assert messages > 1
+        assert it.site.pace.rest_s.call_count == messages + 20 + 2  # the top directory comes twice
+
+
+@pytest.mark.parametrize("reason", ["an old first copy", "a refused switch", "a request waits"])
+async def test_an_urgent_transfer_does_not_rest(tmp_path, reason):
+    async def request(link):
+        async with link.lane():
+            pass
+
+    async with mirrored(tmp_path) as it:
+        if reason == "an old first copy":
+            later_ns = it.site.machine.now_ns() + 200 * 10**9
+            it.site.machine._clock = lambda: later_ns
+        elif reason == "a refused switch":
+            it.site.progress[SHARE].urgent_until_s = trio.current_time() + 600
+        else:
+            it.link.connections.add(Mock())
+            it.nursery.start_soon(request, it.link)
+            await trio.testing.wait_all_tasks_blocked()
+        await it.send()
+        it.site.pace.rest_s.assert_not_called()
+
+
+async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "read_by_map", failing := AsyncMock(side_effect=DataLossError("moved")))
+    async with mirrored(tmp_path) as it:
+        await it.send()
+        assert failing.call_count == 3
+
+
+async def test_a_resend_does_not_wait_for_ever_for_the_disks_of_a_sealed_file(tmp_path, monkeypatch):
+    async with space_world(tmp_path) as world:
+        data = os.urandom(100)
+        old, new = await world.make(data), await world.make(data)
+        await world.closed()
+        assert await have_same_bytes(world.other, old, world.row(new), waits=True)
+        error = DataLossError("unreadable")
+        error.__cause__ = ChunksOfflineError("two disks are offline")
+        monkeypatch.setattr(world.other, "read", AsyncMock(side_effect=error))
+        with pytest.raises(DataLossError):
+            await have_same_bytes(world.other, old, world.row(new), waits=True)
+        assert not await have_same_bytes(world.other, old, world.row(new), waits=False)
