@@ -5,8 +5,6 @@ it had its own. Exits 1 if a goal is missed.
 """
 
 import argparse
-import itertools
-import multiprocessing
 import os
 import statistics
 import subprocess
@@ -14,12 +12,13 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
 from benches import fs, programs, results
+from benches.mirror import users
 from benches.mirror.sites import BYTES_S, ROUND_TRIP_S, Sites, two_sites
 from benches.mirror.wan import free_port, wan_to
 from benches.scale import stopped
@@ -30,8 +29,6 @@ MIB = 1 << 20
 _FILES_EACH = 1000
 _CHANGES_S = 100
 _RSYNC_LIMIT_S = 60
-_WARM_UP_S, _TIMED_S = 6, 28
-"""A program is timed from the mirror's first snapshot on."""
 Figures = dict[str, float]
 
 
@@ -82,57 +79,6 @@ def _first_copy(sites: Sites, name: str, count: int, file_bytes: int) -> Figures
     }
 
 
-def _rewritten_files(top: Path) -> Iterator[None]:
-    data = os.urandom(16 << 10)
-    for number in itertools.count():
-        (top / str(number % 2000)).write_bytes(b"%d" % time.time_ns() + data)
-        yield
-
-
-def _new_files(top: Path) -> Iterator[None]:
-    data, run = os.urandom(16 << 10), time.time_ns()
-    for number in itertools.count():
-        if not number % _FILES_EACH:
-            (folder := top / f"{run}-{number}").mkdir()
-        (folder / str(number)).write_bytes(b"%d" % time.time_ns() + data)
-        yield
-
-
-def _database(top: Path) -> Iterator[None]:
-    random = Random(1)
-    with (top / "table").open("wb", buffering=0) as file:
-        file.truncate(64 * MIB)
-        while True:
-            os.pwrite(file.fileno(), os.urandom(8192), 8192 * random.randrange(8192))
-            os.fsync(file)
-            yield
-
-
-def _large_file(top: Path) -> Iterator[None]:
-    blocks = [os.urandom(MIB) for _ in range(7)]
-    with (top / "film").open("wb", buffering=0) as file:
-        for number in itertools.count():
-            os.pwrite(file.fileno(), blocks[number % 7], number % 128 * MIB)
-            yield
-
-
-def _rate(work: Callable[[Path], Iterator[None]], top: Path) -> float:
-    """In a process of its own: the link's threads would take the interpreter's lock from the program."""
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        return pool.submit(_timed, work, top).result()
-
-
-def _timed(work: Callable[[Path], Iterator[None]], top: Path) -> float:
-    began_s = time.monotonic() + _WARM_UP_S
-    times_s = itertools.takewhile(
-        lambda at_s: at_s < began_s + _TIMED_S, (time.monotonic() for _ in work(top))
-    )
-    count = sum(at_s > began_s for at_s in times_s)
-    del times_s  # closes the program's files
-    fsync_folder(top)
-    return count / (time.monotonic() - began_s)
-
-
 @contextmanager
 def _lags(sites: Sites, name: str, lags_s: list[float]) -> Iterator[None]:
     """Samples a mirror's lag during the block."""
@@ -159,23 +105,23 @@ def _user(
     The other share is measured before and after, because a cluster gets slower as it fills. Without `rests`
     the mirror's lag is always near its limit, so it does not rest for users.
     """
-    name = work.__name__.strip("_").replace("_", "-") + ("" if rests else "-no-rests")
+    name = work.__name__.replace("_", "-") + ("" if rests else "-no-rests")
     plain, ratios, lags_s = sites.share(f"{name}-alone"), [], list[float]()
-    alone = [_rate(work, plain)]
+    alone = [users.rate(work, plain)]
     for number in range(rounds):
-        if work is _new_files or not number:
+        if work is users.new_files or not number:
             mirrored = sites.share(f"{name}-{number}")
             sites.mirror(mirrored.name, options=() if rests else ("--max-lag=5s",))
-        rate = _rate(work, mirrored)
+        rate = users.rate(work, mirrored)
         status = sites.status(
             mirrored.name
         )  # only now: each call costs a TLS handshake, and slows the program
         lags_s += [*status.past_lags_s, status.lag_s]
-        if work is _new_files:  # they come faster than the target takes them
+        if work is users.new_files:  # they come faster than the target takes them
             sites.end_mirror(mirrored.name)
         else:
             sites.wait_in_sync(mirrored.name)
-        alone.append(_rate(work, plain))
+        alone.append(users.rate(work, plain))
         ratios.append(rate / statistics.mean(alone[-2:]))
     print(name, *map(results.figure, ratios), "of", *map(results.figure, alone), file=sys.stderr)
     row = "rate kept" if rests else "rate near the limit of the lag"
@@ -248,9 +194,9 @@ def main() -> int:
             figures |= _first_copy(sites, "large", 32, 8 * MIB) | _first_copy(sites, "small", 3000, 64 << 10)
     if "users" in arguments.only:
         with two_sites(target_in_memory=True) as sites:
-            for work in _large_file, _database, _rewritten_files, _new_files:
+            for work in users.large_file, users.database, users.rewritten_files, users.new_files:
                 figures |= _user(sites, work, arguments.rounds)
-            figures |= _user(sites, _new_files, arguments.rounds, rests=False)
+            figures |= _user(sites, users.new_files, arguments.rounds, rests=False)
     if "lag" in arguments.only:
         with two_sites() as sites:
             figures |= _many_files(sites, arguments.files, arguments.seconds)
