@@ -8,13 +8,13 @@ import math
 
 from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, Mirror, MirrorRole
 
-BUSY_LOAD = 0.7
+BUSY_LOAD = 0.75
 """The part of the time in which a saturated master runs, or waits for a core."""
 BUSY_ENTRIES_S = 500
 """With fewer log entries a second, the senders themselves may be the load."""
-BUSY_SHARE = 1 / 8
+BUSY_SHARE = 1 / 16
 """The part of the time in which all senders together work while the master is saturated."""
-STEP_MAX_S = 0.25
+STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0
 URGENT_S = 600.0
