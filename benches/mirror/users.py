@@ -37,7 +37,8 @@ def new_files(top: Path) -> Iterator[None]:
 def database(top: Path) -> Iterator[None]:
     """Writes 8 KiB at random places of a file, each with fsync."""
     random = Random(1)
-    with (top / "table").open("wb", buffering=0) as file:
+    (top / "table").touch()
+    with (top / "table").open("r+b", buffering=0) as file:  # a truncation would keep the target busy instead
         file.truncate(64 * _MIB)
         while True:
             os.pwrite(file.fileno(), os.urandom(8192), 8192 * random.randrange(8192))
