@@ -114,6 +114,7 @@ def test_object_lock_holds_after_a_promotion(buckets):
         b.delete_object(**names, VersionId=version, BypassGovernanceRetention=True)
     assert get(b, "locked", "k", VersionId=version) == b"kept"
     assert keys(b, "locked") == ["k"]
+    assert ".wormfs-superseded" not in buckets.b.cluster.wormfs("ls", "-a", "/locked")  # no second copy
 
 
 def test_users_come_and_go_with_their_keys_and_get_nothing_else(buckets):

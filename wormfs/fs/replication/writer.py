@@ -56,6 +56,9 @@ class Overrides(Protocol):
     async def move(self, parent: int, name: bytes, new_parent: int, new_name: bytes) -> None:
         """Rename a directory, whatever flags and locks it has."""
 
+    async def note_copy(self, path: bytes, base: bytes) -> None:
+        """A sealed file is made from one at another path, as when S3 moves a version into the history."""
+
 
 class TreeWriter:
     """Applies the records of a snapshot stream to a directory.
@@ -245,6 +248,8 @@ class TreeWriter:
             self._open = change.path, handle
             if begin.base:
                 await self._copy_base(begin.base, handle, new.size_bytes)
+            if self._overrides is not None and new.flags & SEALED and begin.base not in (b"", change.path):
+                await self._overrides.note_copy(change.path, begin.base)
         else:
             await fs.make_node(parent, name, new.mode, new.uid, new.gid, rdev=new.rdev, target=change.target)
 

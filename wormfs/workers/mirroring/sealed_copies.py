@@ -1,7 +1,7 @@
-"""Keeps a whole resend from storing sealed files twice.
+"""Keeps a target from having sealed files twice.
 
-A resend sets each sealed file aside, and one in compliance mode must stay there until its date. So if the new
-copy at its path is equal to it, the old file goes back, and the copy is removed before it is sealed.
+A resend sets each sealed file aside, and so does a move of one. In compliance mode it must stay there until
+its date. So if the new copy is equal to it, the old file takes its place before the copy is sealed.
 """
 
 import os

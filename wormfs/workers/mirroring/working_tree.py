@@ -40,7 +40,9 @@ from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
 
 _OFFLINE_DISKS_S = 120
-"""A resend waits so long for the disks of a sealed file that it may not have to store again."""
+"""A transfer waits so long for the disks of a sealed file that it may not have to store again."""
+_MOVED_MAX = 20_000
+"""A transfer remembers the old paths of so many sealed files. Others keep their old inode, too."""
 _KEPT_ASIDE_AT_ONCE = 500
 """A round passes so many files that must stay aside. The next round goes on behind them."""
 
@@ -54,6 +56,7 @@ class WorkingTree:
         self._share = share
         self._top = site.share(share).inode
         self._pacer = Pacer(site.machine)
+        self._old_paths: dict[bytes, bytes] = {}
 
     async def _change(self, decide: Callable[[SqliteState], Decision]) -> None:
         """Change the state behind the back of the receiver, which then holds no exclusive lease."""
@@ -125,6 +128,11 @@ class WorkingTree:
         await self._site.master.end_exclusive(self._share)
         await self._change(decide)
 
+    async def note_copy(self, path: bytes, base: bytes) -> None:
+        """See the protocol."""
+        if len(self._old_paths) < _MOVED_MAX:
+            self._old_paths[path] = base
+
     async def protect(self, filesystem: FileSystem, retained: Sequence[Retained]) -> None:
         """Give paths the flags and the locks that they have at the source. `filesystem`: the receiver's."""
         for each in retained:
@@ -138,8 +146,8 @@ class WorkingTree:
         (parent, name, new), shown = self._at(path), self._site.shown(self._share)
         if new is None or not new.is_file or shown is None:
             return
-        shown_top = self._site.top_in(shown).inode
-        old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, path, new))
+        shown_top, old_path = self._site.top_in(shown).inode, self._old_paths.pop(path, path)
+        old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, old_path, new))
         waits = trio.current_time() - self._site.progress[self._share].failing_s < _OFFLINE_DISKS_S
         if old and await have_same_bytes(filesystem, old, new, waits=waits):
             now_ns = self._machine.now_ns()
