@@ -38,8 +38,8 @@ from wormfs.workers.mirroring.tokens import PREFIX, REFUSAL, TOKEN_MAX, parse_to
 _POLL_S = 0.1
 _CONTACT_S = 30.0
 _GOES_ON = "the master goes on trying"
-_FAILING_S = 60.0
-"""A command stops waiting when the mirror has failed for so long."""
+_QUIET_S, _FAILING_S = 3.0, 60.0
+"""When the mirror has failed for so long, a command says why, and then stops waiting."""
 _DAY_S = 86400
 
 
@@ -332,8 +332,10 @@ def _set(arguments: argparse.Namespace) -> int:
     bandwidth = f"{human_bytes(has.rate_bytes)}/s" if has.rate_bytes else "no limit"
     text = (
         f"{status.share}: every {has.every_s} s, bandwidth {bandwidth}, alert after {has.lag_limit_s} s, "
-        f"keeps up to {human_bytes(has.keep_bytes)}, {'with' if has.users else 'without'} users"
+        f"keeps up to {human_bytes(has.keep_bytes)}"
     )
+    if status.role == "source":
+        text += f", {'with' if has.users else 'without'} users"
     if arguments.address:
         text += (
             f"\nall mirrors to {escaped(status.peer)} connect to {escaped(', '.join(arguments.address))} now"
@@ -345,7 +347,7 @@ def _set(arguments: argparse.Namespace) -> int:
 
 def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorStatus:
     """The master goes on if the command ends. Raises UnavailableError."""
-    well_s = time.monotonic()
+    well_s, has_told = time.monotonic(), False
     with Progress(f"waiting for {share}", unit="changes") as progress:
         while (status := _status(target, share)).role != role:
             if status.role not in ("switching", "promoting"):
@@ -353,6 +355,9 @@ def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorSt
             well_s = well_s if status.failures else time.monotonic()
             if time.monotonic() > well_s + _FAILING_S:
                 raise UnavailableError(f"{share}: {escaped(status.problem)}; {remedy}")
+            if time.monotonic() > well_s + _QUIET_S and not has_told:
+                print(f"wormfs: {share}: {escaped(status.problem)}; {remedy}", file=sys.stderr)
+                has_told = True
             progress.update(status.changes_done)
             time.sleep(_POLL_S)
     return status
