@@ -46,7 +46,12 @@ _DAY_S = 86400
 def add_parsers(subparsers: Subparsers) -> None:
     """Add `mirror` with its actions."""
     actions = command_with_actions(subparsers, "mirror")
-    parsers = [_token_parser(actions), *_setup_parsers(actions), *_role_parsers(actions)]
+    parsers = [
+        _token_parser(actions),
+        *_setup_parsers(actions),
+        *_ending_parsers(actions),
+        *_role_parsers(actions),
+    ]
     for parser in parsers:
         add_cluster_options(parser)
     add_json(*parsers, text=SEE_API)
@@ -149,6 +154,10 @@ def _setup_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
     change.add_argument("--resend", action="store_true", help="send all of the share again")
     for parser in (add, change):
         _add_limits(parser)
+    return [add, listing, change]
+
+
+def _ending_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
     remove = command(
         actions,
         "remove",
@@ -169,7 +178,7 @@ def _setup_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
     unpair.add_argument(
         "--only-new-shares", action="store_true", help="keep the mirrors, but end `add --all`"
     )
-    return [add, listing, change, remove, unpair]
+    return [remove, unpair]
 
 
 def _role_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
