@@ -51,6 +51,7 @@ def mounted(tmp_path, servers):
         def mount(server):
             point = tmp_path / f"mount-{server.name}"
             point.mkdir()
+            wait_until(server.status, "there is a master", LIMIT_S)  # a new mount waits for no election
             server.run("mount", point, "--log-file", server.folder / "mount.log")
             stack.callback(run, "umount", "--force", point)
             return point

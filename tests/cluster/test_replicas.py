@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import signal
 import time
 from contextlib import closing
 from pathlib import Path
@@ -155,7 +154,7 @@ def test_replicas_are_equal_after_kills_under_load(six: Cluster) -> None:
         for number in range(4):
             time.sleep(random.uniform(0.5, 1.5))  # the moment of the kill varies
             node = six.master() if number % 2 else random.choice([4, 5, 6])
-            os.kill(six.pid(node), signal.SIGKILL)
+            six.stop(node, kill=True)
             six.start(node)
             done = run("metadata", "verify", "--cluster", six.addresses)
             assert done.returncode in (0, 3), done.stdout + done.stderr  # 3: one had not come back yet
