@@ -108,14 +108,21 @@ class SpaceBudget:
             with _unless_failing():
                 begun_bytes = min(size.used_bytes, self._unfinished_bytes(disk))
                 add(disk, size.used_bytes - begun_bytes + self._reserves.get(disk, 0), self.reserve_bytes)
+        transient: dict[int, int] = {}  # by device
         with _unless_failing():  # the file grows when the write-ahead log is moved into it
-            growth_bytes = max(0, size.total_bytes - state_path(state_disk).stat().st_size)
+            path = state_path(state_disk)
+            file_bytes = path.stat().st_size
+            growth_bytes = max(0, size.total_bytes - file_bytes)
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
+            transient[devices[state_disk]] = max(0, _bytes_of([path, Path(f"{path}-wal")]) - file_bytes)
         if self._etcd is not None:
             with _unless_failing():
                 needed_bytes = _etcd_needs(self._etcd, is_shared=spare_disks.device(self._etcd) in spaces)
                 add(self._etcd, needed_bytes - ETCD_LOG_BYTES // 2, ETCD_LOG_BYTES // 2)
-        self.spaces = {device: self._with_cause(device, space) for device, space in spaces.items()}
+        self.spaces = {
+            device: self._with_cause(device, space, transient.get(device, 0))
+            for device, space in spaces.items()
+        }
         self._devices = devices
 
     def _unfinished_bytes(self, disk: Path) -> int:
@@ -124,7 +131,8 @@ class SpaceBudget:
         found = [each for each in files.checkpoint_path(disk, 0).parent.iterdir() if each != stored]
         return _bytes_of([*found, staged_path(disk)])
 
-    def _with_cause(self, device: int, space: FileSystemSpace) -> FileSystemSpace:
+    def _with_cause(self, device: int, space: FileSystemSpace, transient_bytes: int) -> FileSystemSpace:
+        """`transient_bytes`: the state's write-ahead log and preallocated blocks, which come at once."""
         if not space.is_short or space.is_exhausted:
             return space
         before = self.spaces.get(device)
@@ -132,7 +140,7 @@ class SpaceBudget:
             return replace(space, filled_gradually=before.filled_gradually)
         # A new segment is allocated at once, and a checkpoint begins one more.
         step_bytes = 2 * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART // 2
-        return replace(space, filled_gradually=space.headroom_bytes >= -step_bytes)
+        return replace(space, filled_gradually=space.headroom_bytes >= -step_bytes - transient_bytes)
 
     @property
     def reserve_bytes(self) -> int:
