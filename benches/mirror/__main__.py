@@ -113,9 +113,8 @@ def _user(
             mirrored = sites.share(f"{name}-{number}")
             sites.mirror(mirrored.name, options=() if rests else ("--max-lag=5s",))
         rate = users.rate(work, mirrored)
-        status = sites.status(
-            mirrored.name
-        )  # only now: each call costs a TLS handshake, and slows the program
+        # Only now: each call costs a TLS handshake, which slows the program.
+        status = sites.status(mirrored.name)
         lags_s += [*status.past_lags_s, status.lag_s]
         if work is users.new_files:  # they come faster than the target takes them
             sites.end_mirror(mirrored.name)

@@ -15,6 +15,7 @@ from pathlib import Path
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.embedded import EmbeddedLog
+from wormfs.metadata.page_checksums import wal_path
 from wormfs.metadata.state.files import staged_path, state_path
 from wormfs.metadata.state.sqlite_state import StateSize
 from wormfs.system.descriptors import is_shortage
@@ -114,7 +115,7 @@ class SpaceBudget:
             file_bytes = path.stat().st_size
             growth_bytes = max(0, size.total_bytes - file_bytes)
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
-            transient[devices[state_disk]] = max(0, _bytes_of([path, Path(f"{path}-wal")]) - file_bytes)
+            transient[devices[state_disk]] = max(0, _bytes_of([path, wal_path(path)]) - file_bytes)
         if self._etcd is not None:
             with _unless_failing():
                 needed_bytes = _etcd_needs(self._etcd, is_shared=spare_disks.device(self._etcd) in spaces)

@@ -42,7 +42,7 @@ from wormfs.workers.mirroring.site import Site
 _OFFLINE_DISKS_S = 120
 """A transfer waits so long for the disks of a sealed file that it may not have to store again."""
 _MOVED_MAX = 20_000
-"""A transfer remembers the old paths of so many sealed files. Others keep their old inode, too."""
+"""A transfer remembers the old paths of so many sealed files. Further ones are kept twice."""
 _KEPT_ASIDE_AT_ONCE = 500
 """A round passes so many files that must stay aside. The next round goes on behind them."""
 
