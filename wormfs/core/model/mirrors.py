@@ -54,6 +54,16 @@ class Mirror(NamedTuple):
     keep_bytes: int = 0
     wants_locks: bool = False  # after a failback: snapshots have no locks, so none can be taken back
 
+    @property
+    def interval_s(self) -> int:
+        """`every_s`, or the default."""
+        return self.every_s or EVERY_S
+
+    @property
+    def max_lag_s(self) -> int:
+        """`lag_limit_s`, or the default."""
+        return self.lag_limit_s or LAG_LIMIT_S
+
 
 class MirrorPeer(NamedTuple):
     """Another cluster. One of the two listens, and the other one connects."""

@@ -13,7 +13,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.core.events import MirrorSet, PeerRemoved
-from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
+from wormfs.core.model.mirrors import MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import RETIRED_PREFIX
@@ -135,7 +135,7 @@ class MirrorKeeper:
             return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
         if mirror.role != MirrorRole.SOURCE:
             return -math.inf
-        every_s = mirror.every_s or EVERY_S
+        every_s = mirror.interval_s
         return progress.began_s + (max(CONTACT_S, every_s) if is_equal else every_s)
 
     def hurry(self, share: int) -> None:
@@ -259,11 +259,7 @@ class MirrorKeeper:
 
     def _status(self, mirror: Mirror, progress: MirrorProgress, *, with_paths: bool) -> pb.MirrorStatus:
         peer, link = self.site.mirrors.peers[mirror.peer], self.peers.links[mirror.peer]
-        lag_s, limit_s, is_target = (
-            self.site.lag_s(mirror),
-            mirror.lag_limit_s or LAG_LIMIT_S,
-            bool(mirror.shown),
-        )
+        lag_s, limit_s, is_target = self.site.lag_s(mirror), mirror.max_lag_s, bool(mirror.shown)
         problem = progress.problem
         if problem and progress.may_name_files and not with_paths:
             problem = "a transfer has failed; an admin of all files can see why"
@@ -296,7 +292,7 @@ class MirrorKeeper:
             kept_bytes=progress.kept_bytes,
             limits=pb.MirrorLimits(
                 rate_bytes=peer.rate_bytes,
-                every_s=mirror.every_s or EVERY_S,
+                every_s=mirror.interval_s,
                 lag_limit_s=limit_s,
                 keep_bytes=self.keep_bytes(mirror),
                 users=mirror.with_users,

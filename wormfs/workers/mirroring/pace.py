@@ -6,7 +6,7 @@ of the time. That ends before the lag reaches its limit: then the second copy ma
 
 import math
 
-from wormfs.core.model.mirrors import EVERY_S, LAG_LIMIT_S, Mirror, MirrorRole
+from wormfs.core.model.mirrors import Mirror, MirrorRole
 
 BUSY_LOAD = 0.75
 """The part of the time in which a saturated master runs, or waits for a core."""
@@ -23,12 +23,12 @@ URGENT_S = 600.0
 
 def is_behind(mirror: Mirror, lag_s: float | None) -> bool:
     """Whether the target lacks much more than the changes of one interval. None: it has no copy yet."""
-    return lag_s is None or lag_s > BEHIND_S + (mirror.every_s or EVERY_S)
+    return lag_s is None or lag_s > BEHIND_S + mirror.interval_s
 
 
 def may_rest(mirror: Mirror, lag_s: float) -> bool:
     """Until the lag is halfway from the interval to its limit. Never during a switch, which users await."""
-    most_s = ((mirror.every_s or EVERY_S) + (mirror.lag_limit_s or LAG_LIMIT_S)) / 2
+    most_s = (mirror.interval_s + mirror.max_lag_s) / 2
     return mirror.role == MirrorRole.SOURCE and lag_s < most_s
 
 
