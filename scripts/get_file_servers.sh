@@ -5,7 +5,7 @@ set -euo pipefail
 target=${1:?usage: get_file_servers.sh FOLDER}
 [ ! -d "$target" ] || exit 0
 
-packages=(samba samba-vfs-modules smbclient nfs-ganesha nfs-ganesha-vfs libnfs-utils acl)
+packages=(samba samba-common samba-vfs-modules smbclient nfs-ganesha nfs-ganesha-vfs libnfs-utils acl)
 folder=$(mktemp -d)
 trap 'rm -rf "$folder" "$target.new"' EXIT
 download() {
