@@ -122,7 +122,7 @@ def test_the_target_has_its_own_snapshots_also_in_the_middle_of_a_transfer(sites
     sites.b.wormfs("snapshot create", "middle", "--share", "own")
     assert os.listdir(there) == ["file"]
     sites.wan.mend()
-    sites.a.wormfs("mirror set", "own", "--bandwidth", "0")
+    assert "own: every 1 s, bandwidth no limit" in sites.a.wormfs("mirror set", "own", "--bandwidth", "0")
     sites.sync("own")
     assert sites.wan.moved_bytes - before < 8 * MIB  # it has resumed
     assert describe(there) == describe(here)
