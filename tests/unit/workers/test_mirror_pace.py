@@ -6,7 +6,7 @@ import pytest
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
 from wormfs.system.cores import runnable_s
-from wormfs.workers.mirroring.pace import Pace, is_behind, may_rest
+from wormfs.workers.mirroring.pace import Pace, is_behind, may_rest, period_s
 
 SOURCE = Mirror(1, "id", "peer", MirrorRole.SOURCE)
 
@@ -19,18 +19,18 @@ def after_two_seconds(load=0.95, entries_s=1500):
     return pace
 
 
-@pytest.mark.parametrize(("load", "entries_s", "rest_s"), [(0.95, 1500, 1.5), (0.5, 1500, 0), (0.95, 300, 0)])
+@pytest.mark.parametrize(("load", "entries_s", "rest_s"), [(0.95, 1500, 2.3), (0.5, 1500, 0), (0.95, 300, 0)])
 def test_a_sender_rests_only_if_changes_saturate_the_master(load, entries_s, rest_s):
     assert after_two_seconds(load, entries_s).rest_s(102, 0.1) == pytest.approx(rest_s)
 
 
 def test_senders_share_their_part_of_the_time():
     pace = after_two_seconds()
-    assert [pace.rest_s(now_s, 0.1) for now_s in (102, 102.1, 110)] == pytest.approx([1.5, 2.9, 1.5])
+    assert [pace.rest_s(now_s, 0.1) for now_s in (102, 102.1, 110)] == pytest.approx([2.3, 4.5, 2.3])
 
 
 def test_a_wait_for_a_slow_disk_is_no_work():
-    assert after_two_seconds().rest_s(102, 30) == pytest.approx(3)
+    assert after_two_seconds().rest_s(102, 30) == pytest.approx(4.6)
 
 
 def test_the_rests_end_with_the_burst():
@@ -46,6 +46,27 @@ def test_the_rests_end_with_the_burst():
 def test_the_rests_end_well_before_the_alert(limits, most_s):
     mirror = SOURCE._replace(**limits)
     assert [may_rest(mirror, each) for each in (most_s, most_s + 1)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("every_s", "round_s", "expected_s"),
+    [
+        (0, 0.2, 5),
+        (0, 0.25, 6),
+        (0, 1, 8),
+        (0, 2.5, 5),
+        (0, 60, 5),
+        (1, 0.25, 1.5),
+        (1, 1, 1),
+        (600, 60, 600),
+    ],
+)
+def test_a_costly_round_delays_the_next_one_only_while_the_lag_is_short(every_s, round_s, expected_s):
+    assert period_s(SOURCE._replace(every_s=every_s), round_s) == pytest.approx(expected_s)
+
+
+def test_a_longer_interval_does_not_cause_the_alert():
+    assert period_s(SOURCE._replace(lag_limit_s=8), 1) == 6
 
 
 def test_a_switch_does_not_rest():

@@ -10,16 +10,17 @@ import trio
 import trio.testing
 
 from tests.unit.node.space_world import space_world
-from wormfs.core.errors import ChunksOfflineError, DataLossError
+from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError
 from wormfs.core.events import MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
 from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
+from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
+from wormfs.workers.mirroring import pace
 from wormfs.workers.mirroring import source as module
-from wormfs.workers.mirroring.peers import Peers
+from wormfs.workers.mirroring.keeper import MirrorKeeper
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
-from wormfs.workers.mirroring.settings import Settings
-from wormfs.workers.mirroring.site import Site
 
 SHARE = 1
 
@@ -31,12 +32,13 @@ async def mirrored(folder, count=3):
         top = await world.share(await world.directory(b"top"))
         await world.make_many(count, top, size_bytes=30_000)
         await world.closed()
-        site = Site(machine, master, SnapshotKeeper(machine, master), None)
+        keeper = MirrorKeeper(machine, world.node.nodes, master, SnapshotKeeper(machine, master), (), "")
+        keeper.is_ready.set()
+        site = keeper.site
         site.client = lambda: nullcontext(world.other)
         site.log(PeerSet(MirrorPeer("peer", b"")), MirrorSet(Mirror(SHARE, "a", "peer", MirrorRole.SOURCE)))
         site.pace.rest_s = Mock(return_value=0)
-        peers = Peers(site, None, "")
-        source, new = module.MirrorSource(site, peers, Settings(site)), await site.take(SHARE)
+        source, link, new = keeper.source, keeper.peers.links["peer"], await site.take(SHARE)
 
         async def send():
             connection = Mock(has_message=False, send=AsyncMock(return_value=1), answer=AsyncMock())
@@ -47,7 +49,7 @@ async def mirrored(folder, count=3):
             assert [each.content.data for each in records if each.content.data] == list(world.files.values())
             return connection.send.call_count - 1
 
-        yield SimpleNamespace(world=world, site=site, link=peers.links["peer"], send=send, nursery=nursery)
+        yield SimpleNamespace(world=world, keeper=keeper, site=site, link=link, send=send, nursery=nursery)
         nursery.cancel_scope.cancel()
 
 
@@ -70,13 +72,31 @@ async def test_an_urgent_transfer_does_not_rest(tmp_path, reason):
             later_ns = it.site.machine.now_ns() + 200 * 10**9
             it.site.machine._clock = lambda: later_ns
         elif reason == "a refused switch":
-            it.site.progress[SHARE].urgent_until_s = trio.current_time() + 600
+            cluster = SimpleNamespace(machine=it.site.machine, master=it.site.master, mirrors=it.keeper)
+            with pytest.raises(BusyError, match="too far behind"):
+                await admin.switch(cluster, None, MirrorRequest(share=it.site.share(SHARE).name))
         else:
             it.link.connections.add(Mock())
             it.nursery.start_soon(request, it.link)
             await trio.testing.wait_all_tasks_blocked()
         await it.send()
         it.site.pace.rest_s.assert_not_called()
+
+
+async def test_the_next_round_is_due_later_after_a_costly_one(tmp_path):
+    async def costly_round(_):
+        await trio.sleep(0.3)
+
+    async with mirrored(tmp_path) as it:
+        it.site.log(PeerSet(MirrorPeer("peer", b"", "other")))
+        it.keeper.source.round = costly_round
+        progress = it.site.progress[SHARE]
+        progress.began_s = 0
+        assert it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False) == 5
+        await it.keeper._round(SHARE, progress)
+        period_s = it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False)
+        assert progress.round_s >= 0.3
+        assert period_s == pace.period_s(it.site.mirror(SHARE), progress.round_s)
 
 
 async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkeypatch):

@@ -6,14 +6,14 @@ of the time. That ends before the lag reaches its limit: then the second copy ma
 
 import math
 
-from wormfs.core.model.mirrors import Mirror, MirrorRole
+from wormfs.core.model.mirrors import EVERY_S, Mirror, MirrorRole
 
 BUSY_LOAD = 0.75
 """The part of the time in which a saturated master runs, or waits for a core."""
 BUSY_ENTRIES_S = 500
 """With fewer log entries a second, the senders themselves may be the load."""
-BUSY_SHARE = 1 / 16
-"""The part of the time in which all senders together work while the master is saturated."""
+BUSY_SHARE = 1 / 24
+"""The part of the time that senders may take from busy users."""
 STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0
@@ -24,6 +24,17 @@ URGENT_S = 600.0
 def is_behind(mirror: Mirror, lag_s: float | None) -> bool:
     """Whether the target lacks much more than the changes of one interval. None: it has no copy yet."""
     return lag_s is None or lag_s > BEHIND_S + mirror.interval_s
+
+
+def period_s(mirror: Mirror, round_s: float) -> float:
+    """From the start of a round that took `round_s` to the start of the next one.
+
+    A database changes the same stripes again and again, so fewer rounds are less work. A short interval is
+    stretched for that, as far as the lag stays under twice the interval even if the next round takes twice
+    as long.
+    """
+    most_s = min(2 * mirror.interval_s, 2 * EVERY_S, mirror.max_lag_s) - 2 * round_s
+    return max(mirror.interval_s, min(round_s / BUSY_SHARE, most_s))
 
 
 def may_rest(mirror: Mirror, lag_s: float) -> bool:
