@@ -11,7 +11,7 @@ _NAMED_MAX = 3
 
 def lag_text(mirror: pb.MirrorStatus) -> str:
     """Such as `4 s`."""
-    return human_time(mirror.lag_s) if mirror.HasField("lag_s") else "-"
+    return human_time(mirror.lag_s, round) if mirror.HasField("lag_s") else "-"
 
 
 def _state(mirror: pb.MirrorStatus) -> str:

@@ -1,7 +1,8 @@
 """Formats counts, sizes, times and errors for people, and makes users' text safe to print on a terminal."""
 
+import math
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 _MARK = "\ufffd"
 _ESCAPES = {number: f"\\x{number:02x}" for number in [*range(0x20), *range(0x7F, 0x100)]}
@@ -22,10 +23,10 @@ def human_bytes(size_bytes: int) -> str:
     return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
 
 
-def human_time(time_s: float) -> str:
-    """Such as `40 s`, `4 min` or `3 h`. Rounded up, because it says how long to wait."""
+def human_time(time_s: float, rounded: Callable[[float], int] = math.ceil) -> str:
+    """Such as `40 s`, `4 min` or `3 h`. By default rounded up, because it says how long to wait."""
     for unit, length_s in (("s", 1), ("min", 60), ("h", 3600), ("days", 86400)):
-        count = max(1, int(-(-time_s // length_s)))
+        count = max(1, rounded(time_s / length_s))
         if count < {"s": 100, "min": 100, "h": 48}.get(unit, 1 << 62):
             break
     return f"{count} {unit}"

@@ -1,4 +1,4 @@
-"""What `mirror promote` and `mirror switch` say while the master cannot finish."""
+"""What `mirror promote` and `mirror switch` say."""
 
 from types import SimpleNamespace
 
@@ -30,3 +30,8 @@ def test_a_problem_that_lasts_is_printed_once(monkeypatch, capsys, failing_s, li
 def test_the_command_gives_up_after_a_minute(monkeypatch):
     with pytest.raises(UnavailableError, match=LINE):
         wait(monkeypatch, 61)
+
+
+def test_a_lag_is_rounded_to_the_nearest_unit():
+    lags_s = 0.2, 4.4, 3 * 86400 + 240
+    assert [mirror.lag_text(MirrorStatus(lag_s=each)) for each in lags_s] == ["1 s", "4 s", "3 days"]

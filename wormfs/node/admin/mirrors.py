@@ -440,7 +440,7 @@ def mirror_problems(mirrors: Iterable[pb.MirrorStatus]) -> Iterator[Problem]:
         :_SHOWN_PROBLEMS
     ]:
         subject = f"mirror of {each.share}"
-        behind = f"is {human_time(each.lag_s)} behind" if each.HasField("lag_s") else "has no copy yet"
+        behind = f"is {human_time(each.lag_s, round)} behind" if each.HasField("lag_s") else "has no copy yet"
         if each.is_late or each.problem:
             text = f"the {subject} {behind}" + (f": {each.problem}" if each.problem else "")
             remedy = "see `wormfs mirror list` at both sites"
