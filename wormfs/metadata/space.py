@@ -87,6 +87,7 @@ class SpaceBudget:
         self.size = StateSize(0, 0)
         self.spaces: dict[int, FileSystemSpace] = {}  # by device
         self._devices: dict[Path, int] = {}
+        self._transient_bytes = 0  # of the state's write-ahead log and preallocated blocks
 
     def measure(self, size: StateSize, state_disk: Path) -> None:
         """Look at the disks of the log, the disk of the state and etcd's folder. Raises OSError."""
@@ -109,19 +110,23 @@ class SpaceBudget:
             with _unless_failing():
                 begun_bytes = min(size.used_bytes, self._unfinished_bytes(disk))
                 add(disk, size.used_bytes - begun_bytes + self._reserves.get(disk, 0), self.reserve_bytes)
-        transient: dict[int, int] = {}  # by device
+        burst_bytes = 0
         with _unless_failing():  # the file grows when the write-ahead log is moved into it
             path = state_path(state_disk)
             file_bytes = path.stat().st_size
             growth_bytes = max(0, size.total_bytes - file_bytes)
             add(state_disk, growth_bytes, 0 if state_disk in devices else self.reserve_bytes)
-            transient[devices[state_disk]] = max(0, _bytes_of([path, wal_path(path)]) - file_bytes)
+            transient_bytes = max(0, _bytes_of([path, wal_path(path)]) - file_bytes)
+            burst_bytes, self._transient_bytes = (
+                max(0, transient_bytes - self._transient_bytes),
+                transient_bytes,
+            )
         if self._etcd is not None:
             with _unless_failing():
                 needed_bytes = _etcd_needs(self._etcd, is_shared=spare_disks.device(self._etcd) in spaces)
                 add(self._etcd, needed_bytes - ETCD_LOG_BYTES // 2, ETCD_LOG_BYTES // 2)
         self.spaces = {
-            device: self._with_cause(device, space, transient.get(device, 0))
+            device: self._with_cause(device, space, burst_bytes if device == devices.get(state_disk) else 0)
             for device, space in spaces.items()
         }
         self._devices = devices
@@ -132,8 +137,8 @@ class SpaceBudget:
         found = [each for each in files.checkpoint_path(disk, 0).parent.iterdir() if each != stored]
         return _bytes_of([*found, staged_path(disk)])
 
-    def _with_cause(self, device: int, space: FileSystemSpace, transient_bytes: int) -> FileSystemSpace:
-        """`transient_bytes`: the state's write-ahead log and preallocated blocks, which come at once."""
+    def _with_cause(self, device: int, space: FileSystemSpace, burst_bytes: int) -> FileSystemSpace:
+        """`burst_bytes`: what the state's write-ahead log has taken since the last `measure`."""
         if not space.is_short or space.is_exhausted:
             return space
         before = self.spaces.get(device)
@@ -141,7 +146,7 @@ class SpaceBudget:
             return replace(space, filled_gradually=before.filled_gradually)
         # A new segment is allocated at once, and a checkpoint begins one more.
         step_bytes = 2 * self._log.segment_bytes + self.size.used_bytes // RESERVE_PART // 2
-        return replace(space, filled_gradually=space.headroom_bytes >= -step_bytes - transient_bytes)
+        return replace(space, filled_gradually=space.headroom_bytes >= -step_bytes - burst_bytes)
 
     @property
     def reserve_bytes(self) -> int:
