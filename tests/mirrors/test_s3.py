@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 import yaml
 
-from benches.mirror.wan import free_port
+from benches.mirror.wan import free_port, wan_to
 from tests.mirrors.sites import MIB, status, wait_in_sync
 from tests.s3.clusters import s3_cluster
 from tests.s3.conftest import _without_the_users_settings  # noqa: F401
@@ -24,8 +24,9 @@ class Buckets:
         self.a = stack.enter_context(s3_cluster(folder / "a"))
         self.b = stack.enter_context(s3_cluster(folder / "b", metrics=True))
         self.at_a, self.at_b = [stack.enter_context(closing(connect(each))) for each in (self.a, self.b)]
-        address = f"127.0.0.1:{free_port()}"
-        self._token = self.b.cluster.wormfs("mirror token", "--listen", address, "--users").strip()
+        self.wan = stack.enter_context(wan_to(port := free_port()))
+        options = "--listen", str(port), "--address", self.wan.address, "--users"
+        self._token = self.b.cluster.wormfs("mirror token", *options).strip()
 
     def add(self, bucket, *options):
         self.a.cluster.wormfs("mirror add", bucket, "--to", self._token, *options)
@@ -106,14 +107,19 @@ def test_object_lock_holds_after_a_promotion(buckets):
     lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
     version = a.put_object(**names, Body=b"kept", **lock)["VersionId"]
     buckets.add("locked")
+    buckets.wan.cut()
     a.put_object(**names, Body=b"newer", ObjectLockLegalHoldStatus="ON")
+    a.put_object(Bucket="locked", Key="last", Body=os.urandom(6 * MIB))
+    buckets.wan.mend(for_bytes=4 * MIB)
+    wait_until(lambda: not buckets.wan.is_up, "the transfer is cut after the move of the old version")
+    buckets.wan.mend()
     buckets.sync("locked")
     assert all_of(b, "locked") == all_of(a, "locked")
     buckets.b.cluster.wormfs("mirror promote", "locked")
     with refused("AccessDenied"):
         b.delete_object(**names, VersionId=version, BypassGovernanceRetention=True)
     assert get(b, "locked", "k", VersionId=version) == b"kept"
-    assert keys(b, "locked") == ["k"]
+    assert keys(b, "locked") == ["k", "last"]
     assert ".wormfs-superseded" not in buckets.b.cluster.wormfs("ls", "-a", "/locked")  # no second copy
 
 

@@ -135,7 +135,7 @@ def _entries(machine: Machine, directory: Inode | None, side: int) -> Iterator[t
 
 
 async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inode) -> bool:
-    """Whether two files in snapshots consist of the same stripes and inline ranges. Raises StaleError.
+    """Whether two files that nobody writes consist of the same stripes and inline ranges. Raises StaleError.
 
     False proves no difference: equal bytes may have been written again, compacted or packed.
     """

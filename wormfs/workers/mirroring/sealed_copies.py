@@ -6,6 +6,7 @@ its date. So if the new copy is equal to it, the old file takes its place before
 
 import os
 from contextlib import AsyncExitStack
+from functools import partial
 
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import events as ev
@@ -18,6 +19,9 @@ from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.retention.rules import is_sealed
 from wormfs.core.state import Decision, Touch
 from wormfs.fs.replication.sender import read_fully
+from wormfs.master.pacer import Pacer
+from wormfs.master.snapshots.comparing import has_same_content
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.workers.mirroring.settings import inode_at
 
@@ -44,11 +48,15 @@ def earlier_copy(state: SqliteState, top: int, shown_top: int, path: bytes, new:
     return old.inode if is_alike else 0
 
 
-async def have_same_bytes(filesystem: FileSystem, old: int, new: Inode, *, waits: bool) -> bool:
+async def have_same_bytes(
+    machine: Machine, filesystem: FileSystem, old: int, new: Inode, *, waits: bool
+) -> bool:
     """Of two files of one length. A damaged file differs: the resend may be meant to replace it.
 
     `waits`: raise DataLossError if the disks may come back, so that the stream tries again.
     """
+    if await has_same_content(machine, Pacer(machine), machine.read(partial(existing_inode, inode=old)), new):
+        return True  # the copy of a moved file shares its stripes
     try:
         async with AsyncExitStack() as stack:
             handles = []

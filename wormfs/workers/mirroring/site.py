@@ -47,6 +47,7 @@ class MirrorProgress:
     is_running: bool = False  # a task works on it, or waits to
     began_s: float = -math.inf  # the last round
     round_s: float = 0.0  # how long it took
+    worked_s: float = 0.0  # of that, for how long its sender compared and read
     contact_s: float = -math.inf
     urgent_until_s: float = -math.inf  # its sender does not rest
     equal_ns: int = 0  # as Mirror.synced_ns, but not logged
@@ -71,6 +72,7 @@ class MirrorProgress:
     is_writable_twice: bool = False
     may_give_way: bool = False  # a failback asks the other site; ends with `alone`
     superseded_after: bytes = b""
+    old_paths: dict[bytes, bytes] = field(default_factory=dict)  # of sealed files that the transfer has moved
     past_lags_s: deque[float] = field(default_factory=lambda: deque(maxlen=PAST_STEPS))
 
     def succeed(self) -> None:

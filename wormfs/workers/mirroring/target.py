@@ -227,6 +227,7 @@ class MirrorTarget:
                     raise InvalidError("the stream builds on another state than the target has")
                 progress.is_transferring, progress.changes = True, 0  # only the source knows how many
                 if not resumes:
+                    progress.old_paths.clear()
                     if not request.since:
                         await self._settings.suspend(share)
                         await tree.clear()
@@ -240,6 +241,7 @@ class MirrorTarget:
                 new = await site.take(share, request.instant)
                 await roles.show(site, new, receiving="", since="", synced_ns=equal_ns, wants_locks=False)
                 progress.equal_ns, progress.contact_s = equal_ns, trio.current_time()
+                progress.old_paths.clear()
                 await site.keep_only(share)
                 await tree.remove_superseded()
 

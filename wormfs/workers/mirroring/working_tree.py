@@ -56,7 +56,7 @@ class WorkingTree:
         self._share = share
         self._top = site.share(share).inode
         self._pacer = Pacer(site.machine)
-        self._old_paths: dict[bytes, bytes] = {}
+        self._old_paths = site.progress[share].old_paths
 
     async def _change(self, decide: Callable[[SqliteState], Decision]) -> None:
         """Change the state behind the back of the receiver, which then holds no exclusive lease."""
@@ -146,10 +146,10 @@ class WorkingTree:
         (parent, name, new), shown = self._at(path), self._site.shown(self._share)
         if new is None or not new.is_file or shown is None:
             return
-        shown_top, old_path = self._site.top_in(shown).inode, self._old_paths.pop(path, path)
+        shown_top, old_path = self._site.top_in(shown).inode, self._old_paths.get(path, path)
         old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, old_path, new))
         waits = trio.current_time() - self._site.progress[self._share].failing_s < _OFFLINE_DISKS_S
-        if old and await have_same_bytes(filesystem, old, new, waits=waits):
+        if old and await have_same_bytes(self._machine, filesystem, old, new, waits=waits):
             now_ns = self._machine.now_ns()
             await self._change(
                 partial(decide_put_back, top=self._top, old=old, parent=parent, name=name, now_ns=now_ns)
