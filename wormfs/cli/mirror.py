@@ -365,7 +365,7 @@ def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorSt
             if time.monotonic() > well_s + _FAILING_S:
                 raise UnavailableError(f"{share}: {escaped(status.problem)}; {remedy}")
             if time.monotonic() > well_s + _QUIET_S and not has_told:
-                print(f"wormfs: {share}: {escaped(status.problem)}; {remedy}", file=sys.stderr)
+                print(f"wormfs: {share}: {escaped(status.problem)}; {_GOES_ON}", file=sys.stderr)
                 has_told = True
             progress.update(status.changes_done)
             time.sleep(_POLL_S)

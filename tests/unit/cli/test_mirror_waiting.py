@@ -18,7 +18,7 @@ def wait(monkeypatch, failing_s):
     monkeypatch.setattr(
         mirror, "_status", lambda *_: stuck if sum(slept) < failing_s else MirrorStatus(role="source")
     )
-    return mirror._wait_for(None, "photos", "source", mirror._GOES_ON).role
+    return mirror._wait_for(None, "photos", "source", "see the manual").role
 
 
 @pytest.mark.parametrize(("failing_s", "lines"), [(2, []), (30, [f"wormfs: {LINE}"])])
@@ -28,7 +28,7 @@ def test_a_problem_that_lasts_is_printed_once(monkeypatch, capsys, failing_s, li
 
 
 def test_the_command_gives_up_after_a_minute(monkeypatch):
-    with pytest.raises(UnavailableError, match=LINE):
+    with pytest.raises(UnavailableError, match="photos: the disk is full; see the manual"):
         wait(monkeypatch, 61)
 
 
