@@ -259,7 +259,8 @@ class Nodes:
     def _forget_nodes_left(self) -> bool:
         """An offline node leaves the cluster with its last disk, as it does when that disk is forgotten.
 
-        A new master cannot log that during its grace period: `sweep` does it later. True if one has left.
+        A new master cannot log that during its grace period: `sweep` does it later. If the master changes
+        before that, the node stays until `wormfs node remove`. True if one has left.
         """
         cluster, has_left = self._machine.cluster, False
         diskless = {node.number for node in cluster.nodes()} - {disk.node for disk in cluster.disks()}
