@@ -1,6 +1,6 @@
 """Paces the master's long walks."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 import trio
 
@@ -13,9 +13,11 @@ WORK_S = 0.005
 class Pacer:
     """Lets the master serve users during a long walk: they get half of the time while they need it."""
 
-    def __init__(self, machine: Machine, extra_rest_s: Callable[[float], float] = lambda _: 0.0) -> None:
-        """`extra_rest_s` gets the time of a step of work, for a walk that leaves users more than half."""
-        self._extra_rest_s = extra_rest_s
+    def __init__(
+        self, machine: Machine, extra_rest: Callable[[float], Awaitable[None]] | None = None
+    ) -> None:
+        """`extra_rest` gets the time of a step of work, for a walk that leaves users more than half."""
+        self._extra_rest = extra_rest
         self._machine = machine
         self._rested_s = trio.current_time()
 
@@ -25,7 +27,9 @@ class Pacer:
         if worked_s < WORK_S:
             return False
         requests = self._machine.request_count
-        await trio.sleep(WORK_S / 5 + self._extra_rest_s(worked_s))
+        await trio.sleep(WORK_S / 5)
+        if self._extra_rest is not None:
+            await self._extra_rest(worked_s)
         if self._machine.request_count != requests:
             await trio.sleep(min(worked_s, 10 * WORK_S))
         await self._machine.log.confirm()

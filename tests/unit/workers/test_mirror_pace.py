@@ -62,11 +62,15 @@ def test_the_rests_end_well_before_the_alert(limits, most_s):
     ],
 )
 def test_a_costly_round_delays_the_next_one_only_while_the_lag_is_short(every_s, round_s, expected_s):
-    assert period_s(SOURCE._replace(every_s=every_s), round_s) == pytest.approx(expected_s)
+    assert period_s(SOURCE._replace(every_s=every_s), round_s, round_s) == pytest.approx(expected_s)
 
 
 def test_a_longer_interval_does_not_cause_the_alert():
-    assert period_s(SOURCE._replace(lag_limit_s=8), 1) == 6
+    assert period_s(SOURCE._replace(lag_limit_s=8), 1, 1) == 6
+
+
+def test_a_slow_link_is_no_cost():
+    assert period_s(SOURCE, 1, 0.01) == 5
 
 
 def test_a_switch_does_not_rest():

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.unit.node.space_world import space_world
+from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError
 from wormfs.core.events import MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
@@ -17,7 +17,6 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
-from wormfs.workers.mirroring import pace
 from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
@@ -83,20 +82,34 @@ async def test_an_urgent_transfer_does_not_rest(tmp_path, reason):
         it.site.pace.rest_s.assert_not_called()
 
 
+async def test_a_switch_ends_a_rest(tmp_path):
+    async def switch():
+        while not it.site.pace.rest_s.called:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        it.site.update(SHARE, role=MirrorRole.FREEZING)
+
+    async with mirrored(tmp_path) as it:
+        it.site.pace.rest_s.return_value = 3600
+        it.nursery.start_soon(switch)
+        with trio.fail_after(60):
+            await it.send()
+        it.site.pace.rest_s.assert_called_once()
+
+
 async def test_the_next_round_is_due_later_after_a_costly_one(tmp_path):
     async def costly_round(_):
+        await it.send()
         await trio.sleep(0.3)
 
     async with mirrored(tmp_path) as it:
         it.site.log(PeerSet(MirrorPeer("peer", b"", "other")))
         it.keeper.source.round = costly_round
         progress = it.site.progress[SHARE]
-        progress.began_s = 0
-        assert it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False) == 5
+        progress.began_s, progress.worked_s = 0, 100
         await it.keeper._round(SHARE, progress)
-        period_s = it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False)
-        assert progress.round_s >= 0.3
-        assert period_s == pace.period_s(it.site.mirror(SHARE), progress.round_s)
+        assert 0 < progress.worked_s <= progress.round_s - 0.3
+        progress.round_s, progress.worked_s = 1, 0.25
+        assert it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False) == pytest.approx(6)
 
 
 async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkeypatch):
@@ -108,13 +121,30 @@ async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkey
 
 async def test_a_resend_does_not_wait_for_ever_for_the_disks_of_a_sealed_file(tmp_path, monkeypatch):
     async with space_world(tmp_path) as world:
-        data = os.urandom(100)
+        data = os.urandom(STRIPE_BYTES)
         old, new = await world.make(data), await world.make(data)
         await world.closed()
-        assert await have_same_bytes(world.other, old, world.row(new), waits=True)
+        assert await have_same_bytes(world.node.machine, world.other, old, world.row(new), waits=True)
         error = DataLossError("unreadable")
         error.__cause__ = ChunksOfflineError("two disks are offline")
         monkeypatch.setattr(world.other, "read", AsyncMock(side_effect=error))
         with pytest.raises(DataLossError):
-            await have_same_bytes(world.other, old, world.row(new), waits=True)
-        assert not await have_same_bytes(world.other, old, world.row(new), waits=False)
+            await have_same_bytes(world.node.machine, world.other, old, world.row(new), waits=True)
+        assert not await have_same_bytes(world.node.machine, world.other, old, world.row(new), waits=False)
+
+
+async def test_a_sealed_file_and_its_clone_are_not_read_to_compare_them(tmp_path, monkeypatch):
+    async with space_world(tmp_path) as world:
+        fs, machine, length = world.one, world.node.machine, 2 * STRIPE_BYTES
+        old, new = await world.make(os.urandom(length)), await world.make(b"")
+        source, copy = await fs.open(old, os.O_RDONLY), await fs.open(new, os.O_WRONLY)
+        assert await fs.copy_range(source, 0, copy, 0, length) == length
+        for each in source, copy:
+            await fs.release(each)
+        await world.closed()
+        monkeypatch.setattr(world.other, "read", read := AsyncMock(side_effect=world.other.read))
+        assert await have_same_bytes(machine, world.other, old, world.row(new), waits=True)
+        read.assert_not_called()
+        await world.write(new, 5, b"changed")
+        await world.closed()
+        assert not await have_same_bytes(machine, world.other, old, world.row(new), waits=True)

@@ -135,7 +135,8 @@ class MirrorKeeper:
             return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
         if mirror.role != MirrorRole.SOURCE:
             return -math.inf
-        return progress.began_s + max(period_s(mirror, progress.round_s), CONTACT_S if is_equal else 0)
+        wait_s = period_s(mirror, progress.round_s, progress.worked_s)
+        return progress.began_s + (max(CONTACT_S, wait_s) if is_equal else wait_s)
 
     def hurry(self, share: int) -> None:
         """Begin the share's next round now."""
@@ -150,7 +151,7 @@ class MirrorKeeper:
         self.site.nursery.start_soon(contained)
 
     async def _round(self, share: int, progress: MirrorProgress) -> None:
-        site, began_s = self.site, trio.current_time()
+        site, began_s, progress.worked_s = self.site, trio.current_time(), 0.0
         try:
             if site.mirror(share).role == MirrorRole.TARGET or progress.lock.locked():
                 return

@@ -33,6 +33,8 @@ from wormfs.workers.space_work import read_by_map
 
 TRIES_MIN = 3
 """A transfer begins anew only after so many failures that were not the link's."""
+_RECHECK_S = 0.1
+"""A resting sender notices so soon that its transfer has become urgent."""
 
 
 class BothWritableError(BusyError):
@@ -183,7 +185,7 @@ class MirrorSource:
 
         async def write(records: list[StreamRecord]) -> None:
             nonlocal reading_s
-            await trio.sleep(self._rest_s(new, trio.current_time() - reading_s))
+            await self._rest(new, trio.current_time() - reading_s)
             message = pb.LinkMessage(records={"records": records})
             await link.pace(message.ByteSize(), site.mirrors.peers[mirror.peer].rate_bytes)
             if connection.has_message:
@@ -211,13 +213,23 @@ class MirrorSource:
         await connection.answer()
         progress.contact_s, progress.is_transferring = trio.current_time(), False
 
-    def _rest_s(self, new: Snapshot, worked_s: float) -> float:
+    async def _rest(self, new: Snapshot, worked_s: float) -> None:
+        """After a step of work on the transfer of this snapshot."""
+        self._site.progress[new.share].worked_s += worked_s
+        await trio.lowlevel.checkpoint()
+        if self._may_rest(new):
+            rest_s = self._site.pace.rest_s(trio.current_time(), worked_s)
+            with trio.move_on_after(rest_s):
+                while self._may_rest(new):  # noqa: ASYNC110
+                    await trio.sleep(_RECHECK_S)
+
+    def _may_rest(self, new: Snapshot) -> bool:
         site, mirror, now_s = self._site, self._site.mirror(new.share), trio.current_time()
         if now_s < site.progress[new.share].urgent_until_s or self._peers.links[mirror.peer].has_waiters:
-            return 0.0
+            return False
         if (lag_s := site.lag_s(mirror)) is None:  # a first copy must end, too
             lag_s = (self._machine.now_ns() - new.taken_ns) / 1e9
-        return site.pace.rest_s(now_s, worked_s) if may_rest(mirror, lag_s) else 0.0
+        return may_rest(mirror, lag_s)
 
     async def _short_file(self, filesystem: FileSystem, inode: int) -> bytes | None:
         def map_of(state: SqliteState) -> FileMapReply | None:
@@ -235,7 +247,7 @@ class MirrorSource:
         self, changes: SpooledChanges, since: Snapshot | None, new: Snapshot, *, with_all_locks: bool
     ) -> None:
         site, machine, request = self._site, self._machine, diff_request(changes.head, with_retention=True)
-        pacer = Pacer(machine, partial(self._rest_s, new))
+        pacer = Pacer(machine, partial(self._rest, new))
         tops = since and site.top_in(since), site.top_in(new)
         async with aclosing(differences(machine, since, new, *tops, request, pacer)) as replies:
             async for reply in replies:
