@@ -14,7 +14,7 @@ from benches.mirror.wan import free_port, wan_to
 from benches.postgres import PostgresServer
 from tests.cluster.trees import describe
 from tests.mirrors.churn import Churn, without_times
-from tests.mirrors.sites import snapshots_of, status, wait_in_sync
+from tests.mirrors.sites import MIB, snapshots_of, status, wait_in_sync
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import connect
 from tests.support.clusters.harness import run, wait_until
@@ -22,6 +22,7 @@ from tests.support.clusters.small_disks import cluster_on_small_disks, take_byte
 from tests.support.run.sampling import rounds
 from wormfs.client.calls import Target, call_master
 from wormfs.rpc import methods
+from wormfs.rpc.v1.cluster_pb2 import GetStatusRequest
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(7200)]
@@ -104,6 +105,14 @@ def step_of_database(folder, sockets):
     return step
 
 
+def known_space(cluster):
+    """Whether the master knows of space on each disk, and then for metadata. It polls these separately."""
+    target = Target((cluster.addresses,), 60)
+    for disk in call_master(target, methods.CLUSTER_GET_STATUS, GetStatusRequest(), patience_s=60).map.disks:
+        yield disk.free_bytes > 100 * MIB
+    yield run("mkdir", f"/{time.time_ns()}", "--cluster", cluster.addresses).returncode == 0
+
+
 @contextmanager
 def fault(kind, source, target, wan):
     if kind == "cut the link":
@@ -114,10 +123,11 @@ def fault(kind, source, target, wan):
         ballast = [take_bytes(target.disk(1, disk)) for disk in (1, 2, 3)]
         wait_until(lambda: status(source, SHARE).problem, "a transfer fails", 90)
         yield
+        # Else the second wait may end before the node has noticed the full disks, instead of afterwards.
+        wait_until(lambda: not any(known_space(target)), "the node knows that it is full", 90)
         for each in ballast:
             each.unlink()
-        probe = "mkdir", f"/{time.time_ns()}", "--cluster", target.addresses
-        wait_until(lambda: run(*probe).returncode == 0, "the node sees the free space")
+        wait_until(lambda: all(known_space(target)), "the node sees the free space")
     elif kind == "kill the target":
         target.stop(1, kill=True)
         target.start(1)
