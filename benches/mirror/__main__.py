@@ -185,7 +185,7 @@ def main() -> int:
     )
     parser.add_argument("--files", type=int, default=1_000_000, help="in the share whose lag is measured")
     parser.add_argument("--seconds", type=float, default=60, help="for which the lag is measured (60)")
-    parser.add_argument("--rounds", type=int, default=3, help="of each program that uses the source (3)")
+    parser.add_argument("--rounds", type=int, default=5, help="of each program that uses the source (5)")
     arguments, figures = parser.parse_args(), Figures()
     programs.from_debian("rsync", "rsync")
     if "copy" in arguments.only:
