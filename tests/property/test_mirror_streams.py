@@ -17,7 +17,8 @@ from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replication.receiver import follow_stream
-from wormfs.fs.replication.sender import StreamSource, diff_request, empty_spool, read_fully
+from wormfs.fs.replication.sender import StreamSource, diff_request, empty_spool
+from wormfs.fs.replication.snapshot_file import read_fully
 from wormfs.fs.replication.writer import TreeWriter
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.master.snapshots.keeper import SnapshotKeeper

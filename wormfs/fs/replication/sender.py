@@ -21,6 +21,7 @@ from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.pacing import BatchLimit, batches
 from wormfs.fs.replication.changes import changes_between
 from wormfs.fs.replication.retention import RetentionSpool
+from wormfs.fs.replication.snapshot_file import read_fully
 from wormfs.fs.replication.stream import (
     DATA_BYTES,
     OWN_XATTR,
@@ -380,16 +381,6 @@ async def _read_all(read: _Read, path: bytes, offset: int, length_bytes: int) ->
         raise type(error)(f"{path.decode(errors='replace')}: {error.message}") from error
     if len(data) < length_bytes:
         raise DataLossError(f"{path.decode(errors='replace')}: no bytes at {offset + len(data)}")
-    return data
-
-
-async def read_fully(filesystem: FileSystem, handle: Handle, offset: int, length_bytes: int) -> bytes:
-    """Shorter only at the end of the file."""
-    data = b""
-    while len(data) < length_bytes and (
-        more := await filesystem.read(handle, offset + len(data), length_bytes - len(data))
-    ):
-        data += more
     return data
 
 

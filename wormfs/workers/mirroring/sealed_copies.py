@@ -18,7 +18,7 @@ from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.retention.rules import is_sealed
 from wormfs.core.state import Decision, Touch
-from wormfs.fs.replication.sender import read_fully
+from wormfs.fs.replication.snapshot_file import read_fully
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.comparing import has_same_content
 from wormfs.metadata.machine.machine import Machine
