@@ -1,8 +1,12 @@
 """How the schema packs lists into one column."""
 
 import struct
+from functools import partial
 
 from wormfs.core.model.records import Span
+
+make_span = partial(tuple.__new__, Span)
+"""As Span._make, without a call of Python."""
 
 
 def pack_disks(disks: tuple[int, ...]) -> bytes:
@@ -22,4 +26,4 @@ def pack_holes(holes: tuple[Span, ...]) -> bytes:
 
 def unpack_holes(data: bytes) -> tuple[Span, ...]:
     """Decode a stripe's holes from the column `holes`."""
-    return tuple(map(Span._make, struct.iter_unpack(">II", data)))
+    return tuple(map(make_span, struct.iter_unpack(">II", data)))

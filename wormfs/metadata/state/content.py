@@ -3,7 +3,6 @@
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import partial
 from typing import Any
 
 from wormfs.core.model.encryption import EncryptedBytes, InlineData
@@ -13,7 +12,7 @@ from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.model.stripes import with_parity_bytes
 from wormfs.metadata.inline_checks import ROW, InlineDamageError, row_checksum
 from wormfs.metadata.state.cluster import SqliteFeatures
-from wormfs.metadata.state.columns import pack_disks, pack_holes, unpack_disks, unpack_holes
+from wormfs.metadata.state.columns import make_span, pack_disks, pack_holes, unpack_disks, unpack_holes
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 from wormfs.metadata.state.stripe_index import Key, StripeIndex
@@ -34,7 +33,6 @@ _STRIPE_COLUMNS = (
 )
 _IN_RANGE = "FROM extents WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes"
 _EXTENTS, _CHECKED_EXTENTS = f"SELECT {ROW}, NULL {_IN_RANGE}", f"SELECT {ROW}, checksum {_IN_RANGE}"
-_make_span = partial(tuple.__new__, Span)  # as Span._make, without a call of Python
 
 
 def _stripe(row: Sequence[Any]) -> Stripe:
@@ -272,7 +270,7 @@ class SqliteContent:
             "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes",
             (inode, start_bytes, end_bytes),
         )
-        return list(map(_make_span, rows))
+        return list(map(make_span, rows))
 
     def inline_bytes(self, inode: int, start_bytes: int, end_bytes: int) -> int:
         """Bytes of all inline ranges that begin in [start, end)."""
@@ -361,7 +359,7 @@ class SqliteContent:
         values = (inode, offset_bytes, len(data), stored, start)
         is_checked = self._features.has_inline_checksums
         if self._snapshots.by_number:
-            self._keep(CHECKED_EXTENTS if is_checked else EXTENTS, inode, [offset_bytes])
+            self._keep(CHECKED_EXTENTS if is_checked else EXTENTS, inode, [offset_bytes], are_new=True)
         if is_checked:
             checksum = checksum or checksum_of(offset_bytes, data)
             self._execute("INSERT INTO extents VALUES (?, ?, ?, ?, ?, ?)", (*values, checksum))

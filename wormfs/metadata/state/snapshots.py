@@ -29,6 +29,8 @@ class SnapshotRows:
         self.deleted: list[Snapshot] = []
         self.version = 0
         """Changes when a snapshot comes or goes."""
+        self.last_inode = 0
+        """No snapshot has an inode with a higher number."""
         self._changed_at = NUMBER_MAX  # the last log entry that has changed the tables
 
     def load(self) -> None:
@@ -52,6 +54,7 @@ class SnapshotRows:
             else:
                 self.by_number[snapshot.number] = snapshot
                 alive[snapshot.share].append(snapshot)
+                self.last_inode = max(self.last_inode, snapshot.last_inode)
         for share, snapshots in alive.items():
             self.sets[share] = self.of(share).holding(snapshots)
         self.version += 1
@@ -134,6 +137,7 @@ class SnapshotRows:
         self._head.raise_to("last_share_snapshot" if share else "last_snapshot", number)
         self._store(share, old.holding(sorted([*old.in_order, snapshot]))._replace(last_number=number))
         self.by_number[number] = snapshot
+        self.last_inode = max(self.last_inode, snapshot.last_inode)
         self.version += 1
 
     def delete(self, number: int) -> None:

@@ -65,6 +65,11 @@ class UndoTable(NamedTuple):
         )
 
     @property
+    def keep_absent(self) -> str:
+        """Notes that snapshot ?1 has no row with the key."""
+        return f"INSERT INTO kept_{self.name} (snapshot, {', '.join(self.keys)}) VALUES (?, ?, ?)"
+
+    @property
     def shown(self) -> str:
         """Put before a query of the real table, it makes the query read snapshot ?1 instead."""
         name, keys = self.name, ", ".join(f"o.{key}" for key in self.keys)
@@ -94,7 +99,7 @@ CHECKED_EXTENTS = EXTENTS._replace(values=(*EXTENTS.values, "checksum"))
 PATCHES = UndoTable("patches", ("inode", "stripe_index"), ("packed",))
 TABLES = (STRIPES, EXTENTS, PATCHES, XATTRS, ENTRIES, INODES)
 """In the order of a purge. Inodes are last: they tell which snapshots need the other rows."""
-_KEEP = {table: table.keep for table in (*TABLES, CHECKED_EXTENTS)}
+_KEEP = {table: (table.is_kept, table.keep, table.keep_absent) for table in (*TABLES, CHECKED_EXTENTS)}
 
 IN_SNAPSHOT = f"WITH {', '.join(table.shown for table in TABLES if table is not INODES)} "
 """Put before a query, it makes the query read a snapshot, whose number is one more, first parameter."""
@@ -213,6 +218,8 @@ class SqliteUndoRecords:
         return 0
 
     def _needed_by(self, inode: int) -> int:
+        if self.snapshots.last_inode < inode < MADE_UP:
+            return 0
         self._prepare(inode)
         number = self._showing.get(inode)
         if number is None:
@@ -237,19 +244,24 @@ class SqliteUndoRecords:
             self._execute(_KEEP_INODE, (newest.number, inode, *(row[1:] if row else _NO_ROW)))
             self._kept_inodes[inode] = newest.number
 
-    def keep(self, table: UndoTable, inode: int, keys: Iterable[int | bytes]) -> list[int | bytes]:
+    def keep(
+        self, table: UndoTable, inode: int, keys: Iterable[int | bytes], *, are_new: bool = False
+    ) -> list[int | bytes]:
         """Call before an inode's rows with these keys are made, changed or removed.
 
-        Returns the keys that have got an undo record, except for stripes.
+        Returns the keys that have got an undo record, except for stripes. `are_new`: no such row exists.
         """
         kept = []
         if self.snapshots.by_number and self._keeps and (number := self._needed_by(inode)):
+            is_kept, keep, keep_absent = _KEEP[table]
             for key in keys:
                 if (table.name, inode, key) in self._kept_keys:
                     continue
                 if table is STRIPES:
                     self._keep_stripe(number, inode, key)
-                elif self._execute(_KEEP[table], (number, inode, key)).rowcount:
+                elif not self._execute(is_kept, (number, inode, key)).fetchone():
+                    # For `keep` SQLite makes a temporary table, which costs more than a small write itself.
+                    self._execute(keep_absent if are_new else keep, (number, inode, key))
                     kept.append(key)
                 if table is STRIPES or table is PATCHES:
                     self._kept_keys.add((table.name, inode, key))
