@@ -16,7 +16,10 @@ class Pacer:
     def __init__(
         self, machine: Machine, extra_rest: Callable[[float], Awaitable[None]] | None = None
     ) -> None:
-        """`extra_rest` gets the time of a step of work, for a walk that leaves users more than half."""
+        """`extra_rest` gets the time of a step of work, for a walk that leaves users more than half.
+
+        Such a walk must only read snapshots: it does not wait for the log, which would cut its batches short.
+        """
         self._extra_rest = extra_rest
         self._machine = machine
         self._rested_s = trio.current_time()
@@ -32,6 +35,7 @@ class Pacer:
             await self._extra_rest(worked_s)
         if self._machine.request_count != requests:
             await trio.sleep(min(worked_s, 10 * WORK_S))
-        await self._machine.log.confirm()
+        if self._extra_rest is None:
+            await self._machine.log.confirm()
         self._rested_s = trio.current_time()
         return True

@@ -6,7 +6,7 @@ import pytest
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
 from wormfs.system.cores import runnable_s
-from wormfs.workers.mirroring.pace import Pace, is_behind, may_rest, period_s
+from wormfs.workers.mirroring.pace import Pace, is_behind, may_rest
 
 SOURCE = Mirror(1, "id", "peer", MirrorRole.SOURCE)
 
@@ -46,31 +46,6 @@ def test_the_rests_end_with_the_burst():
 def test_the_rests_end_well_before_the_alert(limits, most_s):
     mirror = SOURCE._replace(**limits)
     assert [may_rest(mirror, each) for each in (most_s, most_s + 1)] == [True, False]
-
-
-@pytest.mark.parametrize(
-    ("every_s", "round_s", "expected_s"),
-    [
-        (0, 0.2, 5),
-        (0, 0.25, 6),
-        (0, 1, 8),
-        (0, 2.5, 5),
-        (0, 60, 5),
-        (1, 0.25, 1.5),
-        (1, 1, 1),
-        (600, 60, 600),
-    ],
-)
-def test_a_costly_round_delays_the_next_one_only_while_the_lag_is_short(every_s, round_s, expected_s):
-    assert period_s(SOURCE._replace(every_s=every_s), round_s, round_s) == pytest.approx(expected_s)
-
-
-def test_a_longer_interval_does_not_cause_the_alert():
-    assert period_s(SOURCE._replace(lag_limit_s=8), 1, 1) == 6
-
-
-def test_a_slow_link_is_no_cost():
-    assert period_s(SOURCE, 1, 0.01) == 5
 
 
 def test_a_switch_does_not_rest():

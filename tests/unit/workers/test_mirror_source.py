@@ -55,7 +55,9 @@ async def mirrored(folder, count=3):
 async def test_a_transfer_rests_while_it_compares_and_before_each_message(tmp_path, monkeypatch):
     monkeypatch.setattr("wormfs.master.pacer.WORK_S", 0)
     async with mirrored(tmp_path, 20) as it:
+        it.site.machine.log.confirm = AsyncMock()
         messages = await it.send()
+        it.site.machine.log.confirm.assert_not_called()
         assert messages > 1
         assert it.site.pace.rest_s.call_count == messages + 20 + 2  # the top directory comes twice
 
@@ -94,22 +96,6 @@ async def test_a_switch_ends_a_rest(tmp_path):
         with trio.fail_after(60):
             await it.send()
         it.site.pace.rest_s.assert_called_once()
-
-
-async def test_the_next_round_is_due_later_after_a_costly_one(tmp_path):
-    async def costly_round(_):
-        await it.send()
-        await trio.sleep(0.3)
-
-    async with mirrored(tmp_path) as it:
-        it.site.log(PeerSet(MirrorPeer("peer", b"", "other")))
-        it.keeper.source.round = costly_round
-        progress = it.site.progress[SHARE]
-        progress.began_s, progress.worked_s = 0, 100
-        await it.keeper._round(SHARE, progress)
-        assert 0 < progress.worked_s <= progress.round_s - 0.3
-        progress.round_s, progress.worked_s = 1, 0.25
-        assert it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False) == pytest.approx(6)
 
 
 async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkeypatch):

@@ -30,7 +30,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import runnable_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import is_behind, period_s
+from wormfs.workers.mirroring.pace import is_behind
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -135,8 +135,7 @@ class MirrorKeeper:
             return progress.began_s + min(2.0 ** min(progress.failures - 1, 10), RETRY_MAX_S)
         if mirror.role != MirrorRole.SOURCE:
             return -math.inf
-        wait_s = period_s(mirror, progress.round_s, progress.worked_s)
-        return progress.began_s + (max(CONTACT_S, wait_s) if is_equal else wait_s)
+        return progress.began_s + (max(CONTACT_S, mirror.interval_s) if is_equal else mirror.interval_s)
 
     def hurry(self, share: int) -> None:
         """Begin the share's next round now."""
@@ -151,7 +150,7 @@ class MirrorKeeper:
         self.site.nursery.start_soon(contained)
 
     async def _round(self, share: int, progress: MirrorProgress) -> None:
-        site, began_s, progress.worked_s = self.site, trio.current_time(), 0.0
+        site = self.site
         try:
             if site.mirror(share).role == MirrorRole.TARGET or progress.lock.locked():
                 return
@@ -164,7 +163,7 @@ class MirrorKeeper:
                     else:
                         await self.source.round(share)
         finally:
-            progress.is_running, progress.round_s = False, trio.current_time() - began_s
+            progress.is_running = False
 
     # --- peers --------------------------------------------------------------------------------
 

@@ -6,7 +6,7 @@ of the time. That ends before the lag reaches its limit: then the second copy ma
 
 import math
 
-from wormfs.core.model.mirrors import EVERY_S, Mirror, MirrorRole
+from wormfs.core.model.mirrors import Mirror, MirrorRole
 
 BUSY_LOAD = 0.75
 """The part of the time in which a saturated master runs, or waits for a core."""
@@ -24,17 +24,6 @@ URGENT_S = 600.0
 def is_behind(mirror: Mirror, lag_s: float | None) -> bool:
     """Whether the target lacks much more than the changes of one interval. None: it has no copy yet."""
     return lag_s is None or lag_s > BEHIND_S + mirror.interval_s
-
-
-def period_s(mirror: Mirror, round_s: float, worked_s: float) -> float:
-    """From the start of a round that took `round_s` to that of the next. `worked_s`: of the sender.
-
-    A database changes the same stripes again and again, so fewer rounds are less work. A short interval is
-    stretched for that, as far as the lag stays under twice the interval even if the next round takes twice
-    as long.
-    """
-    most_s = min(2 * mirror.interval_s, 2 * EVERY_S, mirror.max_lag_s) - 2 * round_s
-    return max(mirror.interval_s, min(worked_s / BUSY_SHARE, most_s))
 
 
 def may_rest(mirror: Mirror, lag_s: float) -> bool:

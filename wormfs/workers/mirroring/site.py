@@ -46,8 +46,6 @@ class MirrorProgress:
     holder: trio.CancelScope | None = None
     is_running: bool = False  # a task works on it, or waits to
     began_s: float = -math.inf  # the last round
-    round_s: float = 0.0  # how long it took
-    worked_s: float = 0.0  # of that, for how long its sender compared and read
     contact_s: float = -math.inf
     urgent_until_s: float = -math.inf  # its sender does not rest
     equal_ns: int = 0  # as Mirror.synced_ns, but not logged

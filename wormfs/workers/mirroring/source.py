@@ -215,13 +215,11 @@ class MirrorSource:
 
     async def _rest(self, new: Snapshot, worked_s: float) -> None:
         """After a step of work on the transfer of this snapshot."""
-        self._site.progress[new.share].worked_s += worked_s
         await trio.lowlevel.checkpoint()
         if self._may_rest(new):
-            rest_s = self._site.pace.rest_s(trio.current_time(), worked_s)
-            with trio.move_on_after(rest_s):
-                while self._may_rest(new):  # noqa: ASYNC110
-                    await trio.sleep(_RECHECK_S)
+            end_s = trio.current_time() + self._site.pace.rest_s(trio.current_time(), worked_s)
+            while trio.current_time() < end_s and self._may_rest(new):  # noqa: ASYNC110
+                await trio.sleep_until(min(end_s, trio.current_time() + _RECHECK_S))
 
     def _may_rest(self, new: Snapshot) -> bool:
         site, mirror, now_s = self._site, self._site.mirror(new.share), trio.current_time()
