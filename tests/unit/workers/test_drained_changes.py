@@ -16,15 +16,18 @@ pytestmark = pytest.mark.timeout(120)
 
 
 def changed(world: World, snapshots: Snapshots, old: str, new: str) -> list[Span]:
-    """For a world with one short file."""
+    """For a world with one file."""
     before, after = [world.row(*snapshots.shown[name]) for name in (old, new)]
-    compare = partial(comparing.changed_ranges, old=before, new=after, offset_bytes=0)
-    return world.node.machine.read(compare)[0]
+    found, offset = [], 0
+    while True:
+        compare = partial(comparing.changed_ranges, old=before, new=after, offset_bytes=offset)
+        page, offset = world.node.machine.read(compare)
+        found += page
+        if not offset:
+            return found
 
 
-async def test_a_drained_write_changes_only_its_own_bytes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_drained_write_changes_only_its_own_bytes(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         snapshots, inode = Snapshots(world), await world.make(world.random.randbytes(2 * STRIPE_BYTES))
         await snapshots.take("a")
@@ -36,12 +39,14 @@ async def test_a_drained_write_changes_only_its_own_bytes(
         assert len(world.node.stripes(inode)) == 2 + 2
         assert changed(world, snapshots, "a", "b") == [Span(100, 5000)]
         assert changed(world, snapshots, "b", "c") == [Span(20_000, 5000)]
-        monkeypatch.setattr(comparing, "PIECES_MAX", 1)
-        assert changed(world, snapshots, "a", "c") == [Span(0, STRIPE_BYTES)]
+        assert changed(world, snapshots, "a", "c") == [Span(100, 5000), Span(20_000, 5000)]
 
 
 @pytest.mark.parametrize("seed", range(rounds(3, 40)))
-async def test_no_byte_differs_outside_of_the_changed_ranges(tmp_path: Path, seed: int) -> None:
+async def test_no_byte_differs_outside_of_the_changed_ranges(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    monkeypatch.setattr(comparing, "PIECES_MAX", 1)
     async with space_world(tmp_path) as world:
         random, snapshots = world.random, Snapshots(world)
         random.seed(seed)

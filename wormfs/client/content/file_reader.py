@@ -13,7 +13,7 @@ from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import Window
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
-from wormfs.core.limits import JOINED_PATCHES_MAX, MOUNT_PACKED_MAX_BYTES
+from wormfs.core.limits import FILE_SIZE_MAX_BYTES, JOINED_PATCHES_MAX, MOUNT_PACKED_MAX_BYTES
 from wormfs.core.model.patches import is_pack
 from wormfs.core.model.stripes import StripeRange
 from wormfs.rpc.v1 import types_pb2
@@ -41,13 +41,19 @@ EnsureMap = Callable[[InodeState, int], Awaitable[None]]
 class ReadPattern:
     """How one handle reads: sequential readers get readahead."""
 
-    __slots__ = ("_near_reads", "looked_ahead", "next_offset_bytes", "run_bytes")
+    __slots__ = ("_near_reads", "end_bytes", "looked_ahead", "next_offset_bytes", "run_bytes")
 
     def __init__(self) -> None:
         self.next_offset_bytes = 0
         self.run_bytes = 0
+        self.end_bytes = FILE_SIZE_MAX_BYTES  # of readahead
         self.looked_ahead = 0, 0, 0  # stripe index, window and map version of the last readahead
         self._near_reads = SEQUENTIAL_READS  # a program that begins at the start probably goes on
+
+    def expect(self, start_bytes: int, end_bytes: int) -> None:
+        """The bytes [start, end) will be read in order, and perhaps none behind them."""
+        self.next_offset_bytes, self.end_bytes = start_bytes, end_bytes
+        self._near_reads = SEQUENTIAL_READS
 
     def is_near(self, offset_bytes: int) -> bool:
         """Whether a read there may continue the last one."""
@@ -215,6 +221,7 @@ class FileReader:
             return
         share = self._options.cache_bytes // (2 * size * self._count_readers(pattern))
         window = min(self._window.size, 2 + pattern.run_bytes // size, max(1, share))
+        window = min(window, (pattern.end_bytes - 1) // size - index)
         if pattern.looked_ahead == (index, window, state.map_version):
             return
         pattern.looked_ahead = index, window, state.map_version

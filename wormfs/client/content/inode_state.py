@@ -10,7 +10,7 @@ Invariants, kept by everyone who changes a state:
   bytes of the same stripe are in `dirty`.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Self, TypeAlias, cast
@@ -28,8 +28,9 @@ from wormfs.client.master.pack_files import PackKind
 from wormfs.core.errors import WormError
 from wormfs.core.layout.segments import Segment, resolve_range
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, overlay_number, page_of, patches_over
 from wormfs.core.model.records import InlineRange
+from wormfs.core.model.stripes import StripeRange
 from wormfs.core.times import written_at
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
@@ -328,6 +329,21 @@ class InodeState:
         if self.patch_pages and (page := self.patch_pages.get(index // FILE_MAP_PAGE_DEFAULT)):
             packed, overlay_of = page.ranges.get(index, NO_PATCHES).packed, page.overlays.__getitem__
         return resolve_range(self.stripes.get(index), packed, overlay_of, inline, start_bytes, end_bytes)
+
+    def segments_of_each(self, index: int, parts: Sequence[StripeRange]) -> list[list[MapSegment]]:
+        """As `segments`, for many parts of one stripe that are in order. It goes through the patches once."""
+        page = self.patch_pages.get(index // FILE_MAP_PAGE_DEFAULT) or PatchPage()
+        stripe, overlay_of, inline = (
+            self.stripes.get(index),
+            page.overlays.__getitem__,
+            self.inline.get(index, ()),
+        )
+        starts, ends = [each.start_bytes for each in parts], [each.end_bytes for each in parts]
+        patches = patches_over(self.patches(index).packed, starts, ends)
+        return [
+            resolve_range(stripe, packed, overlay_of, inline, start, end)
+            for packed, start, end in zip(patches, starts, ends, strict=True)
+        ]
 
     def has_map(self, index: int) -> bool:
         """Whether the map page of a stripe index is here."""

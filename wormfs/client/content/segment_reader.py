@@ -1,7 +1,10 @@
 """Reads committed bytes by their segments (core/layout/segments.py): for mounts, S3, workers and rescue."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate, chain, groupby, pairwise
+from operator import attrgetter
 
 from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.parallel_reads import read_each
@@ -9,8 +12,11 @@ from wormfs.client.content.pieces import Piece
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.codec.buffers import mapped_memory
 from wormfs.core.errors import DataLossError
+from wormfs.core.layout.segments import Segment
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.model.patches import is_pack
+from wormfs.core.model.records import Span
+from wormfs.core.model.stripes import split_range
 from wormfs.rpc.v1 import types_pb2
 
 GAP_MAX_BYTES = 4 * CHECKSUM_BLOCK_BYTES
@@ -76,7 +82,32 @@ class SegmentReader:
         The rest of `out` may change, too: with STRIPE_SLACK_BYTES to spare, a whole stripe needs no copy.
         Raises as StripeContent.read_whole.
         """
-        inode, segments = state.inode, state.segments(index, start, end)
+        await self._read_segments(state.inode, state.segments(index, start, end), start, out, not index)
+
+    async def read_scattered(self, state: InodeState, spans: Sequence[Span]) -> list[bytes] | None:
+        """The bytes of ranges that are in order, by the map as it is now. None: it lacks one of their pages.
+
+        Scattered writes lie side by side in overlays, so this needs far fewer requests than a read of each.
+        Raises as StripeContent.read_whole.
+        """
+        parts = [part for span in spans for part in split_range(*span, state.stripe_size_bytes)]
+        segments: list[MapSegment] = []
+        to = 0
+        for index, found in groupby(parts, attrgetter("index")):
+            if not state.has_map(index):
+                return None
+            for _, length, source, at in chain.from_iterable(state.segments_of_each(index, list(found))):
+                segments.append(Segment(to, length, source, at))
+                to += length
+        borders = list(accumulate([span.length_bytes for span in spans], initial=0))
+        out = memoryview(bytearray(borders[-1]))
+        await self._read_segments(state.inode, segments, 0, out, is_head=False)
+        return [bytes(out[start:end]) for start, end in pairwise(borders)]
+
+    async def _read_segments(
+        self, inode: int, segments: list[MapSegment], start: int, out: memoryview, is_head: bool
+    ) -> None:
+        """`start`: the offset that belongs at the start of `out`. `is_head`: they are of the first stripe."""
         needed: dict[int, tuple[types_pb2.Stripe, list[_Part]]] = {}
         for offset, length, source, at in segments:
             if isinstance(source, types_pb2.Stripe):
@@ -92,16 +123,16 @@ class SegmentReader:
             if not isinstance(source, types_pb2.Stripe):
                 out[offset - start : offset - start + length] = self.in_memory(inode, segment) or b""
         runs = [(stripe, run) for stripe, parts in needed.values() for run in _runs(sorted(parts))]
-        await read_each(partial(self._read_run, inode, index, out), runs)
+        await read_each(partial(self._read_run, inode, is_head, out), runs)
 
     async def _read_run(
-        self, inode: int, index: int, out: memoryview, run: tuple[types_pb2.Stripe, list[_Part]]
+        self, inode: int, is_head: bool, out: memoryview, run: tuple[types_pb2.Stripe, list[_Part]]
     ) -> None:
         stripe, parts = run
         first, end = parts[0][0], parts[-1][0] + parts[-1][1]
         data, base = self._whole_in_memory(inode, stripe), 0
         # The tail of a long file says nothing about the other files in its pack.
-        if data is None and not index and is_pack(stripe.index):
+        if data is None and is_head and is_pack(stripe.index):
             data = await self._whole_pack(inode, stripe, first, end)
         if data is None and len(parts) == 1:
             await self._stripes.read_range(inode, stripe, first, end, out[parts[0][2] :][: end - first])

@@ -66,7 +66,9 @@ def resolve_range(
             if low >= high:
                 break
             inline.append(Segment(low, high - low, inline_range, low - inline_range.start_bytes))
-    elif patches:
+        if inline and inline[0].length_bytes == end_bytes - start_bytes:
+            return inline
+    if patches and not inline:
         low, count, number, at = newest(patches)
         if low <= start_bytes and end_bytes <= low + count:  # a packed file
             return [Segment(start_bytes, end_bytes - start_bytes, overlay_of(number), at + start_bytes - low)]

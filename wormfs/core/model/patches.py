@@ -7,7 +7,7 @@ byte string, oldest first. They may overlap: the newest one counts. So a commit 
 
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
@@ -117,6 +117,15 @@ def without(packed: bytes, start_bytes: int, end_bytes: int) -> bytes:
         if cut < length:
             left.append((start + cut, length - cut, overlay, at + cut))
     return pack(left)
+
+
+def patches_over(packed: bytes, starts_bytes: Sequence[int], ends_bytes: Sequence[int]) -> list[bytes]:
+    """For each of some ranges, which are in order and do not overlap, the patches that reach into it."""
+    found = [b""] * len(starts_bytes)
+    for at, (start, length, _, _) in enumerate(unpack(packed)):
+        for each in range(bisect_right(ends_bytes, start), bisect_left(starts_bytes, start + length)):
+            found[each] += packed[at * PATCH_BYTES : (at + 1) * PATCH_BYTES]
+    return found
 
 
 def visible(packed: bytes, start_bytes: int, end_bytes: int) -> list[Patch]:

@@ -6,22 +6,24 @@ import tempfile
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, aclosing, closing, contextmanager, suppress
 from functools import partial
+from itertools import groupby
 from typing import IO, BinaryIO, NamedTuple
 
 import trio
 
 from wormfs.client.calls import Target
-from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
+from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import DataLossError, NotDirectoryError, NotFoundError, WormError
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import SEALED
+from wormfs.core.model.records import Span
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.pacing import BatchLimit, batches
 from wormfs.fs.replication.changes import changes_between
 from wormfs.fs.replication.retention import RetentionSpool
-from wormfs.fs.replication.snapshot_file import read_fully
+from wormfs.fs.replication.snapshot_file import ShortFile, SnapshotFile
 from wormfs.fs.replication.stream import (
     DATA_BYTES,
     OWN_XATTR,
@@ -43,14 +45,14 @@ _MIRRORED_BYTES = 1 << 20
 _BLOCK_BYTES = 4096
 _AT_ONCE = BatchLimit(items=32, length_bytes=32 * WHOLE_BYTES)
 """So many short files are read at a time: each may need a seek of a disk."""
+_SCATTERED_BYTES = 1 << 20
+"""Shorter ranges of a file are read together. For a longer one its whole stripes are fetched."""
+_SCATTERED = BatchLimit(items=1024, length_bytes=4 << 20)
 _SCHEMA = """
 CREATE TABLE bases (inode INTEGER PRIMARY KEY, path BLOB, shown INTEGER, stripe_size_bytes INTEGER);
 CREATE TABLE first_names (inode INTEGER PRIMARY KEY, path BLOB);
 """
 RangesOf = Callable[[pb.DiffFileRequest], Awaitable[pb.DiffFileReply]]
-ShortFile = Callable[[int], Awaitable[bytes | None]]
-"""Gives all bytes of an inode more cheaply than an open would. None: it must be opened."""
-_Read = Callable[[int, int], Awaitable[bytes]]
 
 
 class _Base(NamedTuple):
@@ -202,6 +204,14 @@ class _Item(NamedTuple):
         return self.change.new.size_bytes <= WHOLE_BYTES and not self.change.xattrs_left_out
 
 
+class _Piece(NamedTuple):
+    """Bytes of a file that are read in one step."""
+
+    span: Span
+    is_written: bool  # as in ByteRange
+    read_until_bytes: int = 0  # the end of the long range that it is a part of
+
+
 class StreamSource:
     """Makes the records of a stream. Raises WormError, OSError."""
 
@@ -320,68 +330,81 @@ class StreamSource:
         self, change: pb.PathChange, place: StreamPlace, base: int
     ) -> AsyncGenerator[StreamRecord, None]:
         async with AsyncExitStack() as stack:
-            new = self._reader(stack, change.new.inode)
-            old = self._reader(stack, base) if base and self._is_mirrored else None
-            pieces = await stack.enter_async_context(aclosing(self._pieces(change, place.offset_bytes, base)))
-            async for offset, length_bytes in pieces:
-                data, before = await _read_all(new, change.path, offset, length_bytes), None
+            new = SnapshotFile(self._fs, stack, change.new.inode, self._short_file)
+            old = (
+                SnapshotFile(self._fs, stack, base, self._short_file) if base and self._is_mirrored else None
+            )
+            steps = await stack.enter_async_context(aclosing(self._steps(change, place.offset_bytes, base)))
+            async for pieces in steps:
+                found, compared = await _read_all(new, change.path, pieces), {}
                 with suppress(DataLossError):  # the new bytes may replace lost ones
-                    before = None if old is None else await old(offset, length_bytes)
-                for start, end in [(0, length_bytes)] if before is None else _differing(before, data):
-                    record = StreamRecord(after=StreamPlace(change=place.change, offset_bytes=offset + end))
-                    record.content.path, record.content.offset_bytes = change.path, offset + start
-                    if (piece := data[start:end]) == bytes(end - start):
-                        record.content.zero_bytes = end - start
-                    else:
-                        record.content.data = piece
-                    yield record
+                    if old is not None:
+                        compared = await _read(old, [each for each in pieces if not each.is_written])
+                for span, data in found.items():
+                    before = compared.get(span)
+                    for start, end in [(0, len(data))] if before is None else _differing(before, data):
+                        yield _content_record(change.path, place, span.offset_bytes + start, data[start:end])
 
-    def _reader(self, stack: AsyncExitStack, inode: int) -> _Read:
-        """Opens the file at the first read: often only its attributes have changed."""
-        found: bytes | Handle | None = None
-
-        async def read(offset: int, length_bytes: int) -> bytes:
-            nonlocal found
-            if found is None and self._short_file is not None:
-                found = await self._short_file(inode)
-            if found is None:
-                found = await self._fs.open(inode, os.O_RDONLY)
-                stack.push_async_callback(self._fs.release, found)
-            if isinstance(found, bytes):
-                return found[offset : offset + length_bytes]
-            return await read_fully(self._fs, found, offset, length_bytes)
-
-        return read
-
-    async def _pieces(
+    async def _steps(
         self, change: pb.PathChange, start_bytes: int, base: int
-    ) -> AsyncGenerator[tuple[int, int], None]:
-        """The offsets and lengths of what may differ from the base."""
+    ) -> AsyncGenerator[list[_Piece], None]:
+        """What may differ from the base: some short ranges at a time, or one part of a long range."""
         request = pb.DiffFileRequest(old_inode=base, new_inode=change.new.inode, offset_bytes=start_bytes)
-        step = _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES
+        size_bytes, step_bytes = change.new.size_bytes, _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES
         # A mirror compares the bytes, so for a short file the question only pays if they may be the same.
         is_written = self._is_mirrored and change.old.mtime_ns != change.new.mtime_ns
         while True:
-            page = pb.DiffFileReply(ranges=[pb.ByteRange(length_bytes=change.new.size_bytes)])
-            if (base and not is_written) or change.new.size_bytes > WHOLE_BYTES:
+            page = pb.DiffFileReply(ranges=[pb.ByteRange(length_bytes=size_bytes)])
+            if (base and not is_written) or size_bytes > WHOLE_BYTES:
                 page = await self._ranges_of(request)
-            for each in page.ranges:
-                end = each.offset_bytes + each.length_bytes
-                for offset in range(max(each.offset_bytes, start_bytes), end, step):
-                    yield offset, min(step, end - offset)
+            pieces = _pieces(page, start_bytes, step_bytes, min(size_bytes, _SCATTERED_BYTES))
+            for is_long, alike in groupby(pieces, lambda each: each.read_until_bytes > 0):
+                limit = _SCATTERED._replace(items=1) if is_long else _SCATTERED
+                for batch in batches(alike, lambda each: each.span.length_bytes, limit):
+                    yield batch
             if not page.next_bytes:
                 return
             request.offset_bytes = page.next_bytes
 
 
-async def _read_all(read: _Read, path: bytes, offset: int, length_bytes: int) -> bytes:
+def _pieces(page: pb.DiffFileReply, start_bytes: int, step_bytes: int, long_bytes: int) -> Iterator[_Piece]:
+    for each in page.ranges:
+        end = each.offset_bytes + each.length_bytes
+        until = end if each.length_bytes >= long_bytes else 0
+        for offset in range(max(each.offset_bytes, start_bytes), end, step_bytes):
+            yield _Piece(Span(offset, min(step_bytes, end - offset)), each.is_written, until)
+
+
+async def _read(file: SnapshotFile, pieces: list[_Piece]) -> dict[Span, bytes]:
+    spans = [each.span for each in pieces]
+    if pieces and pieces[0].read_until_bytes:
+        return {spans[0]: await file.read(spans[0], pieces[0].read_until_bytes)}
+    return dict(zip(spans, await file.read_scattered(spans), strict=True))
+
+
+async def _read_all(file: SnapshotFile, path: bytes, pieces: list[_Piece]) -> dict[Span, bytes]:
     try:
-        data = await read(offset, length_bytes)
+        found = await _read(file, pieces)
     except DataLossError as error:
         raise type(error)(f"{path.decode(errors='replace')}: {error.message}") from error
-    if len(data) < length_bytes:
-        raise DataLossError(f"{path.decode(errors='replace')}: no bytes at {offset + len(data)}")
-    return data
+    for span, data in found.items():
+        if len(data) < span.length_bytes:
+            raise DataLossError(
+                f"{path.decode(errors='replace')}: no bytes at {span.offset_bytes + len(data)}"
+            )
+    return found
+
+
+def _content_record(path: bytes, place: StreamPlace, offset_bytes: int, data: bytes) -> StreamRecord:
+    record = StreamRecord()
+    after, content = record.after, record.content
+    after.change, after.offset_bytes = place.change, offset_bytes + len(data)
+    content.path, content.offset_bytes = path, offset_bytes
+    if data == bytes(len(data)):
+        content.zero_bytes = len(data)
+    else:
+        content.data = data
+    return record
 
 
 def _stays_in_place(change: pb.PathChange, base: _Base) -> bool:

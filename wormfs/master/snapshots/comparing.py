@@ -19,8 +19,8 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE = 200
-PIECES_MAX = 64
-"""If more patches over a stripe differ, its whole range counts as changed: each piece costs a request."""
+PIECES_MAX = 8192
+"""A page of changed ranges ends with the stripe at which so many patches differ."""
 
 
 class PathPair(NamedTuple):
@@ -155,9 +155,25 @@ async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inod
         await pacer.rest_if_due()
 
 
+class ChangedRange(NamedTuple):
+    """Bytes in which two versions of a file may differ."""
+
+    start_bytes: int
+    end_bytes: int
+    is_written: bool  # False: the old version has something here that is gone, perhaps only moved
+
+
 def changed_ranges(
     state: SqliteState, old: Inode | None, new: Inode, offset_bytes: int
 ) -> tuple[list[Span], int]:
+    """As `changes_in`, without the kind of each change."""
+    changes, next_bytes = changes_in(state, old, new, offset_bytes)
+    return [Span(start, end - start) for start, end, _ in changes], next_bytes
+
+
+def changes_in(
+    state: SqliteState, old: Inode | None, new: Inode, offset_bytes: int
+) -> tuple[list[ChangedRange], int]:
     """Where `new` may differ from `old` on the next page of their maps, and where the page after it begins.
 
     The files have stripes of one size. The last result is 0 at the end of `new`.
@@ -169,48 +185,67 @@ def changed_ranges(
     if first is None or first * size >= new.size_bytes:
         return [], 0
     end = first - first % FILE_MAP_PAGE_DEFAULT + FILE_MAP_PAGE_DEFAULT
-    parts = _parts(state, new, first, end) ^ (set() if old is None else _parts(state, old, first, end))
-    spans = {span for span, _ in parts}.union(_changed_patches(state, old, new, first, end))
-    ranges: list[Span] = []
-    for start, length in sorted([span for span in spans if span.offset_bytes < new.size_bytes]):
-        stop = min(start + length, new.size_bytes)
-        if ranges and start <= ranges[-1].end_bytes:
-            before = ranges.pop()
-            start, stop = before.offset_bytes, max(stop, before.end_bytes)  # noqa: PLW2901
-        ranges.append(Span(start, stop - start))
-    return ranges, end * size if end * size < new.size_bytes else 0
+    found: list[ChangedRange] = []
+    for index, changed in _changed_patches(state, old, new, first, end):
+        found += changed
+        if len(found) >= PIECES_MAX:
+            end = index + 1
+            break
+    now, before = _parts(state, new, first, end), set() if old is None else _parts(state, old, first, end)
+    found += [part for part, _ in now - before]
+    found += [part._replace(is_written=False) for part, _ in before - now]
+    return _merged(found, new.size_bytes), end * size if end * size < new.size_bytes else 0
 
 
-def _parts(state: SqliteState, row: Inode, first: int, end: int) -> set[tuple[Span, object]]:
-    """The stripes [first, end) of a file and their inline ranges, each with the range that it may cover."""
+def _merged(ranges: list[ChangedRange], size_bytes: int) -> list[ChangedRange]:
+    """Sorted, cut at the end of the file, and joined where they touch."""
+    merged: list[ChangedRange] = []
+    for start, end, is_written in sorted([each for each in ranges if each.start_bytes < size_bytes]):
+        stop = min(end, size_bytes)
+        if merged and start <= (last := merged[-1]).end_bytes:
+            merged[-1] = ChangedRange(
+                last.start_bytes, max(stop, last.end_bytes), is_written and last.is_written
+            )
+        else:
+            merged.append(ChangedRange(start, stop, is_written))
+    return merged
+
+
+def _parts(state: SqliteState, row: Inode, first: int, end: int) -> set[tuple[ChangedRange, object]]:
+    """The stripes [first, end) of a file and their inline ranges, each as the change that it is when new.
+
+    A new stripe may be the result of a compaction, so it does not count as written.
+    """
     content, size = state.content, row.stripe_size_bytes
-    parts: set[tuple[Span, object]] = {
-        (Span(stripe.index * size, stripe.valid_bytes), (stripe.stripe_id, stripe.holes))
-        for stripe in content.stripes_from(row.inode, first, end_index=end)
-    }
+    parts: set[tuple[ChangedRange, object]] = set()
+    for stripe in content.stripes_from(row.inode, first, end_index=end):
+        start = stripe.index * size
+        parts.add((ChangedRange(start, start + stripe.valid_bytes, False), (stripe.stripe_id, stripe.holes)))
     for offset, data, _ in content.inline_ranges(row.inode, first * size, end * size):
-        parts.add((Span(offset, len(data)), data))
+        parts.add((ChangedRange(offset, offset + len(data), True), data))
     return parts
 
 
 def _changed_patches(
     state: SqliteState, old: Inode | None, new: Inode, first: int, end: int
-) -> Iterator[Span]:
-    """What the patches over the stripes [first, end) cover that the two files do not have in common.
+) -> Iterator[tuple[int, list[ChangedRange]]]:
+    """For the stripes [first, end) in order: the index, and the patches that the files do not have in common.
 
     A patch is common if it has the same position in both lists, and names the same bytes of the same stripe.
     """
-    size = new.stripe_size_bytes
     patches, overlays = _patches(state, new, first, end)
     old_patches, old_overlays = ({}, set()) if old is None else _patches(state, old, first, end)
-    replaced = {number for number, _ in overlays - old_overlays}
-    for index in patches.keys() | old_patches.keys():
+    replaced = {number for number, _ in old_overlays - overlays}
+    for index in sorted(patches.keys() | old_patches.keys()):
         now, before = [set(enumerate(unpack(each.get(index, b"")))) for each in (patches, old_patches)]
-        changed = (now ^ before) | {(at, patch) for at, patch in now if patch[2] in replaced}
-        if len(changed) > PIECES_MAX:
-            yield Span(index * size, size)
-        else:
-            yield from [Span(index * size + start, length) for _, (start, length, _, _) in changed]
+        common = {(at, patch) for at, patch in now & before if patch[2] not in replaced}
+        base = index * new.stripe_size_bytes
+        changed = [
+            ChangedRange(base + start, base + start + length, side is now)
+            for side in (now, before)
+            for _, (start, length, _, _) in side - common
+        ]
+        yield index, changed
 
 
 def _patches(

@@ -17,7 +17,7 @@ from wormfs.core.namespace.xattrs import inline_values, xattrs_bytes
 from wormfs.core.retention.rules import is_sealed, lock_of, own_rule, ruling_directory
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.changed_names import ChangedNames, changed_names
-from wormfs.master.snapshots.comparing import PathPair, changed_ranges, has_same_content, pairs
+from wormfs.master.snapshots.comparing import PathPair, changes_in, has_same_content, pairs
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import fill_attributes
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -179,5 +179,9 @@ def file_differences(state: SqliteState, request: pb.DiffFileRequest) -> pb.Diff
         check_content(row)
         if row.inode < MADE_UP or row.stripe_size_bytes != new.stripe_size_bytes:
             raise InvalidError("only files in snapshots can be compared, with stripes of one size")
-    ranges, next_bytes = changed_ranges(state, old, new, min(request.offset_bytes, new.size_bytes))
-    return pb.DiffFileReply(ranges=[each._asdict() for each in ranges], next_bytes=next_bytes)
+    changes, next_bytes = changes_in(state, old, new, min(request.offset_bytes, new.size_bytes))
+    ranges = [
+        pb.ByteRange(offset_bytes=start, length_bytes=end - start, is_written=is_written)
+        for start, end, is_written in changes
+    ]
+    return pb.DiffFileReply(ranges=ranges, next_bytes=next_bytes)

@@ -1541,6 +1541,7 @@ COMMENTS = {
     'ByteRange': 'Bytes of a file.',
     'ByteRange.offset_bytes': 'where they begin',
     'ByteRange.length_bytes': 'at least 1',
+    'ByteRange.is_written': 'they were all written since the old file. Else they may only be stored in another way',
     'DiffFileReply': 'Where the new file may have other bytes than the old one. Beyond its end the old file counts as zeros.',
     'DiffFileReply.ranges': "in order, within the new file's size",
     'DiffFileReply.next_bytes': 'where to go on; 0: this was all',

@@ -183,12 +183,14 @@ class DiffFileRequest(_message.Message):
     def __init__(self, old_inode: _Optional[int] = ..., new_inode: _Optional[int] = ..., offset_bytes: _Optional[int] = ...) -> None: ...
 
 class ByteRange(_message.Message):
-    __slots__ = ("offset_bytes", "length_bytes")
+    __slots__ = ("offset_bytes", "length_bytes", "is_written")
     OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
     LENGTH_BYTES_FIELD_NUMBER: _ClassVar[int]
+    IS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     offset_bytes: int
     length_bytes: int
-    def __init__(self, offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ...) -> None: ...
+    is_written: bool
+    def __init__(self, offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ..., is_written: _Optional[bool] = ...) -> None: ...
 
 class DiffFileReply(_message.Message):
     __slots__ = ("ranges", "next_bytes")

@@ -1,0 +1,126 @@
+"""What a mirror reads and sends of a file that is written like a database's."""
+
+import os
+from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from tests.support.run.sampling import rounds
+from tests.unit.node.space_world import STRIPE_BYTES
+from tests.unit.workers.test_inline_drain import _inline_only  # noqa: F401 - a fixture
+from tests.unit.workers.test_mirror_source import SHARE, mirrored
+from wormfs.core.errors import TooFewChunksError
+from wormfs.core.model.records import Span
+from wormfs.master.snapshots import comparing
+from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
+
+pytestmark = pytest.mark.timeout(120)
+STRIPES = 12
+
+
+class Table:
+    """A file of a mirrored share, and the target's copy of it."""
+
+    def __init__(self, it, inode, since):
+        self.it, self.world, self.inode, self.since = it, it.world, inode, since
+        self.copy = bytearray(self.world.files[inode])
+
+    async def scatter(self):
+        """Twenty writes to each stripe. Returns their ranges."""
+        spans = [Span(at + 7, 100) for at in range(0, STRIPES * STRIPE_BYTES, STRIPE_BYTES // 20)][:-1]
+        for offset, length in spans:
+            await self.world.write(self.inode, offset, os.urandom(length))
+        return spans
+
+    async def drain(self):
+        await self.world.closed()
+        await self.world.drain.look(0)
+
+    async def round(self):
+        """Returns the ranges that crossed the link. `reads` has the id of the stripe of each read."""
+        await self.world.closed()
+        new, content = await self.it.site.take(SHARE), self.world.other.stripe_content
+        connection = Mock(has_message=False, send=AsyncMock(return_value=1), answer=AsyncMock())
+        with pytest.MonkeyPatch.context() as patch:
+            spies = {name: AsyncMock(wraps=getattr(content, name)) for name in ("read_whole", "read_range")}
+            for name, spy in spies.items():
+                patch.setattr(content, name, spy)
+            await self.it.keeper.source._send(SHARE, connection, self.since, new, LinkAnswer())
+        self.since = new
+        self.reads = [call.args[1].stripe_id for spy in spies.values() for call in spy.call_args_list]
+        expected, sent = self.world.files[self.inode], []
+        self.copy = self.copy[: len(expected)].ljust(len(expected), b"\0")
+        for record in [
+            each for call in connection.send.call_args_list for each in call.args[0].records.records
+        ]:
+            if data := record.content.data or bytes(record.content.zero_bytes):
+                sent.append(span := Span(record.content.offset_bytes, len(data)))
+                self.copy[span.offset_bytes : span.end_bytes] = data
+        assert self.copy == expected
+        return sent
+
+
+@asynccontextmanager
+async def table(folder):
+    async with mirrored(folder, 0) as it:
+        inode = await it.world.make(os.urandom(STRIPES * STRIPE_BYTES), it.site.share(SHARE).inode)
+        await it.world.closed()
+        yield Table(it, inode, await it.site.take(SHARE))
+
+
+async def test_scattered_writes_are_read_together_and_no_stripe_under_them(tmp_path):
+    async with table(tmp_path) as it:
+        under = {each.stripe_id for each in it.world.node.stripes(it.inode)}
+        spans = await it.scatter()
+        await it.drain()
+        assert await it.round() == spans
+        assert len(it.reads) == 1
+        assert under.isdisjoint(it.reads)
+
+
+async def test_writes_do_not_cross_again_when_they_are_drained(tmp_path):
+    async with table(tmp_path) as it:
+        spans = await it.scatter()
+        assert await it.round() == spans
+        await it.world.write(it.inode, 500, b"new")
+        await it.drain()
+        assert await it.round() == [Span(500, 3)]
+
+
+async def test_only_the_rewritten_stripe_is_read(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.fs.replication.sender._SCATTERED_BYTES", STRIPE_BYTES)
+    async with table(tmp_path) as it:
+        old = it.world.node.stripes(it.inode)[0]
+        await it.world.write(it.inode, 0, b"x" * 4096 + it.world.files[it.inode][4096:STRIPE_BYTES])
+        assert await it.round() == [Span(0, 4096)]
+        assert sorted(it.reads) == [old.stripe_id, it.world.node.stripes(it.inode)[0].stripe_id]
+
+
+@pytest.mark.parametrize("trouble", [{"side_effect": TooFewChunksError("moved")}, {"return_value": None}])
+async def test_ranges_are_read_one_by_one_if_the_map_is_out_of_date(tmp_path, trouble):
+    async with table(tmp_path) as it:
+        it.world.other.reader.segments.read_scattered = failing = AsyncMock(**trouble)
+        spans = await it.scatter()
+        await it.drain()
+        assert await it.round() == spans
+        failing.assert_called_once()
+
+
+@pytest.mark.parametrize("seed", range(rounds(3, 40)))
+async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr(comparing, "PIECES_MAX", 3 if seed % 2 else 1000)
+    monkeypatch.setattr("wormfs.fs.replication.sender._SCATTERED_BYTES", STRIPE_BYTES)
+    async with table(tmp_path) as it:
+        (random := it.world.random).seed(seed)
+        for _ in range(80):
+            choice, near = random.randrange(12), random.randrange(1, STRIPES) * STRIPE_BYTES
+            if choice < 8:
+                length = random.choice([1, 900, 3000, 3000, STRIPE_BYTES + 5000])
+                data = random.randbytes(length) if choice else bytes(length)
+                await it.world.write(it.inode, near + random.randrange(-4000, 4000), data)
+            elif choice == 8:
+                await it.world.truncate(it.inode, near + 2 * STRIPE_BYTES + random.randrange(-4000, 4000))
+            else:
+                await (it.drain() if choice == 9 else it.round())
+        await it.round()
