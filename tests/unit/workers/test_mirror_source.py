@@ -25,10 +25,10 @@ SHARE = 1
 
 
 @asynccontextmanager
-async def mirrored(folder, count=3):
+async def mirrored(folder, count=3, encrypted=False):
     async with space_world(folder) as world, trio.open_nursery() as nursery:
         machine, master = world.node.machine, world.node.master
-        top = await world.share(await world.directory(b"top"))
+        top = await world.share(await world.directory(b"top"), encrypted=encrypted)
         await world.make_many(count, top, size_bytes=30_000)
         await world.closed()
         keeper = MirrorKeeper(machine, world.node.nodes, master, SnapshotKeeper(machine, master), (), "")

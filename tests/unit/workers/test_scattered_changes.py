@@ -11,6 +11,8 @@ from tests.unit.node.space_world import STRIPE_BYTES
 from tests.unit.workers.test_inline_drain import _inline_only  # noqa: F401 - a fixture
 from tests.unit.workers.test_mirror_source import SHARE, mirrored
 from wormfs.core.errors import TooFewChunksError
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.patches import pack, patches_over
 from wormfs.core.model.records import Span
 from wormfs.master.snapshots import comparing
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
@@ -37,16 +39,18 @@ class Table:
         await self.world.closed()
         await self.world.drain.look(0)
 
-    async def round(self):
+    async def round(self, start_bytes=0):
         """Returns the ranges that crossed the link. `reads` has the id of the stripe of each read."""
         await self.world.closed()
         new, content = await self.it.site.take(SHARE), self.world.other.stripe_content
         connection = Mock(has_message=False, send=AsyncMock(return_value=1), answer=AsyncMock())
+        answer = LinkAnswer(place={"change": 0, "offset_bytes": start_bytes})
+        self.copy[:start_bytes] = self.world.files[self.inode][:start_bytes]
         with pytest.MonkeyPatch.context() as patch:
             spies = {name: AsyncMock(wraps=getattr(content, name)) for name in ("read_whole", "read_range")}
             for name, spy in spies.items():
                 patch.setattr(content, name, spy)
-            await self.it.keeper.source._send(SHARE, connection, self.since, new, LinkAnswer())
+            await self.it.keeper.source._send(SHARE, connection, self.since, new, answer)
         self.since = new
         self.reads = [call.args[1].stripe_id for spy in spies.values() for call in spy.call_args_list]
         expected, sent = self.world.files[self.inode], []
@@ -62,8 +66,8 @@ class Table:
 
 
 @asynccontextmanager
-async def table(folder):
-    async with mirrored(folder, 0) as it:
+async def table(folder, encrypted=False):
+    async with mirrored(folder, 0, encrypted) as it:
         inode = await it.world.make(os.urandom(STRIPES * STRIPE_BYTES), it.site.share(SHARE).inode)
         await it.world.closed()
         yield Table(it, inode, await it.site.take(SHARE))
@@ -77,6 +81,26 @@ async def test_scattered_writes_are_read_together_and_no_stripe_under_them(tmp_p
         assert await it.round() == spans
         assert len(it.reads) == 1
         assert under.isdisjoint(it.reads)
+
+
+async def test_a_transfer_resumes_within_a_scattered_write(tmp_path):
+    async with table(tmp_path) as it:
+        spans = await it.scatter()
+        await it.drain()
+        start_bytes = spans[30].offset_bytes + 40
+        assert await it.round(start_bytes) == [Span(start_bytes, 60), *spans[31:]]
+
+
+async def test_a_file_grows_into_the_next_page_of_its_map(tmp_path):
+    async with table(tmp_path) as it:
+        for distance in (50, 5000, 9000):
+            spans = [
+                Span(FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES + at, 100) for at in (-distance - 200, distance)
+            ]
+            for offset, _ in spans:
+                await it.world.write(it.inode, offset, b"x" * 100)
+            assert await it.round() == spans
+            await it.drain()
 
 
 async def test_writes_do_not_cross_again_when_they_are_drained(tmp_path):
@@ -111,7 +135,7 @@ async def test_ranges_are_read_one_by_one_if_the_map_is_out_of_date(tmp_path, tr
 async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(comparing, "PIECES_MAX", 3 if seed % 2 else 1000)
     monkeypatch.setattr("wormfs.fs.replication.sender._SCATTERED_BYTES", STRIPE_BYTES)
-    async with table(tmp_path) as it:
+    async with table(tmp_path, encrypted=seed % 3 == 2) as it:
         (random := it.world.random).seed(seed)
         for _ in range(80):
             choice, near = random.randrange(12), random.randrange(1, STRIPES) * STRIPE_BYTES
@@ -121,6 +145,15 @@ async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
                 await it.world.write(it.inode, near + random.randrange(-4000, 4000), data)
             elif choice == 8:
                 await it.world.truncate(it.inode, near + 2 * STRIPE_BYTES + random.randrange(-4000, 4000))
+            elif choice == 9:
+                await it.drain()
+                await it.world.repacker.look()
             else:
-                await (it.drain() if choice == 9 else it.round())
+                await it.round()
         await it.round()
+
+
+def test_a_range_gets_no_patch_that_a_newer_one_hides():
+    old, cover, part = (0, 100, 1, 0), (0, 50, 2, 0), (15, 50, 3, 0)
+    found = patches_over(pack([old, cover, part]), [10, 20, 60, 200], [20, 30, 70, 210])
+    assert found == [pack([cover, part]), pack([part]), pack([old, part]), b""]

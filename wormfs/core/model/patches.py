@@ -120,12 +120,16 @@ def without(packed: bytes, start_bytes: int, end_bytes: int) -> bytes:
 
 
 def patches_over(packed: bytes, starts_bytes: Sequence[int], ends_bytes: Sequence[int]) -> list[bytes]:
-    """For each of some ranges, which are in order and do not overlap, the patches that reach into it."""
-    found = [b""] * len(starts_bytes)
-    for at, (start, length, _, _) in enumerate(unpack(packed)):
-        for each in range(bisect_right(ends_bytes, start), bisect_left(starts_bytes, start + length)):
-            found[each] += packed[at * PATCH_BYTES : (at + 1) * PATCH_BYTES]
-    return found
+    """For each of some ranges, which are in order and do not overlap, the patches that it may show."""
+    found: list[list[tuple[int, int, int, int]]] = [[] for _ in starts_bytes]
+    is_covered = [False] * len(found)
+    for patch in reversed(list(unpack(packed))):
+        start, end = patch[0], patch[0] + patch[1]
+        for each in range(bisect_right(ends_bytes, start), bisect_left(starts_bytes, end)):
+            if not is_covered[each]:
+                found[each].append(patch)
+                is_covered[each] = start <= starts_bytes[each] and ends_bytes[each] <= end
+    return [pack(reversed(each)) for each in found]
 
 
 def visible(packed: bytes, start_bytes: int, end_bytes: int) -> list[Patch]:

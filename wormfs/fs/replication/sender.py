@@ -352,10 +352,10 @@ class StreamSource:
         request = pb.DiffFileRequest(old_inode=base, new_inode=change.new.inode, offset_bytes=start_bytes)
         size_bytes, step_bytes = change.new.size_bytes, _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES
         # A mirror compares the bytes, so for a short file the question only pays if they may be the same.
-        is_written = self._is_mirrored and change.old.mtime_ns != change.new.mtime_ns
+        has_new_mtime = self._is_mirrored and change.old.mtime_ns != change.new.mtime_ns
         while True:
             page = pb.DiffFileReply(ranges=[pb.ByteRange(length_bytes=size_bytes)])
-            if (base and not is_written) or size_bytes > WHOLE_BYTES:
+            if (base and not has_new_mtime) or size_bytes > WHOLE_BYTES:
                 page = await self._ranges_of(request)
             pieces = _pieces(page, start_bytes, step_bytes, min(size_bytes, _SCATTERED_BYTES))
             for is_long, alike in groupby(pieces, lambda each: each.read_until_bytes > 0):

@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import overlay_indexes, overlay_number, unpack
+from wormfs.core.model.patches import overlay_indexes, overlay_number, overlays_in, unpack
 from wormfs.core.model.records import Inode, Span
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
@@ -160,7 +160,7 @@ class ChangedRange(NamedTuple):
 
     start_bytes: int
     end_bytes: int
-    is_written: bool  # False: the old version has something here that is gone, perhaps only moved
+    is_written: bool  # False: the bytes may be the same, and only stored in another way
 
 
 def changed_ranges(
@@ -235,9 +235,12 @@ def _changed_patches(
     """
     patches, overlays = _patches(state, new, first, end)
     old_patches, old_overlays = ({}, set()) if old is None else _patches(state, old, first, end)
-    replaced = {number for number, _ in old_overlays - overlays}
+    replaced = {number for number, _ in old_overlays - overlays} & {number for number, _ in overlays}
     for index in sorted(patches.keys() | old_patches.keys()):
-        now, before = [set(enumerate(unpack(each.get(index, b"")))) for each in (patches, old_patches)]
+        packed, old_packed = patches.get(index, b""), old_patches.get(index, b"")
+        if packed.startswith(old_packed) and not (replaced and replaced & overlays_in(old_packed)):
+            packed, old_packed = packed[len(old_packed) :], b""  # as usual, commits have only appended
+        now, before = set(enumerate(unpack(packed))), set(enumerate(unpack(old_packed)))
         common = {(at, patch) for at, patch in now & before if patch[2] not in replaced}
         base = index * new.stripe_size_bytes
         changed = [

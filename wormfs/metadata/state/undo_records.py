@@ -67,7 +67,8 @@ class UndoTable(NamedTuple):
     @property
     def keep_absent(self) -> str:
         """Notes that snapshot ?1 has no row with the key."""
-        return f"INSERT INTO kept_{self.name} (snapshot, {', '.join(self.keys)}) VALUES (?, ?, ?)"
+        columns = "snapshot", *self.keys
+        return f"INSERT INTO kept_{self.name} ({', '.join(columns)}) VALUES ({','.join('?' * len(columns))})"
 
     @property
     def shown(self) -> str:
@@ -260,7 +261,7 @@ class SqliteUndoRecords:
                 if table is STRIPES:
                     self._keep_stripe(number, inode, key)
                 elif not self._execute(is_kept, (number, inode, key)).fetchone():
-                    # For `keep` SQLite makes a temporary table, which costs more than a small write itself.
+                    # An INSERT that selects from its own table needs a temporary one. So ask first.
                     self._execute(keep_absent if are_new else keep, (number, inode, key))
                     kept.append(key)
                 if table is STRIPES or table is PATCHES:
