@@ -19,18 +19,18 @@ def after_two_seconds(load=0.95, entries_s=1500):
     return pace
 
 
-@pytest.mark.parametrize(("load", "entries_s", "rest_s"), [(0.95, 1500, 2.3), (0.5, 1500, 0), (0.95, 300, 0)])
+@pytest.mark.parametrize(("load", "entries_s", "rest_s"), [(0.95, 1500, 4.9), (0.5, 1500, 0), (0.95, 300, 0)])
 def test_a_sender_rests_only_if_changes_saturate_the_master(load, entries_s, rest_s):
     assert after_two_seconds(load, entries_s).rest_s(102, 0.1) == pytest.approx(rest_s)
 
 
 def test_senders_share_their_part_of_the_time():
     pace = after_two_seconds()
-    assert [pace.rest_s(now_s, 0.1) for now_s in (102, 102.1, 110)] == pytest.approx([2.3, 4.5, 2.3])
+    assert [pace.rest_s(now_s, 0.1) for now_s in (102, 102.1, 120)] == pytest.approx([4.9, 9.7, 4.9])
 
 
 def test_a_wait_for_a_slow_disk_is_no_work():
-    assert after_two_seconds().rest_s(102, 30) == pytest.approx(4.6)
+    assert after_two_seconds().rest_s(102, 30) == pytest.approx(9.8)
 
 
 def test_the_rests_end_with_the_burst():

@@ -15,6 +15,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import pack, patches_over
 from wormfs.core.model.records import Span
 from wormfs.master.snapshots import comparing
+from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
 
 pytestmark = pytest.mark.timeout(120)
@@ -112,6 +113,18 @@ async def test_writes_do_not_cross_again_when_they_are_drained(tmp_path):
         assert await it.round() == [Span(500, 3)]
 
 
+async def test_a_patch_differs_if_its_pack_is_another_one(tmp_path):
+    async with table(tmp_path) as it:
+        for data in (b"a" * 3000, b"b" * 3000):
+            await it.world.truncate(it.inode, 0)
+            await it.world.write(it.inode, 0, data)
+            await it.world.truncate(it.inode, 200_000)
+            await it.drain()
+            assert len(it.world.node.stripes(it.inode)) == 1
+            await it.round()
+        assert it.copy[:3001] == b"b" * 3000 + b"\0"
+
+
 async def test_only_the_rewritten_stripe_is_read(tmp_path, monkeypatch):
     monkeypatch.setattr("wormfs.fs.replication.sender._SCATTERED_BYTES", STRIPE_BYTES)
     async with table(tmp_path) as it:
@@ -157,3 +170,10 @@ def test_a_range_gets_no_patch_that_a_newer_one_hides():
     old, cover, part = (0, 100, 1, 0), (0, 50, 2, 0), (15, 50, 3, 0)
     found = patches_over(pack([old, cover, part]), [10, 20, 60, 200], [20, 30, 70, 210])
     assert found == [pack([cover, part]), pack([part]), pack([old, part]), b""]
+
+
+async def test_a_state_that_is_opened_again_knows_which_inodes_snapshots_may_have(tmp_path):
+    async with table(tmp_path) as it:
+        state = it.world.node.machine.keeper.identity
+        (again := SnapshotRows(state.connection, state.head)).load()
+        assert again.last_inode == state.snapshots.last_inode >= it.inode

@@ -12,8 +12,8 @@ BUSY_LOAD = 0.75
 """The part of the time in which a saturated master runs, or waits for a core."""
 BUSY_ENTRIES_S = 500
 """With fewer log entries a second, the senders themselves may be the load."""
-BUSY_SHARE = 1 / 24
-"""The part of the time that senders may take from busy users."""
+BUSY_SHARE = 1 / 50
+"""The part of the time that senders may take from busy users. It costs these about twice as much."""
 STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0
