@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from wormfs.core.errors import DeadlineError, NotSupportedError
+from wormfs.core.errors import DeadlineError, NotSupportedError, UnavailableError
 from wormfs.node.membership import keeper
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import servers_pb2 as pb
@@ -48,4 +48,31 @@ async def test_members_are_not_settled_while_a_new_node_is_slow(autojump_clock, 
         assert members.reply().activity == (WAITING if isinstance(later, DeadlineError) else "")
         await trio.sleep(keeper.STALLED_S)
         assert members.reply().activity == ""
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("start_s", [0, 3])
+async def test_a_restart_ends_a_problem_although_the_node_never_was_offline(
+    autojump_clock, monkeypatch, start_s
+):
+    monkeypatch.setattr(keeper, "own", object)
+    start, serves_s = 1, 0
+
+    async def call(*_, **__):
+        if trio.current_time() < serves_s:
+            raise UnavailableError("refused")
+        return SimpleNamespace(message=pb.ServerReport(start=start))
+
+    members = keeper_with(call)
+    members._failed["s5"] = keeper._Failure(0, start, "its port is in use")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(members.run)
+        await trio.sleep(2)
+        reply = await members.fresh_reply()
+        assert (reply.activity, reply.problem) == ("", "s5 got no etcd member: its port is in use")
+        start, serves_s = 2, trio.current_time() + start_s
+        while (reply := await members.fresh_reply()).activity:  # noqa: ASYNC110 - as `wormfs join` does
+            await trio.sleep(0.2)
+        assert not reply.problem
+        assert trio.current_time() < serves_s + 2
         nursery.cancel_scope.cancel()

@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 @operation(m.SERVERS_GET_LAYOUT, Permission.VIEW)
 async def get_layout(cluster: Cluster, _: Principal, __: pb.GetLayoutRequest) -> pb.LayoutReply:
     """Where the metadata is, and what the master is changing about that."""
-    return cluster.members.reply() if cluster.members is not None else pb.LayoutReply()
+    return await cluster.members.fresh_reply() if cluster.members is not None else pb.LayoutReply()
 
 
 def layout_problems(cluster: Cluster, master: str) -> Iterator[Problem]:

@@ -44,6 +44,7 @@ STALLED_S = 60.0
 AGAIN_S = 600.0
 """Its server is not tried again for this long, unless it is restarted."""
 _RESTART_S = 60.0
+_LOOKING = "the master looks at the servers"
 _MOVING = "etcd's members take their new addresses"
 log = logging.getLogger(__name__)
 
@@ -98,6 +99,7 @@ class MemberKeeper:
         # The nodes that may not have finished their move to a new address.
         self._moving = {each.server for each in self._members if state.now.former_endpoints}
         self._seen_version = 0
+        self._next_round = trio.Event()  # is set at the end of a round that has not begun yet
         nodes.listen(self._worker.wake, by_host=lambda: None)
 
     def reply(self) -> pb.LayoutReply:
@@ -105,8 +107,16 @@ class MemberKeeper:
         is_stale = self._seen_version != self._stamp() and own() is not None
         if is_stale:
             self._worker.wake()
-        activity = self.activity or ("the master looks at the servers" if is_stale else "")
+        activity = self.activity or (_LOOKING if is_stale else "")
         return pb.LayoutReply(layout=self._layout(), activity=activity, problem=self.problem)
+
+    async def fresh_reply(self) -> pb.LayoutReply:
+        """As `reply`, but a new round checks a problem first: the map does not show a quick restart."""
+        if self.problem and not self.activity:
+            self._worker.wake()
+            with trio.move_on_after(2 * CALL_S):
+                await self._next_round.wait()
+        return self.reply()
 
     @property
     def activity(self) -> str:
@@ -181,7 +191,7 @@ class MemberKeeper:
         if own() is None:  # an open cluster has no `wormfs join`
             self._seen_version = self._stamp()
             return
-        stamp = self._stamp()
+        stamp, ended, self._next_round = self._stamp(), self._next_round, trio.Event()
         # Members before reports: one that has started had its data before, so a later report shows a loss.
         try:
             states = await self._member_states()
@@ -194,6 +204,7 @@ class MemberKeeper:
             if self._members != before:
                 await self._tell_all(None)
         self._seen_version = stamp
+        ended.set()
 
     async def _member_states(self) -> list[MemberState]:
         """Empty if there are no members, or only external ones."""
@@ -216,6 +227,8 @@ class MemberKeeper:
                 peer = self._links.of_node(node.number)
                 reports[node.name] = (await peer.call(m.SERVERS_EXCHANGE, own_copy, timeout_s=CALL_S)).message
             except UnavailableError:
+                if node.name in self._failed:  # it may be restarting, and then it gets another try
+                    self._heard.discard(node.number)
                 return
             except WormError as error:
                 log.debug("%s has an older program: %s", node.name, error.message)
@@ -316,7 +329,7 @@ class MemberKeeper:
         servers = {each.server for each in self._members}
         for node in self._nodes.trusted():
             is_new = node.online and node.number not in self._heard and node.name not in servers
-            if is_new and self._held_s("unheard", str(node.number), holds=True) < STALLED_S:
+            if self._held_s("unheard", str(node.number), holds=is_new) < STALLED_S and is_new:
                 return f"the master waits for an answer from {node.name}"
         return ""
 
@@ -326,6 +339,7 @@ class MemberKeeper:
             is_restarted = name in self._reports and self._reports[name].start != failure.start
             if name not in online or is_restarted or trio.current_time() > failure.at_s + AGAIN_S:
                 del self._failed[name]
+                self._doing = _LOOKING  # until this round has its next step
         taken = {each.server for each in self._members} | set(self._failed)
         return [
             MemberCandidate(number)
