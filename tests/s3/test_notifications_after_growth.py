@@ -20,7 +20,8 @@ BUCKET = "events"
 def test_waiting_events_outlive_the_first_server(tmp_path):
     with ExitStack() as stack:
         hook = stack.enter_context(Receiver())
-        one, *others = servers = [Server(tmp_path, number) for number in (1, 2, 3)]
+        # test_membership.py has the lower addresses, and may run at the same time.
+        one, *others = servers = [Server(tmp_path, number) for number in (21, 22, 23)]
         for server in servers:
             stack.callback(server.end)
             stack.callback(lambda server=server: print(server.text()[-3000:]))
