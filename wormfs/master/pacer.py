@@ -18,7 +18,7 @@ class Pacer:
     ) -> None:
         """`extra_rest` gets the time of a step of work, for a walk that leaves users more than half.
 
-        Such a walk must only read snapshots. It does not wait for the log: that makes batches smaller.
+        Such a walk confirms the log itself, at its end: to do so at each step makes the log's batches small.
         """
         self._extra_rest = extra_rest
         self._machine = machine

@@ -57,7 +57,7 @@ async def test_a_transfer_rests_while_it_compares_and_before_each_message(tmp_pa
     async with mirrored(tmp_path, 20) as it:
         it.site.machine.log.confirm = AsyncMock()
         messages = await it.send()
-        it.site.machine.log.confirm.assert_not_called()
+        it.site.machine.log.confirm.assert_awaited_once_with(hurry=False)
         assert messages > 1
         assert it.site.pace.rest_s.call_count == messages + 20 + 2  # the top directory comes twice
 
