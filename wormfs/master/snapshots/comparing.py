@@ -142,10 +142,8 @@ async def has_same_content(machine: Machine, pacer: Pacer, old: Inode, new: Inod
     if (old.size_bytes, old.stripe_size_bytes) != (new.size_bytes, new.stripe_size_bytes):
         return False
 
-    def compare(state: SqliteState) -> tuple[list[Span], int]:
-        return changed_ranges(
-            state, existing_inode(state, old.inode), existing_inode(state, new.inode), offset
-        )
+    def compare(state: SqliteState) -> tuple[list[ChangedRange], int]:
+        return changes_in(state, existing_inode(state, old.inode), existing_inode(state, new.inode), offset)
 
     offset = 0
     while True:
