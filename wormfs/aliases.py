@@ -308,7 +308,7 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.cli.parsing": {"Version": "VersionAction"},
     "wormfs.cli.profile": {"Call": "CallProfile", "Operation": "OperationProfile"},
     "wormfs.cli.snapshot_streams": {
-        "WHOLE_BYTES": "wormfs.fs.replication.sender:WHOLE_BYTES",
+        "WHOLE_BYTES": "wormfs.fs.replication.content_source:WHOLE_BYTES",
         "Receipt": "wormfs.fs.replication.receiver:Receipt",
         "RECEIPT_S": "wormfs.fs.replication.receiver:RECEIPT_S",
     },

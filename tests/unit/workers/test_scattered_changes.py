@@ -126,7 +126,7 @@ async def test_a_patch_differs_if_its_pack_is_another_one(tmp_path):
 
 
 async def test_only_the_rewritten_stripe_is_read(tmp_path, monkeypatch):
-    monkeypatch.setattr("wormfs.fs.replication.sender._SCATTERED_BYTES", STRIPE_BYTES)
+    monkeypatch.setattr("wormfs.fs.replication.content_source._SCATTERED_BYTES", STRIPE_BYTES)
     async with table(tmp_path) as it:
         old = it.world.node.stripes(it.inode)[0]
         await it.world.write(it.inode, 0, b"x" * 4096 + it.world.files[it.inode][4096:STRIPE_BYTES])
@@ -147,7 +147,7 @@ async def test_ranges_are_read_one_by_one_if_the_map_is_out_of_date(tmp_path, tr
 @pytest.mark.parametrize("seed", range(rounds(3, 40)))
 async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(comparing, "PIECES_MAX", 3 if seed % 2 else 1000)
-    monkeypatch.setattr("wormfs.fs.replication.sender._SCATTERED_BYTES", STRIPE_BYTES)
+    monkeypatch.setattr("wormfs.fs.replication.content_source._SCATTERED_BYTES", STRIPE_BYTES)
     async with table(tmp_path, encrypted=seed % 3 == 2) as it:
         (random := it.world.random).seed(seed)
         for _ in range(80):

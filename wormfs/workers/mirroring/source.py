@@ -13,7 +13,8 @@ from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import share_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import printable
-from wormfs.fs.replication.sender import WHOLE_BYTES, SpooledChanges, StreamSource, diff_request, empty_spool
+from wormfs.fs.replication.content_source import WHOLE_BYTES
+from wormfs.fs.replication.sender import SpooledChanges, StreamSource, diff_request, empty_spool
 from wormfs.fs.replication.stream import order_of
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.diffing import differences, file_differences
