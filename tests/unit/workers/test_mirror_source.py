@@ -25,10 +25,10 @@ SHARE = 1
 
 
 @asynccontextmanager
-async def mirrored(folder, count=3, encrypted=False):
+async def mirrored(folder, count=3, encrypted=False, **settings):
     async with space_world(folder) as world, trio.open_nursery() as nursery:
         machine, master = world.node.machine, world.node.master
-        top = await world.share(await world.directory(b"top"), encrypted=encrypted)
+        top = await world.share(await world.directory(b"top", **settings), encrypted=encrypted)
         await world.make_many(count, top, size_bytes=30_000)
         await world.closed()
         keeper = MirrorKeeper(machine, world.node.nodes, master, SnapshotKeeper(machine, master), (), "")

@@ -12,7 +12,6 @@ from tests.unit.workers.test_inline_drain import _inline_only  # noqa: F401 - a 
 from tests.unit.workers.test_mirror_source import SHARE, mirrored
 from wormfs.core.errors import TooFewChunksError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.model.patches import pack, patches_over
 from wormfs.core.model.records import Span
 from wormfs.master.snapshots import comparing
 from wormfs.metadata.state.snapshots import SnapshotRows
@@ -67,9 +66,10 @@ class Table:
 
 
 @asynccontextmanager
-async def table(folder, encrypted=False):
-    async with mirrored(folder, 0, encrypted) as it:
-        inode = await it.world.make(os.urandom(STRIPES * STRIPE_BYTES), it.site.share(SHARE).inode)
+async def table(folder, encrypted=False, **settings):
+    async with mirrored(folder, 0, encrypted, **settings) as it:
+        text = os.urandom(STRIPES * STRIPE_BYTES // 2).hex().encode()
+        inode = await it.world.make(text, it.site.share(SHARE).inode)
         await it.world.closed()
         yield Table(it, inode, await it.site.take(SHARE))
 
@@ -148,13 +148,15 @@ async def test_ranges_are_read_one_by_one_if_the_map_is_out_of_date(tmp_path, tr
 async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(comparing, "PIECES_MAX", 3 if seed % 2 else 1000)
     monkeypatch.setattr("wormfs.fs.replication.content_source._SCATTERED_BYTES", STRIPE_BYTES)
-    async with table(tmp_path, encrypted=seed % 3 == 2) as it:
+    settings = {"compression": "zstd"} if seed % 4 < 2 else {}
+    async with table(tmp_path, encrypted=seed % 3 == 2, **settings) as it:
+        assert {bool(each.compressed_bytes) for each in it.world.node.stripes(it.inode)} == {bool(settings)}
         (random := it.world.random).seed(seed)
         for _ in range(80):
             choice, near = random.randrange(12), random.randrange(1, STRIPES) * STRIPE_BYTES
             if choice < 8:
                 length = random.choice([1, 900, 3000, 3000, STRIPE_BYTES + 5000])
-                data = random.randbytes(length) if choice else bytes(length)
+                data = random.randbytes(length).hex().encode()[:length] if choice else bytes(length)
                 await it.world.write(it.inode, near + random.randrange(-4000, 4000), data)
             elif choice == 8:
                 await it.world.truncate(it.inode, near + 2 * STRIPE_BYTES + random.randrange(-4000, 4000))
@@ -164,12 +166,6 @@ async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
             else:
                 await it.round()
         await it.round()
-
-
-def test_a_range_gets_no_patch_that_a_newer_one_hides():
-    old, cover, part = (0, 100, 1, 0), (0, 50, 2, 0), (15, 50, 3, 0)
-    found = patches_over(pack([old, cover, part]), [10, 20, 60, 200], [20, 30, 70, 210])
-    assert found == [pack([cover, part]), pack([part]), pack([old, part]), b""]
 
 
 async def test_a_state_that_is_opened_again_knows_which_inodes_snapshots_may_have(tmp_path):

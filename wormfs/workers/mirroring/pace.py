@@ -13,7 +13,7 @@ BUSY_LOAD = 0.75
 BUSY_ENTRIES_S = 500
 """With fewer log entries a second, the senders themselves may be the load."""
 BUSY_SHARE = 1 / 50
-"""The part of the time that senders may take from busy users. It costs these about twice as much."""
+"""The part of the time that senders may take from busy users."""
 STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0

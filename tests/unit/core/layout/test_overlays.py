@@ -10,7 +10,7 @@ from wormfs.core.content.writing import decide_commit_write, decide_compact
 from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
 from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.limits import RANGE_PATCHES_MAX
-from wormfs.core.model.patches import overlay_index, pack, unpack, visible, without
+from wormfs.core.model.patches import overlay_index, pack, patches_over, unpack, visible, without
 from wormfs.core.model.records import RangePatches
 from wormfs.metadata.state.checks import check_namespace
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
@@ -112,3 +112,9 @@ def test_fsck_finds_patches_and_overlays_without_each_other(table: str, text: st
     commit(world, GOOD)
     world.state.connection.execute(f"DELETE FROM {table}")
     assert any(text in problem for problem in check_namespace(world.state))
+
+
+def test_a_range_gets_no_patch_that_a_newer_one_hides():
+    old, cover, part = (0, 100, 1, 0), (0, 50, 2, 0), (15, 50, 3, 0)
+    found = patches_over(pack([old, cover, part]), [10, 20, 60, 200], [20, 30, 70, 210])
+    assert found == [pack([cover, part]), pack([part]), pack([old, part]), b""]
