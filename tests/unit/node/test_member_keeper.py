@@ -1,5 +1,6 @@
 """When the master says that etcd's members are settled. `wormfs join` waits for that."""
 
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -51,9 +52,9 @@ async def test_members_are_not_settled_while_a_new_node_is_slow(autojump_clock, 
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("start_s", [0, 3])
+@pytest.mark.parametrize(("start_s", "confirm_s"), [(0, 0), (3, 0), (0, 10)])
 async def test_a_restart_ends_a_problem_although_the_node_never_was_offline(
-    autojump_clock, monkeypatch, start_s
+    autojump_clock, monkeypatch, start_s, confirm_s
 ):
     monkeypatch.setattr(keeper, "own", object)
     start, serves_s = 1, 0
@@ -71,8 +72,9 @@ async def test_a_restart_ends_a_problem_although_the_node_never_was_offline(
         reply = await members.fresh_reply()
         assert (reply.activity, reply.problem) == ("", "s5 got no etcd member: its port is in use")
         start, serves_s = 2, trio.current_time() + start_s
+        members._machine.log.confirm = partial(trio.sleep, confirm_s)
         while (reply := await members.fresh_reply()).activity:  # noqa: ASYNC110 - as `wormfs join` does
             await trio.sleep(0.2)
         assert not reply.problem
-        assert trio.current_time() < serves_s + 2
+        assert trio.current_time() < serves_s + 2 * confirm_s + 2
         nursery.cancel_scope.cancel()

@@ -44,6 +44,8 @@ STALLED_S = 60.0
 AGAIN_S = 600.0
 """Its server is not tried again for this long, unless it is restarted."""
 _RESTART_S = 60.0
+_CHECK_S = 4 * CALL_S
+"""Enough for two rounds in which a node does not answer, and less than `wormfs join` waits for a reply."""
 _LOOKING = "the master looks at the servers"
 _MOVING = "etcd's members take their new addresses"
 log = logging.getLogger(__name__)
@@ -99,7 +101,7 @@ class MemberKeeper:
         # The nodes that may not have finished their move to a new address.
         self._moving = {each.server for each in self._members if state.now.former_endpoints}
         self._seen_version = 0
-        self._next_round = trio.Event()  # is set at the end of a round that has not begun yet
+        self._waiters: set[trio.Event] = set()  # for a whole round that succeeds
         nodes.listen(self._worker.wake, by_host=lambda: None)
 
     def reply(self) -> pb.LayoutReply:
@@ -112,11 +114,19 @@ class MemberKeeper:
 
     async def fresh_reply(self) -> pb.LayoutReply:
         """As `reply`, but a new round checks a problem first: the map does not show a quick restart."""
-        if self.problem and not self.activity:
-            self._worker.wake()
-            with trio.move_on_after(2 * CALL_S):
-                await self._next_round.wait()
-        return self.reply()
+        if not self.problem or self.activity:
+            return self.reply()
+        self._waiters.add(checked := trio.Event())
+        self._worker.wake()
+        try:
+            with trio.move_on_after(_CHECK_S):
+                await checked.wait()
+        finally:
+            self._waiters.remove(checked)
+        reply = self.reply()
+        if not checked.is_set():
+            reply.activity = reply.activity or _LOOKING
+        return reply
 
     @property
     def activity(self) -> str:
@@ -191,7 +201,7 @@ class MemberKeeper:
         if own() is None:  # an open cluster has no `wormfs join`
             self._seen_version = self._stamp()
             return
-        stamp, ended, self._next_round = self._stamp(), self._next_round, trio.Event()
+        stamp, waiters = self._stamp(), list(self._waiters)
         # Members before reports: one that has started had its data before, so a later report shows a loss.
         try:
             states = await self._member_states()
@@ -204,7 +214,8 @@ class MemberKeeper:
             if self._members != before:
                 await self._tell_all(None)
         self._seen_version = stamp
-        ended.set()
+        for each in waiters:
+            each.set()
 
     async def _member_states(self) -> list[MemberState]:
         """Empty if there are no members, or only external ones."""
