@@ -18,7 +18,8 @@ class Pacer:
     ) -> None:
         """`extra_rest` gets the time of a step of work, for a walk that leaves users more than half.
 
-        Such a walk confirms the log itself, at its end: to do so at each step makes the log's batches small.
+        Such a walk does not confirm the log, which would make the log's batches small. If it reads more than
+        snapshots, it must do so itself at its end.
         """
         self._extra_rest = extra_rest
         self._machine = machine

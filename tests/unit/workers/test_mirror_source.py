@@ -10,9 +10,10 @@ import trio
 import trio.testing
 
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError
+from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError, NotMasterError
 from wormfs.core.events import MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
+from wormfs.core.retention.rules import decide_set_hold
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
@@ -57,9 +58,21 @@ async def test_a_transfer_rests_while_it_compares_and_before_each_message(tmp_pa
     async with mirrored(tmp_path, 20) as it:
         it.site.machine.log.confirm = AsyncMock()
         messages = await it.send()
-        it.site.machine.log.confirm.assert_awaited_once_with(hurry=False)
+        it.site.machine.log.confirm.assert_not_called()
         assert messages > 1
         assert it.site.pace.rest_s.call_count == messages + 20 + 2  # the top directory comes twice
+
+
+async def test_a_lock_is_durable_before_it_is_sent(tmp_path):
+    async with mirrored(tmp_path) as it:
+        machine, inode = it.site.machine, next(iter(it.world.files))
+        machine.change(lambda view: decide_set_hold(view, machine.next_place(), inode=inode, on=True))
+        new, connection = await it.site.take(SHARE), AsyncMock()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(machine.log, "wait_durable", AsyncMock(side_effect=NotMasterError("deposed")))
+            with pytest.raises(NotMasterError):
+                await it.keeper.source._send(SHARE, connection, None, new, LinkAnswer())
+        connection.send.assert_not_called()
 
 
 @pytest.mark.parametrize("reason", ["an old first copy", "a refused switch", "a request waits"])

@@ -10,9 +10,7 @@ from wormfs.core.errors import DataLossError
 from wormfs.core.model.records import Span
 from wormfs.core.pacing import BatchLimit, batches
 from wormfs.fs.replication.snapshot_file import ShortFile, SnapshotFile
-from wormfs.fs.replication.stream import (
-    DATA_BYTES,
-)
+from wormfs.fs.replication.stream import DATA_BYTES
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamPlace, StreamRecord
 

@@ -258,5 +258,5 @@ class MirrorSource:
             async with aclosing(differences(machine, None, new, None, tops[1], request, pacer)) as replies:
                 async for reply in replies:
                     changes.retention.add(reply.retained)
-        # Locks are read from the live state, and the target cannot take back one that a failover loses.
-        await machine.log.confirm(hurry=False)
+        if changes.head.has_retention:  # read from the live state, and the target cannot take a lock back
+            await site.settle()
