@@ -53,12 +53,14 @@ class Table:
             await self.it.keeper.source._send(SHARE, connection, self.since, new, answer)
         self.since = new
         self.reads = [call.args[1].stripe_id for spy in spies.values() for call in spy.call_args_list]
+        self.data_bytes = 0
         expected, sent = self.world.files[self.inode], []
         self.copy = self.copy[: len(expected)].ljust(len(expected), b"\0")
         for record in [
             each for call in connection.send.call_args_list for each in call.args[0].records.records
         ]:
             if data := record.content.data or bytes(record.content.zero_bytes):
+                self.data_bytes += len(record.content.data)
                 sent.append(span := Span(record.content.offset_bytes, len(data)))
                 self.copy[span.offset_bytes : span.end_bytes] = data
         assert self.copy == expected
@@ -82,6 +84,17 @@ async def test_scattered_writes_are_read_together_and_no_stripe_under_them(tmp_p
         assert await it.round() == spans
         assert len(it.reads) == 1
         assert under.isdisjoint(it.reads)
+
+
+async def test_holes_between_new_writes_do_not_cross_as_data(tmp_path):
+    async with table(tmp_path) as it:
+        await it.world.truncate(it.inode, 100)
+        await it.world.truncate(it.inode, STRIPES * STRIPE_BYTES)
+        offsets = range(5000, STRIPES * STRIPE_BYTES, 100_000)
+        for offset in offsets:
+            await it.world.write(it.inode, offset, b"x" * 1000)
+        await it.round()
+        assert it.data_bytes < (len(offsets) + 1) * 6000 + 64 * 1024
 
 
 async def test_a_transfer_resumes_within_a_scattered_write(tmp_path):

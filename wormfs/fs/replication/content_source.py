@@ -1,6 +1,6 @@
 """Makes the content records of a stream: the bytes in which a file differs from its base."""
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, aclosing, suppress
 from itertools import groupby
 from typing import NamedTuple
@@ -19,6 +19,8 @@ WHOLE_BYTES = 128 << 10
 _MIRRORED_BYTES = 1 << 20
 """A mirror's records are shorter, so that its bandwidth limit holds from second to second."""
 _BLOCK_BYTES = 4096
+_ZEROS = bytes(64 << 10)
+"""So many zeros over old bytes are sent as a hole. For fewer, to punch it costs more than to send them."""
 _SCATTERED_BYTES = 1 << 20
 """Shorter ranges of a file are read together. For a longer one its whole stripes are fetched."""
 _SCATTERED = BatchLimit(items=1024, length_bytes=4 << 20)
@@ -61,7 +63,8 @@ class ContentSource:
                         compared = await _read(old, [each for each in pieces if not each.is_written])
                 for span, data in found.items():
                     before = compared.get(span)
-                    for start, end in [(0, len(data))] if before is None else _differing(before, data):
+                    runs = [(0, len(data))] if before is None else _differing(before, data)
+                    for start, end in _split_at_zeros(data, runs) if base else runs:
                         yield _content_record(change.path, place, span.offset_bytes + start, data[start:end])
 
     async def _steps(
@@ -140,3 +143,19 @@ def _differing(old: bytes, new: bytes) -> Iterator[tuple[int, int]]:
             start = None
     if start is not None:
         yield start, len(new)
+
+
+def _split_at_zeros(data: bytes, runs: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
+    """The same bytes, with each long sequence of zeros as a run of its own."""
+    block = _ZEROS[:_BLOCK_BYTES]
+    for first, end in runs:
+        start = first
+        while (hole := data.find(_ZEROS, start, end)) >= 0:
+            if start < hole:
+                yield start, hole
+            start = hole + len(_ZEROS)
+            while data.startswith(block, start, end):
+                start += len(block)
+            yield hole, start
+        if start < end:
+            yield start, end
