@@ -75,6 +75,18 @@ async def test_a_lock_is_durable_before_it_is_sent(tmp_path):
         connection.send.assert_not_called()
 
 
+@pytest.mark.parametrize(("factor", "stays"), [(11, True), (9, False)])
+async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path, factor, stays):
+    async with mirrored(tmp_path) as it:
+        size_bytes = len(it.world.files[inode := next(iter(it.world.files))])
+        await it.world.truncate(inode, 0)
+        await it.world.closed()
+        it.site.update(SHARE, keep_bytes=factor * size_bytes)
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
+        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
+        assert (len(it.site.instants(SHARE)), progress.kept_bytes) == ((1, size_bytes) if stays else (0, 0))
+
+
 @pytest.mark.parametrize("reason", ["an old first copy", "a refused switch", "a request waits"])
 async def test_an_urgent_transfer_does_not_rest(tmp_path, reason):
     async def request(link):

@@ -58,6 +58,11 @@ _ROLES = {
 }
 
 
+def kept_limit_bytes(keep_bytes: int, free_bytes: int) -> int:
+    """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
+    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30)))
+
+
 class MirrorKeeper:
     """The state knows where each mirror stands, so a change of master loses at most some seconds of work."""
 
@@ -221,7 +226,7 @@ class MirrorKeeper:
         try:
             numbers = [each.number for each in site.instants(share).values()]
             progress.kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
-            limit_bytes = min(self.keep_bytes(site.mirror(share)), self._nodes.available_bytes())
+            limit_bytes = kept_limit_bytes(self.keep_bytes(site.mirror(share)), self._nodes.available_bytes())
             if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
                 kept, name = human_bytes(progress.kept_bytes), site.share(share).name
                 log.warning(
