@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import socket
 import time
 
@@ -62,6 +63,23 @@ def test_the_bandwidth_limit_holds(sites):
     sites.sync("slow")
     assert time.monotonic() - began_s > 1.7
     sites.a.wormfs("mirror set", "slow", "--bandwidth", "0")
+
+
+def test_verify_fails_while_the_target_lacks_newer_changes(sites):
+    here, _ = sites.share("late")
+    sites.add("late", "--max-lag", "2s", "--bandwidth", "200KiB/s")
+    sites.sync("late")
+    written_ns = time.time_ns()
+    write(here / "file", os.urandom(8 * MIB))
+    wait_until(lambda: status(sites.a, "late").is_late, "the mirror is late")
+    done = run("mirror", "verify", "late", "--json", "--cluster", sites.a.addresses)
+    found = json.loads(done.stdout)
+    assert (done.returncode, found["differences"]) == (1, [])
+    assert re.fullmatch("the mirror of late is .* behind", found["problem"])
+    assert abs(found["as_of_ns"] - written_ns) < 3e9
+    sites.a.wormfs("mirror set", "late", "--bandwidth", "0", "--max-lag", "5m")
+    sites.sync("late")
+    sites.verify("late")
 
 
 def test_an_absent_target_raises_an_alert_and_fills_nothing(sites):

@@ -206,7 +206,7 @@ def _role_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
         actions,
         "verify",
         _verify,
-        "at the source: read both copies and compare their checksums; exit with 1 if they differ",
+        "at the source: compare both copies by checksum; exit with 1 if they differ, or the mirror is late",
         examples=["wormfs mirror verify photos"],
     )
     verify.add_argument("share", type=argument_text, metavar="SHARE")
@@ -486,9 +486,8 @@ def _verify(arguments: argparse.Namespace) -> int:
     else:
         remedy = f"`wormfs mirror set {arguments.share} --resend` mends the target"
         verdict = f"{last.difference_count} differ; {remedy}" if differences else "both sites are equal"
-        print(
-            *differences,
-            f"{counted(last.paths, 'path')} with {human_bytes(last.size_bytes)}: {verdict}",
-            sep="\n",
-        )
-    return int(bool(differences))
+        compared = f"{counted(last.paths, 'path')} with {human_bytes(last.size_bytes)}"
+        print(*differences, f"{compared}, as of {time_text(last.as_of_ns)}: {verdict}", sep="\n")
+        if last.problem:
+            print(f"but {escaped(last.problem)}")
+    return int(bool(differences or last.problem))

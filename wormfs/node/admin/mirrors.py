@@ -431,7 +431,19 @@ async def verify_mirror(
         aclosing(verify(keeper.site, mirror.share, connection)) as replies,
     ):
         async for reply in replies:
+            if reply.end:
+                own = keeper.statuses(lambda share: share == mirror.share)
+                reply.problem = "".join(map(_lag_text, filter(_is_troubled, own)))
             yield reply
+
+
+def _is_troubled(mirror: pb.MirrorStatus) -> bool:
+    return mirror.is_late or bool(mirror.problem)
+
+
+def _lag_text(mirror: pb.MirrorStatus) -> str:
+    behind = f"is {human_time(mirror.lag_s, round)} behind" if mirror.HasField("lag_s") else "has no copy yet"
+    return f"the mirror of {mirror.share} {behind}" + (f": {mirror.problem}" if mirror.problem else "")
 
 
 def mirror_problems(mirrors: Iterable[pb.MirrorStatus]) -> Iterator[Problem]:
@@ -440,10 +452,10 @@ def mirror_problems(mirrors: Iterable[pb.MirrorStatus]) -> Iterator[Problem]:
         :_SHOWN_PROBLEMS
     ]:
         subject = f"mirror of {each.share}"
-        behind = f"is {human_time(each.lag_s, round)} behind" if each.HasField("lag_s") else "has no copy yet"
-        if each.is_late or each.problem:
-            text = f"the {subject} {behind}" + (f": {each.problem}" if each.problem else "")
+        if _is_troubled(each):
             remedy = "see `wormfs mirror list` at both sites"
-            yield Problem(Grade.NOTE, text, remedy, "MirrorBehind" if each.is_late else "", subject)
+            yield Problem(
+                Grade.NOTE, _lag_text(each), remedy, "MirrorBehind" if each.is_late else "", subject
+            )
         elif each.warning:
             yield Problem(Grade.NOTE, f"the {subject} is not complete: {each.warning}", subject=subject)

@@ -886,6 +886,8 @@ COMMENTS = {
     'VerifyMirrorReply.differences': 'since the reply before, one line each; the first 1,000',
     'VerifyMirrorReply.difference_count': 'so far',
     'VerifyMirrorReply.end': 'this is the last reply',
+    'VerifyMirrorReply.as_of_ns': 'when the source had the state that is compared',
+    'VerifyMirrorReply.problem': 'in the last reply: the mirror fails, or is late',
     'BeginOidcLoginRequest': 'A browser wants to log in.',
     'BeginOidcLoginReply': 'Where the browser goes next.',
     'BeginOidcLoginReply.url': "of the provider's login page",

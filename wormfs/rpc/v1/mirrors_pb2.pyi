@@ -176,15 +176,19 @@ class FailBackReply(_message.Message):
     def __init__(self, snapshot: _Optional[str] = ...) -> None: ...
 
 class VerifyMirrorReply(_message.Message):
-    __slots__ = ("paths", "size_bytes", "differences", "difference_count", "end")
+    __slots__ = ("paths", "size_bytes", "differences", "difference_count", "end", "as_of_ns", "problem")
     PATHS_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DIFFERENCES_FIELD_NUMBER: _ClassVar[int]
     DIFFERENCE_COUNT_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    AS_OF_NS_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
     paths: int
     size_bytes: int
     differences: _containers.RepeatedScalarFieldContainer[str]
     difference_count: int
     end: bool
-    def __init__(self, paths: _Optional[int] = ..., size_bytes: _Optional[int] = ..., differences: _Optional[_Iterable[str]] = ..., difference_count: _Optional[int] = ..., end: _Optional[bool] = ...) -> None: ...
+    as_of_ns: int
+    problem: str
+    def __init__(self, paths: _Optional[int] = ..., size_bytes: _Optional[int] = ..., differences: _Optional[_Iterable[str]] = ..., difference_count: _Optional[int] = ..., end: _Optional[bool] = ..., as_of_ns: _Optional[int] = ..., problem: _Optional[str] = ...) -> None: ...

@@ -151,7 +151,10 @@ async def verify(
     await connection.send(pb.LinkMessage(verify={"mirror": site.mirror(share).id}))
     if (snapshot := site.instants(share).get((await connection.answer()).instant)) is None:
         raise NotFoundError("the two sites have no snapshot in common now: wait until the mirror is in sync")
-    reply, theirs, reported_s = VerifyMirrorReply(), _Theirs(connection), trio.current_time()
+    progress = site.progress[share]
+    equal_ns = progress.equal_ns if progress.acknowledged == snapshot.number else 0
+    reply = VerifyMirrorReply(as_of_ns=max(snapshot.taken_ns, equal_ns))
+    theirs, reported_s = _Theirs(connection), trio.current_time()
     with site.pinned(snapshot):
         async with aclosing(_compared(site, snapshot, theirs)) as found:
             async for digest, difference in found:
