@@ -20,7 +20,7 @@ _MIRRORED_BYTES = 1 << 20
 """A mirror's records are shorter, so that its bandwidth limit holds from second to second."""
 _BLOCK_BYTES = 4096
 _ZEROS = bytes(64 << 10)
-"""So many zeros over old bytes are sent as a hole. For fewer, to punch it costs more than to send them."""
+"""So many zeros over old bytes are sent as a hole. To punch one takes as long as they need at 100 Mbit/s."""
 _SCATTERED_BYTES = 1 << 20
 """Shorter ranges of a file are read together. For a longer one its whole stripes are fetched."""
 _SCATTERED = BatchLimit(items=1024, length_bytes=4 << 20)
@@ -64,7 +64,7 @@ class ContentSource:
                 for span, data in found.items():
                     before = compared.get(span)
                     runs = [(0, len(data))] if before is None else _differing(before, data)
-                    for start, end in _split_at_zeros(data, runs) if base else runs:
+                    for start, end in _split_at_zeros(data, span.offset_bytes, runs) if base else runs:
                         yield _content_record(change.path, place, span.offset_bytes + start, data[start:end])
 
     async def _steps(
@@ -145,17 +145,20 @@ def _differing(old: bytes, new: bytes) -> Iterator[tuple[int, int]]:
         yield start, len(new)
 
 
-def _split_at_zeros(data: bytes, runs: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
-    """The same bytes, with each long sequence of zeros as a run of its own."""
+def _split_at_zeros(
+    data: bytes, offset_bytes: int, runs: Iterable[tuple[int, int]]
+) -> Iterator[tuple[int, int]]:
+    """The same bytes, with the whole blocks of each long sequence of zeros as a run of their own."""
     block = _ZEROS[:_BLOCK_BYTES]
     for first, end in runs:
         start = first
         while (hole := data.find(_ZEROS, start, end)) >= 0:
+            hole += -(offset_bytes + hole) % _BLOCK_BYTES
             if start < hole:
                 yield start, hole
-            start = hole + len(_ZEROS)
+            start = hole
             while data.startswith(block, start, end):
-                start += len(block)
+                start += _BLOCK_BYTES
             yield hole, start
         if start < end:
             yield start, end
