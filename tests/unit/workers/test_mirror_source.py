@@ -19,7 +19,7 @@ from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 from wormfs.workers.mirroring import source as module
-from wormfs.workers.mirroring.keeper import MirrorKeeper
+from wormfs.workers.mirroring.keeper import MirrorKeeper, kept_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
 
 SHARE = 1
@@ -85,6 +85,10 @@ async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path
         it.world.node.nodes.available_bytes = Mock(return_value=0)
         await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
         assert (len(it.site.instants(SHARE)), progress.kept_bytes) == ((1, size_bytes) if stays else (0, 0))
+
+
+def test_all_mirrors_of_a_full_source_together_keep_at_most_one_gibibyte():
+    assert 100 * kept_limit_bytes(1 << 40, 0, 100) <= 1 << 30 == kept_limit_bytes(1 << 40, 0, 1)
 
 
 @pytest.mark.parametrize("reason", ["an old first copy", "a refused switch", "a request waits"])

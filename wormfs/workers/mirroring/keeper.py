@@ -58,9 +58,9 @@ _ROLES = {
 }
 
 
-def kept_limit_bytes(keep_bytes: int, free_bytes: int) -> int:
+def kept_limit_bytes(keep_bytes: int, free_bytes: int, mirror_count: int) -> int:
     """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
-    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30)))
+    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // mirror_count))
 
 
 class MirrorKeeper:
@@ -226,7 +226,9 @@ class MirrorKeeper:
         try:
             numbers = [each.number for each in site.instants(share).values()]
             progress.kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
-            limit_bytes = kept_limit_bytes(self.keep_bytes(site.mirror(share)), self._nodes.available_bytes())
+            limit_bytes = kept_limit_bytes(
+                self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), len(site.mirrors.all)
+            )
             if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
                 kept, name = human_bytes(progress.kept_bytes), site.share(share).name
                 log.warning(
