@@ -206,7 +206,7 @@ def _role_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
         actions,
         "verify",
         _verify,
-        "at the source: compare both copies by checksum; exit with 1 if they differ, or the mirror is late",
+        "at the source: compare checksums; exit with 1 if the sites differ, or the mirror fails or is late",
         examples=["wormfs mirror verify photos"],
     )
     verify.add_argument("share", type=argument_text, metavar="SHARE")

@@ -18,8 +18,8 @@ class Pacer:
     ) -> None:
         """`extra_rest` gets the time of a step of work, for a walk that leaves users more than half.
 
-        Such a walk does not confirm the log, which would make the log's batches small. If it reads more than
-        snapshots, it must do so itself at its end.
+        Such a walk does not confirm the log, which would make the log's batches small. What it reads outside
+        of snapshots may not be durable yet.
         """
         self._extra_rest = extra_rest
         self._machine = machine

@@ -45,7 +45,7 @@ AGAIN_S = 600.0
 """Its server is not tried again for this long, unless it is restarted."""
 _RESTART_S = 60.0
 _CHECK_S = 4 * CALL_S
-"""Enough for two rounds in which a node does not answer, and less than `wormfs join` waits for a reply."""
+"""A reply waits so long for a round. `wormfs join` waits longer than that for the reply."""
 _LOOKING = "the master looks at the servers"
 _MOVING = "etcd's members take their new addresses"
 log = logging.getLogger(__name__)
