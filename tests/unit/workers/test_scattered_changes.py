@@ -94,7 +94,7 @@ async def test_holes_between_new_writes_do_not_cross_as_data(tmp_path):
         for offset in offsets:
             await it.world.write(it.inode, offset, b"x" * 1000)
         await it.round()
-        assert it.data_bytes < (len(offsets) + 1) * 6000 + 64 * 1024
+        assert it.data_bytes < STRIPES * STRIPE_BYTES // 8  # whole blocks, and zeros that are too few
 
 
 async def test_a_transfer_resumes_within_a_scattered_write(tmp_path):
