@@ -16,7 +16,9 @@ from wormfs.rpc.v1 import cluster_pb2, shares_pb2
 from wormfs.system.retry import retry
 
 SEARCH_S = 5.0
-"""The time to look for a master while any node answers. An election takes less."""
+"""The time to look for a master while any node answers. An election usually takes less."""
+ELECTION_S = 5.0
+"""Is added if an election can be under way. When etcd's leader has died too, two elections add up."""
 _RETRY_PAUSE_S = 0.2
 
 
@@ -26,6 +28,11 @@ class Target:
 
     addresses: tuple[str, ...]
     deadline_s: float
+
+
+def election_within(left_s: float) -> float:
+    """How much of ELECTION_S a search can have, if its call has so much time left."""
+    return min(ELECTION_S, max(0.0, left_s - SEARCH_S))
 
 
 def master_map(target: Target) -> cluster_pb2.ClusterMap:
@@ -53,10 +60,13 @@ def call_master(
 def call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
     """One unary call to the first node that can answer: it asks the master, if there is one.
 
-    Raises what the node does, UnavailableError when none can answer within SEARCH_S.
+    Raises what the node does, UnavailableError when none can answer in time.
     """
     ask = partial(_call_any_node, target, method, request)
-    return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=SEARCH_S))
+    try:
+        return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=SEARCH_S))
+    except NotMasterError:
+        return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=ELECTION_S))
 
 
 def share_path(target: Target, name: str) -> bytes:
@@ -113,13 +123,14 @@ async def _node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
 
 
 async def _call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
+    failures: list[UnavailableError] = []
     for address in target.addresses:
         try:
             async with open_connection([address], timeout_s=SEARCH_S) as connection:
                 return (await connection.call(method, request, timeout_s=target.deadline_s)).message
         except UnavailableError as error:
-            failure = error
-    raise failure
+            failures.append(error)
+    raise next((each for each in failures if isinstance(each, NotMasterError)), failures[-1])
 
 
 async def _call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
@@ -139,7 +150,7 @@ async def _ask_masters(
     peers: PeerTable, method: Method[Request, Reply], request: Request, deadline: float
 ) -> Reply:
     while True:
-        connection = await peers.reach_master()
+        connection = await peers.reach_master(election_s=election_within(deadline - trio.current_time()))
         try:
             # With less time, a timeout would hide the cause of the last failure.
             left_s = max(_RETRY_PAUSE_S, deadline - trio.current_time())

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 import trio
 
-from wormfs.client.calls import SEARCH_S, master_of
+from wormfs.client.calls import SEARCH_S, election_within, master_of
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
@@ -51,7 +51,8 @@ class RemoteBackend:
         return self._connection
 
     async def _reach(self) -> StreamConnection:
-        return await self._peers.reach_master()
+        election_s = election_within(self._deadline_s) if self._connection is None else 0.0
+        return await self._peers.reach_master(election_s=election_s)
 
     async def call(self, method: Method[Request, Reply], request: Request, timeout_s: float = 0.0) -> Reply:
         """One request. It is not repeated after a lost connection, because it may have been done."""

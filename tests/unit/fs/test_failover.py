@@ -19,7 +19,7 @@ class Peers:
         self.map = ClusterMap(nodes=[NodeInfo(number=1, master=True), NodeInfo(number=2)])
         self.connection = SimpleNamespace(closed=trio.Event())
 
-    async def reach_master(self) -> SimpleNamespace:
+    async def reach_master(self, **_) -> SimpleNamespace:
         if self.connection.closed.is_set():
             await trio.sleep(SEARCH_S)
             raise UnavailableError("no master")

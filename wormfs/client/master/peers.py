@@ -241,23 +241,25 @@ class PeerTable:
             if search.map is None:
                 raise search.explain()
 
-    async def reach_master(self, *, relays: bool = True) -> StreamConnection:
+    async def reach_master(self, *, relays: bool = True, election_s: float = 0.0) -> StreamConnection:
         """Connect to the node that says it is master now. The caller owns the connection, and sets `on_push`.
 
-        Raises UnavailableError when there is none, or none can be reached now; OtherClusterError.
+        The arguments are those of MasterSearch. Raises UnavailableError when there is none, or none can be
+        reached now; OtherClusterError.
         """
-        search = await self._search(relays=relays)
+        search = await self._search(relays=relays, election_s=election_s)
         if search.connection is None:
             raise search.explain()
         return search.connection
 
-    async def _search(self, *, relays: bool = True) -> MasterSearch:
+    async def _search(self, *, relays: bool = True, election_s: float = 0.0) -> MasterSearch:
         search = MasterSearch(
             self._nursery,
             limit_s=self._options.connect_s,
             cluster_id=self.cluster_id,
             relays=relays,
             generation=self.map.generation,
+            election_s=election_s,
         )
         candidates = [self.master_addresses(), *([seed] for seed in self._seeds)]
         candidates += [peer.addresses for peer in self._peers.values() if not peer.owner]

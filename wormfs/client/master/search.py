@@ -58,15 +58,18 @@ class MasterSearch:
         cluster_id: str = "",
         relays: bool = True,
         generation: int = 0,
+        election_s: float = 0.0,
     ) -> None:
         """Connections live in `nursery`; a search ends after `limit_s`, or later if a far node is connected.
 
         Only nodes of the cluster `cluster_id` are used; "" accepts any cluster. `relays`: whether another
         node may carry the connection. `generation`: nodes of an older one are not used. Servers that a
         recovery has removed may find each other, and elect a master whose writes will be lost.
+        `election_s`: the search lasts so much longer if enough of etcd's members are up to elect a master.
         """
         self._nursery = nursery
         self._limit_s = limit_s
+        self._election_s = election_s
         self._asking: trio.Nursery
         self._until_s = 0.0
         self._under_way: set[str] = set()  # addresses of nodes that are being asked
@@ -158,7 +161,10 @@ class MasterSearch:
             request = cluster_pb2.GetLogMembersRequest()
             reply = await connection.call(CLUSTER_GET_LOG_MEMBERS, request, timeout_s=self._limit_s)
             if reply.message.members:
-                self._log_members = reply.message
+                self._log_members = members = reply.message
+                if sum(each.answers for each in members.members) >= members.needed:
+                    scope = self._asking.cancel_scope
+                    scope.deadline = max(scope.deadline, self._until_s + self._election_s)
         except WormError as error:  # such as that of a node without etcd
             log.debug("%s does not know etcd's members: %s", connection.address, error.message)
 
