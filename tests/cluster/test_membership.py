@@ -336,6 +336,18 @@ def test_a_server_that_cannot_run_a_member_leaves_the_metadata_where_it_is(serve
 
 
 @pytest.mark.unsampled
+def test_a_revoked_server_gets_a_new_identity_from_a_master_on_its_machine(servers):
+    one, two = servers(1), servers(2)
+    two.begin("join", one.begin("init")["token"])
+    two.stop()
+    one.run("security revoke", "node/s2")
+    # A node that has not heard of the revocation yet leads to this socket, too.
+    local = ["--cluster", f"unix:{one.folder}/node.sock,{one.host}"]
+    two.begin("join", one.run("token create", "--role", "node").strip(), *local)
+    assert "revoked" not in one.run("security rights")
+
+
+@pytest.mark.unsampled
 def test_a_second_run_writes_a_missing_client_file(servers):
     one, two = servers(1), servers(2)
     token = one.begin("init")["token"]

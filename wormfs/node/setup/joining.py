@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.client.calls import Target, call_master, master_map
+from wormfs.client.calls import Target, call_master, master_map, master_of, node_map
 from wormfs.client.joining import Joiner, join
 from wormfs.client.renewal import renew_if_due
 from wormfs.core.auth.identities import Kind
@@ -41,7 +41,7 @@ from wormfs.node.setup.draft import (
 )
 from wormfs.node.setup.files import NodeUnit
 from wormfs.node.trust.first_start import was_formed
-from wormfs.rpc.cluster_map import trusted_nodes
+from wormfs.rpc.cluster_map import trusted_nodes, usable_addresses
 from wormfs.rpc.methods import SERVERS_GET_LAYOUT
 from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2
 from wormfs.rpc.v1.servers_pb2 import GetLayoutRequest, Layout
@@ -161,7 +161,11 @@ def _map_with_identity(
     use(credentials)
     with suppress(NotPermittedError):
         trio.run(renew_if_due, credentials, servers)
-        return master_map(Target(tuple(servers), _ANSWER_S))
+        known = master_map(Target(tuple(servers), _ANSWER_S))
+        addresses = usable_addresses(master_of(known))
+        if any(each.startswith("unix:") for each in addresses):  # a revoked identity is not noticed there
+            node_map(addresses[-1], _ANSWER_S)
+        return known
     return None
 
 
