@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.test_etcd_members import config_file
+from tests.cluster.test_etcd_quota import equal_replicas
 from tests.cluster.test_moved_disks import disk, online
 from tests.cluster.test_quorum_lost import lose
 from tests.cluster.test_trash import with_trash
@@ -216,6 +217,7 @@ def test_two_of_three_servers_are_lost_for_good(cluster: ClusterFactory, tmp_pat
         three.wormfs("put", tmp_path / name, f"/{name}")
     three.wormfs("snapshot create", "monday")
     three.wormfs("retention set", "--snapshot", "monday", *LOCK)
+    wait_until(lambda: equal_replicas(three) == 3, "all replicas follow the log")
     three.stop(1)
     lose(three, 2)
     lose(three, 3)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.test_etcd_members import config_file, etcd_name, etcd_process, members, start_refused
+from tests.cluster.test_etcd_quota import equal_replicas
 from tests.conftest import ClusterFactory
 from tests.support.clusters.harness import Cluster, run, run_well, wait_until
 
@@ -29,6 +30,7 @@ def test_a_cluster_goes_on_from_one_server_of_three(cluster: ClusterFactory, tmp
     for name, data in content.items():
         (tmp_path / name).write_bytes(data)
         three.wormfs("put", tmp_path / name, f"/{name}")
+    wait_until(lambda: equal_replicas(three) == 3, "all replicas follow the log")
     command = ("members", "recover", "--node-config", config_file(three, 1), "--confirm", three.folder.name)
     assert "stop it first" in run(*command).stderr  # the node still runs
     three.stop(1)
