@@ -1,5 +1,6 @@
 """Single blocking calls to a cluster: each opens a connection, asks, and closes it."""
 
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -62,11 +63,15 @@ def call_any_node(target: Target, method: Method[Request, Reply], request: Reque
 
     Raises what the node does, UnavailableError when none can answer in time.
     """
-    ask = partial(_call_any_node, target, method, request)
-    try:
-        return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=SEARCH_S))
-    except NotMasterError:
-        return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=ELECTION_S))
+    began_s, reached = time.monotonic(), set[str]()
+
+    def failed(error: UnavailableError) -> None:
+        if not reached and time.monotonic() >= began_s + SEARCH_S:  # no node runs, so there is no election
+            raise error
+
+    ask = partial(_call_any_node, target, method, request, reached)
+    limit_s = SEARCH_S + election_within(target.deadline_s)
+    return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=limit_s, failed=failed))
 
 
 def share_path(target: Target, name: str) -> bytes:
@@ -122,15 +127,17 @@ async def _node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
         return (await connection.call(methods.CLUSTER_GET_CLUSTER_MAP, request, timeout_s=limit_s)).message
 
 
-async def _call_any_node(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
-    failures: list[UnavailableError] = []
+async def _call_any_node(
+    target: Target, method: Method[Request, Reply], request: Request, reached: set[str]
+) -> Reply:
     for address in target.addresses:
         try:
             async with open_connection([address], timeout_s=SEARCH_S) as connection:
+                reached.add(address)
                 return (await connection.call(method, request, timeout_s=target.deadline_s)).message
         except UnavailableError as error:
-            failures.append(error)
-    raise next((each for each in failures if isinstance(each, NotMasterError)), failures[-1])
+            failure = error
+    raise failure
 
 
 async def _call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:

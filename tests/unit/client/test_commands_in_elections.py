@@ -1,12 +1,13 @@
 """A command that is given just after the master has died outlasts a slow election."""
 
+import time
 from functools import partial
 
 import pytest
 import trio
 
 from wormfs.client import calls
-from wormfs.core.errors import NoQuorumError, NotMasterError
+from wormfs.core.errors import NoQuorumError, UnavailableError
 from wormfs.fs import remote
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS
 from wormfs.rpc.registry import Registry
@@ -26,7 +27,7 @@ async def ask(call, monkeypatch, *, up):
     async def get_map(*_):
         asked_s.append(trio.current_time())
         if up < 2 or asked_s[-1] < asked_s[0] + 2 * SEARCH_S:
-            raise NotMasterError("none is known")
+            raise UnavailableError("no connection to the master")
         return cluster_pb2.ClusterMap(name="elected", nodes=[{"addresses": bound, "master": True}])
 
     async def get_members(*_):
@@ -65,3 +66,11 @@ async def test_a_command_does_not_wait_longer_without_a_quorum(monkeypatch):
     found, waited_s = await ask(calls.call_master, monkeypatch, up=1)
     assert found is None
     assert waited_s < calls.ELECTION_S
+
+
+def test_a_command_does_not_wait_longer_if_no_node_runs(monkeypatch):
+    monkeypatch.setattr(calls, "SEARCH_S", SEARCH_S)
+    target, began_s = calls.Target(("unix:/nonexistent/node.sock",), 20), time.monotonic()
+    with pytest.raises(UnavailableError, match="no such socket"):
+        calls.call_any_node(target, CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest())
+    assert time.monotonic() - began_s < calls.ELECTION_S
