@@ -164,7 +164,8 @@ def _map_with_identity(
         known = master_map(Target(tuple(servers), _ANSWER_S))
         addresses = usable_addresses(master_of(known))
         if any(each.startswith("unix:") for each in addresses):  # a revoked identity is not noticed there
-            node_map(addresses[-1], _ANSWER_S)
+            with suppress(UnavailableError):  # a machine may not reach its own public address
+                node_map(addresses[-1], _ANSWER_S)
         return known
     return None
 
