@@ -226,8 +226,9 @@ class MirrorKeeper:
         try:
             numbers = [each.number for each in site.instants(share).values()]
             progress.kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
+            sources = sum(each.role == MirrorRole.SOURCE for each in site.mirrors.all.values())
             limit_bytes = kept_limit_bytes(
-                self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), len(site.mirrors.all)
+                self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), max(1, sources)
             )
             if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
                 kept, name = human_bytes(progress.kept_bytes), site.share(share).name
