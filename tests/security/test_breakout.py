@@ -2,7 +2,7 @@
 
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -66,15 +66,43 @@ async def test_who_gets_a_share_only_is_no_viewer_any_more(node: ClosedNode) -> 
 async def test_a_client_cannot_take_all_connections_and_memory(node: ClosedNode) -> None:
     laptop = node.machine(Kind.CLIENT, "laptop").client_context()
     async with AsyncExitStack() as stack:
-        clients = [await stack.enter_async_context(connected(node.streams, laptop)) for _ in range(130)]
+        clients = []
+        for _ in range(130):
+            clients.append(await stack.enter_async_context(connected(node.streams, laptop)))
+            await clients[-1].begin()  # else the node may finish two handshakes in the other order
         for client in clients[:2]:
             with trio.fail_after(CALL_S):
                 await client.closed.wait()
-        await clients[2].begin()
+        assert not clients[2].closed.is_set()
         endless = metadata_pb2.OpenSessionRequest(label="x" * (5 << 20))
         with pytest.raises(UnavailableError):
             await clients[-1].call(m.METADATA_OPEN_SESSION, endless)
         assert not clients[-2].closed.is_set()
+
+
+async def test_connections_that_come_at_once_do_not_pass_the_limit(node: ClosedNode) -> None:
+    laptop = node.machine(Kind.CLIENT, "laptop").client_context()
+    answered: list[Client] = []
+
+    async def stay(*, task_status) -> None:
+        async with connected(node.streams, laptop) as client:
+            with suppress(UnavailableError):  # it is the oldest already
+                await client.begin()
+            answered.append(client)
+            task_status.started()
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as staying:
+        for _ in range(20):
+            async with trio.open_nursery() as burst:
+                for _ in range(10):
+                    burst.start_soon(staying.start, stay)
+        with trio.move_on_after(CALL_S):
+            while sum(not each.closed.is_set() for each in answered) > 128:
+                await trio.sleep(0.01)
+        still_open = sum(not each.closed.is_set() for each in answered)
+        staying.cancel_scope.cancel()
+    assert still_open == 128
 
 
 async def _callable(client: Client) -> set[str]:

@@ -557,6 +557,7 @@ class _Clients:
             return
         others = [each for each in self._connections if each.principal.identity == principal.identity]
         if len(others) >= _OF_ONE_CLIENT_MAX:
+            del self._connections[others[0]]  # it takes a moment to end, and the next client may come first
             others[0].end()
 
     def _note_refused(self, address: str, error: OSError) -> None:
@@ -573,7 +574,7 @@ class _Clients:
         except Exception:
             log.exception("the connection of %s failed", connection.principal)
         finally:
-            del self._connections[connection]
+            self._connections.pop(connection, None)
             self._admission.admitted.discard(connection)
 
     async def drain(self) -> None:
