@@ -98,7 +98,7 @@ async def test_connections_that_come_at_once_do_not_pass_the_limit(node: ClosedN
                 for _ in range(10):
                     burst.start_soon(staying.start, stay)
         with trio.move_on_after(CALL_S):
-            while sum(not each.closed.is_set() for each in answered) > 128:
+            while sum(not each.closed.is_set() for each in answered) > 128:  # noqa: ASYNC110
                 await trio.sleep(0.01)
         still_open = sum(not each.closed.is_set() for each in answered)
         staying.cancel_scope.cancel()
