@@ -1,7 +1,7 @@
 """A command that is given just after the master has died outlasts a slow election."""
 
-import time
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -16,6 +16,8 @@ from wormfs.rpc.v1 import cluster_pb2
 
 pytestmark = pytest.mark.timeout(30)
 SEARCH_S = 0.5
+ATTEMPTS_MAX = 5
+"""They are 0.2 s apart, so a wait for an election would make over 25."""
 
 
 async def ask(call, monkeypatch, *, up):
@@ -45,7 +47,7 @@ async def ask(call, monkeypatch, *, up):
         except NoQuorumError:
             found = None
         nursery.cancel_scope.cancel()
-    return found, asked_s[-1] - asked_s[0]
+    return found, len(asked_s)
 
 
 def call_as_file_commands_do(target, method, request):
@@ -63,14 +65,15 @@ async def test_a_command_waits_for_a_slow_election(monkeypatch, call):
 
 
 async def test_a_command_does_not_wait_longer_without_a_quorum(monkeypatch):
-    found, waited_s = await ask(calls.call_master, monkeypatch, up=1)
+    found, asked_count = await ask(calls.call_master, monkeypatch, up=1)
     assert found is None
-    assert waited_s < calls.ELECTION_S
+    assert asked_count <= ATTEMPTS_MAX
 
 
 def test_a_command_does_not_wait_longer_if_no_node_runs(monkeypatch):
     monkeypatch.setattr(calls, "SEARCH_S", SEARCH_S)
-    target, began_s = calls.Target(("unix:/nonexistent/node.sock",), 20), time.monotonic()
+    monkeypatch.setattr(calls, "open_connection", attempts := Mock(wraps=calls.open_connection))
+    target = calls.Target(("unix:/nonexistent/node.sock",), 20)
     with pytest.raises(UnavailableError, match="no such socket"):
         calls.call_any_node(target, CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest())
-    assert time.monotonic() - began_s < calls.ELECTION_S
+    assert 0 < attempts.call_count <= ATTEMPTS_MAX
