@@ -161,8 +161,8 @@ class MasterSearch:
             request = cluster_pb2.GetLogMembersRequest()
             reply = await connection.call(CLUSTER_GET_LOG_MEMBERS, request, timeout_s=self._limit_s)
             if reply.message.members:
-                self._log_members = members = reply.message
-                if sum(each.answers for each in members.members) >= members.needed:
+                self._log_members = reply.message
+                if not _lacking(reply.message):
                     scope = self._asking.cancel_scope
                     scope.deadline = max(scope.deadline, self._until_s + self._election_s)
         except WormError as error:  # such as that of a node without etcd
@@ -244,9 +244,8 @@ def explain_no_master(
     `found`: the newest map, or None if no node has one. `members`: etcd's members as one node sees them,
     empty if no node reported them. `tried`: addresses of nodes, each with the reason why it did not help.
     """
-    up = sum(member.answers for member in members.members)
-    if members.members and up < members.needed:
-        return NoQuorumError(_too_few(members, up))
+    if members.members and _lacking(members):
+        return NoQuorumError(_too_few(members))
     master = next((node for node in found.nodes if node.master), None) if found is not None else None
     if master is not None:
         where = next((each for each in master.addresses if not each.startswith("unix:")), "no address")
@@ -269,14 +268,20 @@ def shown(tried: Mapping[str, str]) -> str:
     return f"{named or 'no address was given'}{more}"
 
 
-def _too_few(members: cluster_pb2.LogMembersReply, up: int) -> str:
+def _lacking(members: cluster_pb2.LogMembersReply) -> int:
+    """How many more of etcd's members must answer for a quorum."""
+    return max(0, members.needed - sum(member.answers for member in members.members))
+
+
+def _too_few(members: cluster_pb2.LogMembersReply) -> str:
     silent = [member.address for member in members.members if not member.answers]
     hosts = [address.rpartition(":")[0] for address in silent]
     every = {member.address.rpartition(":")[0] for member in members.members}
     thing = "server"
     if len(every) < len(members.members):  # several on one machine
         thing, hosts = "etcd member", silent
-    missing = members.needed - up
+    missing = _lacking(members)
+    up = members.needed - missing
     which = one_of(hosts, "and") if missing == len(hosts) else one_of(hosts)
     some = f"{missing} of " if 1 < missing < len(hosts) else ""
     answers = "answers" if up == 1 else "answer"

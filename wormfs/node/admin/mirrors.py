@@ -432,8 +432,8 @@ async def verify_mirror(
     ):
         async for reply in replies:
             if reply.end:
-                own = keeper.statuses(lambda share: share == mirror.share)
-                reply.problem = "".join(map(_lag_text, filter(_is_troubled, own)))
+                for status in keeper.statuses(lambda share: share == mirror.share):  # none if it is removed
+                    reply.problem = _lag_text(status) if _is_troubled(status) else ""
             yield reply
 
 

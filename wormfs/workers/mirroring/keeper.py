@@ -60,7 +60,7 @@ _ROLES = {
 
 def kept_limit_bytes(keep_bytes: int, free_bytes: int, mirror_count: int) -> int:
     """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
-    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // mirror_count))
+    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // max(1, mirror_count)))
 
 
 class MirrorKeeper:
@@ -228,7 +228,7 @@ class MirrorKeeper:
             progress.kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
             sources = sum(each.role == MirrorRole.SOURCE for each in site.mirrors.all.values())
             limit_bytes = kept_limit_bytes(
-                self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), max(1, sources)
+                self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), sources
             )
             if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
                 kept, name = human_bytes(progress.kept_bytes), site.share(share).name
