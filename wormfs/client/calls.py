@@ -130,14 +130,15 @@ async def _node_map(address: str, limit_s: float) -> cluster_pb2.ClusterMap:
 async def _call_any_node(
     target: Target, method: Method[Request, Reply], request: Request, reached: set[str]
 ) -> Reply:
+    failures: dict[str, UnavailableError] = {}
     for address in target.addresses:
         try:
             async with open_connection([address], timeout_s=SEARCH_S) as connection:
                 reached.add(address)
                 return (await connection.call(method, request, timeout_s=target.deadline_s)).message
         except UnavailableError as error:
-            failure = error
-    raise failure
+            failures[address] = error
+    raise failures[max(failures, key=reached.__contains__)]  # a node's answer says more than a dead address
 
 
 async def _call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:

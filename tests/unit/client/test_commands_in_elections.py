@@ -44,8 +44,8 @@ async def ask(call, monkeypatch, *, up):
         request = cluster_pb2.GetClusterMapRequest()
         try:
             found = await trio.to_thread.run_sync(partial(call, target, CLUSTER_GET_CLUSTER_MAP, request))
-        except NoQuorumError:
-            found = None
+        except UnavailableError as error:
+            found = error
         nursery.cancel_scope.cancel()
     return found, len(asked_s)
 
@@ -66,8 +66,14 @@ async def test_a_command_waits_for_a_slow_election(monkeypatch, call):
 
 async def test_a_command_does_not_wait_longer_without_a_quorum(monkeypatch):
     found, asked_count = await ask(calls.call_master, monkeypatch, up=1)
-    assert found is None
+    assert isinstance(found, NoQuorumError)
     assert asked_count <= ATTEMPTS_MAX
+
+
+async def test_a_dead_address_does_not_hide_what_a_node_has_said(monkeypatch):
+    monkeypatch.setattr(calls, "ELECTION_S", 0)
+    found, _ = await ask(calls.call_any_node, monkeypatch, up=1)
+    assert found.message == "no connection to the master"
 
 
 def test_a_command_does_not_wait_longer_if_no_node_runs(monkeypatch):
