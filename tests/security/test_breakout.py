@@ -2,7 +2,7 @@
 
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -86,8 +86,7 @@ async def test_connections_that_come_at_once_do_not_pass_the_limit(node: ClosedN
 
     async def stay(*, task_status) -> None:
         async with connected(node.streams, laptop) as client:
-            with suppress(UnavailableError):  # it is the oldest already
-                await client.begin()
+            await client.begin()
             answered.append(client)
             task_status.started()
             await trio.sleep_forever()

@@ -82,6 +82,7 @@ async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path
         await it.world.truncate(inode, 0)
         await it.world.closed()
         it.site.update(SHARE, keep_bytes=factor * size_bytes)
+        it.site.log(MirrorSet(Mirror(SHARE + 1, "b", "peer", MirrorRole.TARGET)))  # it takes no part of that
         it.world.node.nodes.available_bytes = Mock(return_value=0)
         await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
         assert (len(it.site.instants(SHARE)), progress.kept_bytes) == ((1, size_bytes) if stays else (0, 0))

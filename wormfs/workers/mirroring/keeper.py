@@ -58,9 +58,9 @@ _ROLES = {
 }
 
 
-def kept_limit_bytes(keep_bytes: int, free_bytes: int, mirror_count: int) -> int:
+def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
     """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
-    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // max(1, mirror_count)))
+    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // max(1, source_count)))
 
 
 class MirrorKeeper:
