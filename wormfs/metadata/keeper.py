@@ -36,7 +36,7 @@ from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
 from wormfs.metadata.mover import MetadataMover
 from wormfs.metadata.page_checksums import found_damage, mark_damaged, wal_path
-from wormfs.metadata.space import NO_PLACES, REMEDY, NodeFolders
+from wormfs.metadata.space import NO_PLACES, REMEDY, FreedSpace, NodeFolders
 from wormfs.metadata.space_keeper import SpaceKeeper
 from wormfs.metadata.state import files as state_files
 from wormfs.metadata.state import guarded
@@ -88,6 +88,7 @@ class StateKeeper:
         self.is_copying = False  # a thread copies the state, for a checkpoint or to another place
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
         self._no_rebuild_before_s = 0.0  # the last attempt failed just now
+        self._freed = FreedSpace()
         self._scrub_failed_s = inf  # when a scrub first found this state damaged
         self.log_full = ""
         """Set from outside while the shared log has no space, as "WHAT: REMEDY"; see `short_of_space`."""
@@ -322,17 +323,22 @@ class StateKeeper:
             raise
         finally:
             now_s = time.monotonic()
-            self._no_rebuild_before_s = now_s + 4 * (now_s - begun_s)
+            self._no_rebuild_before_s, self._freed = now_s + 4 * (now_s - begun_s), FreedSpace()
 
     def _make_again(self) -> None:
         """Rebuild the lost state, if a disk has space now."""
-        if time.monotonic() < self._no_rebuild_before_s or (self.needs_peer and not self._read_failed):
+        if self.needs_peer and not self._read_failed:
             return
         if self.on_loss is not None and found_damage(state_files.state_path(self.disk)):
             return  # a rebuild would hold up the resignation
         checkpoint = self.log.checkpoint
         needed = self.log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
-        places = chain(copies, self.space.spill_folder()) if (copies := self.log.copy_disks()) else ()
+        copies = self.log.copy_disks()
+        if time.monotonic() < self._no_rebuild_before_s and not self._freed.has_grown(
+            {disk: spare_disks.free_bytes(disk) for disk in copies}, needed
+        ):
+            return
+        places = chain(copies, self.space.spill_folder()) if copies else ()
         if not any(
             spare_disks.free_bytes(disk) + state_files.stored_bytes(disk) >= needed for disk in places
         ):

@@ -77,6 +77,18 @@ class FileSystemSpace:
         return self.headroom_bytes < -self.reserve_bytes * 7 // 8 or not self.has_inodes
 
 
+class FreedSpace:
+    """Notices that space was freed since a failure. An admin who did that must not wait for a pause."""
+
+    def __init__(self) -> None:
+        self._least: dict[Path, int] = {}
+
+    def has_grown(self, free: Mapping[Path, int], by_bytes: int) -> bool:
+        """Whether a folder has so many more free bytes than at an earlier call."""
+        self._least = {folder: min(now, self._least.get(folder, now)) for folder, now in free.items()}
+        return any(now - self._least[folder] >= by_bytes for folder, now in free.items())
+
+
 class SpaceBudget:
     """The result of the last `measure`."""
 

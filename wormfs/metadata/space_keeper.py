@@ -27,7 +27,14 @@ from wormfs.metadata.log import spare_disks
 from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.spare_disks import SpareDisks
-from wormfs.metadata.space import ETCD_LOG_BYTES, REMEDY, FileSystemSpace, NodeFolders, SpaceBudget
+from wormfs.metadata.space import (
+    ETCD_LOG_BYTES,
+    REMEDY,
+    FileSystemSpace,
+    FreedSpace,
+    NodeFolders,
+    SpaceBudget,
+)
 from wormfs.metadata.state.sqlite_state import SqliteState, StateSize
 
 GAIN_MIN_BYTES = 16 << 20
@@ -110,6 +117,7 @@ class SpaceKeeper:
         self.budget = SpaceBudget(self._log, places)
         self._measure_at_bytes = 0
         self._rest_until_s = 0.0
+        self._freed = FreedSpace()
         self._stuck = ""  # the state has no space, and the last care round could not change that
         self._told = ""
         self._calm = Calm()
@@ -205,16 +213,24 @@ class SpaceKeeper:
         self._measure()
         began_s = time.monotonic()
         try:
-            if began_s >= self._rest_until_s:
+            if began_s >= self._rest_until_s or self._was_space_freed():
+                self._rest_until_s, self._freed = 0.0, FreedSpace()
                 urgent = self._drop_past, self._shorten_log, self._place_state, self._replace_copy
                 for step in (*urgent, self._shrink):
                     if await step():
                         self._measure()
         except Exception:  # each try copies the state: a step that keeps failing must not keep the disks busy
             self._rest_until_s = time.monotonic() + 4 * (time.monotonic() - began_s)
+            with suppress(OSError, sqlite3.Error, UnavailableError):
+                self._measure()  # the disk may have filled during the step
+                self._was_space_freed()
             raise
         finally:
             self._judge()
+
+    def _was_space_freed(self) -> bool:
+        free = {each.folder: each.free_bytes for each in self.budget.spaces.values()}
+        return self._freed.has_grown(free, self.budget.size.used_bytes + self._log.segment_bytes)
 
     def _measure(self) -> None:
         self._measure_at_bytes = self._log.written_bytes + self._log.segment_bytes // MEASURES_PER_SEGMENT

@@ -1,9 +1,12 @@
 """The metadata on a real file system that fills up: a clear error, nothing lost, and on it goes."""
 
+import errno
 import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -11,8 +14,9 @@ import trio
 from tests.support.waiting import until
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.types import Policy
-from wormfs.metadata import upkeep
+from wormfs.metadata import space_keeper, upkeep
 from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.state import files as state_files
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import types_pb2
 
@@ -169,4 +173,44 @@ async def test_a_master_that_can_give_way_does_so_once_before_it_refuses(disks: 
         path.unlink()
     await keeper.space.mind()
     assert (len(ended), keeper.has_space, keeper.short_of_space) == (1, True, "")
+    machine.close()
+
+
+async def test_freed_space_ends_the_pause_after_a_slow_failure(disks, monkeypatch) -> None:
+    machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT)
+    space, now_s, tries = machine.keeper.space, [0.0], []
+
+    async def fail_slowly() -> bool:
+        tries.append(fill_up(disks[1], 2 * SEGMENT) if not tries else None)  # after the last measure
+        now_s[0] += 100
+        raise OSError(errno.ENOSPC, "full")
+
+    monkeypatch.setattr(space_keeper, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr(space, "_place_state", fail_slowly)
+    with pytest.raises(OSError, match="full"):
+        await space.mind()
+    tries[0].unlink()
+    with pytest.raises(OSError, match="full"):
+        await space.mind()
+    now_s[0] += 399
+    await space.mind()  # no more space was freed
+    assert len(tries) == 2
+    machine.close()
+
+
+async def test_freed_space_ends_the_pause_after_a_failed_rebuild(disks) -> None:
+    machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT)
+    keeper = machine.keeper
+    machine.cluster.form("cluster", "test", Policy(2, 1, 65536))
+    ballast = [fill_up(disk, 8 * SEGMENT) for disk in disks]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(state_files, "rebuild", Mock(side_effect=UnavailableError("no space")))
+        with pytest.raises(UnavailableError):
+            keeper.rebuild_state("the disk is full")
+    keeper._no_rebuild_before_s += 400  # as after a long attempt
+    await upkeep.care(keeper)
+    assert keeper.is_lost
+    ballast[0].unlink()
+    await upkeep.care(keeper)
+    assert not keeper.is_lost
     machine.close()
