@@ -182,6 +182,7 @@ def test_flags_locks_and_quotas_go_along(sites):
     assert describe(there) == describe(here)
     sites.verify("records")
     assert "/records/tax" in sites.b.wormfs("quota list")
+    assert "at the source" in refusal(sites.b, "quota", "set", "/records/tax", "--bytes", "9MiB")
 
     sites.a.wormfs("mirror switch", "records")
     assert errno_of(lambda: write(there / "tax/large", bytes(2 * MIB))) == errno.EDQUOT
