@@ -111,7 +111,7 @@ class MirroredUsers:
         had = self._rights(name)
         if account is None:
             if len(self._peer.accounts) >= USERS_MAX:
-                raise InvalidError(f"this site takes at most {USERS_MAX} users of a peer")
+                raise InvalidError(f"the target takes at most {USERS_MAX} users of a peer")
             machine.change(partial(decide_forget_creator, at=machine.next_place(), account=name))
             made = PeerSet(self._peer._replace(accounts=tuple(sorted({*self._peer.accounts, name}))))
             self._site.log(
@@ -121,11 +121,11 @@ class MirroredUsers:
             if name in self._peer.accounts:
                 self._remove_keys(user)
                 raise ExistsError(
-                    "that user has a role at this site, or a share that is no mirror of this peer"
+                    "that user has a role at the target, or a share that is no mirror of this peer"
                 )
             if any(each.share == share for each in had.shares):  # this site was the source before
                 return
-            raise ExistsError("this site has a user of that name")
+            raise ExistsError("the target has a user of that name")
         elif account.password_hash != user.password_hash:
             machine.change(partial(decide_set_password, name=name, password_hash=user.password_hash))
         grants = [each for each in had.shares if each.share != share]
