@@ -1,6 +1,7 @@
 """Promotion, failback and switch."""
 
 import errno
+import json
 import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -21,6 +22,12 @@ from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 from wormfs.rpc.v1.snapshots_pb2 import CreateSnapshotRequest
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
+GOVERNANCE = "--mode", "governance"
+
+
+def lock_of_snapshot(cluster, share, name):
+    listed = json.loads(cluster.wormfs("snapshot list", "--share", share, "--json"))
+    return next(each.get("lock") or {} for each in listed if each["name"] == name)
 
 
 def test_a_promotion_takes_back_half_a_transfer_and_a_failback_sends_the_difference(sites):
@@ -119,6 +126,58 @@ def test_a_failback_takes_back_locks_and_gets_past_a_file_that_only_this_site_ha
     assert (here / "log").read_bytes() == b"old and new"
     sites.b.wormfs("mirror switch", "locks")
     assert errno_of((here / "held").unlink) == errno.EPERM
+
+
+def test_a_failback_locks_its_snapshot_as_the_files_that_only_this_site_has_locked(sites):
+    here, _ = sites.share("kept")
+    for name, period in ("both", "9d"), ("common", "2d"):
+        write(here / name, b"old")
+        sites.a.wormfs("retention set", f"/kept/{name}", "--for", period, *GOVERNANCE)
+    sites.add("kept")
+    sites.sync("kept")
+    sites.b.wormfs("mirror promote", "kept")
+    sites.a.wormfs("retention hold", "/kept/common")
+    for name, period in ("long", "3d"), ("short", "1d"):
+        write(here / name, b"only here")
+        sites.a.wormfs("retention set", f"/kept/{name}", "--for", period, *GOVERNANCE)
+    until = json.loads(sites.a.wormfs("retention show", "/kept/long", "--json"))["lock"]["until_ns"]
+    assert "is locked" in sites.a.wormfs("mirror failback", "kept")
+    wait_in_sync(sites.b, "kept")
+    assert sorted(os.listdir(here)) == ["both", "common"]
+
+    (name,) = snapshots_of(sites.a, "kept")
+    snapshot = "--snapshot", name, "--share", "kept"
+    remove = "snapshot", "remove", name, "--share", "kept", "--yes"
+    assert lock_of_snapshot(sites.a, "kept", name)["until_ns"] == until
+    assert "legal hold" in refusal(sites.a, *remove)
+    sites.a.wormfs("retention release", *snapshot)
+    assert "governance" in refusal(sites.a, *remove)
+    assert (here / ".snapshots" / name / "long").read_bytes() == b"only here"
+    sites.a.wormfs("retention lift", *snapshot)
+    sites.a.wormfs("snapshot remove", *remove[2:])
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_resend_locks_its_snapshot_if_a_held_file_does_not_come_again(sites, is_lost):
+    share = f"held-{is_lost}".lower()
+    here, _ = sites.share(share)
+    (here / "year").mkdir()
+    write(here / "year/deed", b"held")
+    sites.a.wormfs("retention hold", f"/{share}/year/deed")
+    sites.a.wormfs("retention set", f"/{share}/year", "--for", "1d", *GOVERNANCE)
+    sites.add(share)
+    sites.sync(share)
+    sites.wan.cut()
+    if is_lost:  # as if the source were restored from an older backup
+        sites.a.wormfs("retention release", f"/{share}/year/deed")
+        (here / "year/deed").unlink()
+    sites.a.wormfs("mirror set", share, "--resend", "--every", "1h", "--max-lag", "2h")
+    sites.wan.mend()
+    wait_until(lambda: any("before-resend" in each for each in snapshots_of(sites.b, share)), "it is resent")
+    wait_in_sync(sites.a, share)
+    (name,) = [each for each in snapshots_of(sites.b, share) if "before-resend" in each]
+    assert lock_of_snapshot(sites.b, share, name).get("legal_hold", False) is is_lost
+    assert "governance" in sites.b.wormfs("retention show", f"/{share}/year")
 
 
 @pytest.mark.unsampled

@@ -437,8 +437,9 @@ def _fail_back(arguments: argparse.Namespace) -> int:
     def fail_back(target: Target, share: str) -> str:
         with open_gateway(target) as gateway:
             request = pb.MirrorRequest(share=share)
-            kept = gateway.call(m.MIRRORS_FAIL_BACK_MIRROR, request, timeout_s=REPLY_TIMEOUT_S).snapshot
-        return f"{share} follows the other site now; its snapshot {kept} keeps what it held"
+            kept = gateway.call(m.MIRRORS_FAIL_BACK_MIRROR, request, timeout_s=REPLY_TIMEOUT_S)
+        lock = ", and is locked because it has files with a hold or a governance lock" * kept.is_locked
+        return f"{share} follows the other site now; its snapshot {kept.snapshot} keeps what it held{lock}"
 
     return _for_shares(arguments, lambda each: each.is_writable_twice, fail_back)
 

@@ -170,10 +170,12 @@ class ListMirrorsReply(_message.Message):
     def __init__(self, mirrors: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., past_step_s: _Optional[float] = ...) -> None: ...
 
 class FailBackReply(_message.Message):
-    __slots__ = ("snapshot",)
+    __slots__ = ("snapshot", "is_locked")
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    IS_LOCKED_FIELD_NUMBER: _ClassVar[int]
     snapshot: str
-    def __init__(self, snapshot: _Optional[str] = ...) -> None: ...
+    is_locked: bool
+    def __init__(self, snapshot: _Optional[str] = ..., is_locked: _Optional[bool] = ...) -> None: ...
 
 class VerifyMirrorReply(_message.Message):
     __slots__ = ("paths", "size_bytes", "differences", "difference_count", "end", "as_of_ns", "problem")

@@ -16,6 +16,7 @@ from wormfs.master.mirror_gate import Changed
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.changed_names import undo_pages
 from wormfs.metadata.state.undo_records import ENTRIES, INODES
+from wormfs.workers.mirroring.kept_locks import lock_before_failback
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import Site
 from wormfs.workers.mirroring.working_tree import WorkingTree
@@ -85,7 +86,8 @@ async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: Mirro
 async def give_way(site: Site, settings: Settings, share: int) -> None:
     """Make a source a target, and keep its state as a snapshot. Can be repeated."""
     await freeze(site, share, MirrorRole.YIELDING)
-    site.progress[share].kept_as = await site.keep_for_admin(share, "before-failback")
+    kept = site.progress[share].kept_as = await site.keep_for_admin(share, "before-failback")
+    await lock_before_failback(site, kept)
     await demote(site, settings, await site.take(share), MirrorRole.TARGET)
 
 

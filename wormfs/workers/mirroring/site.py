@@ -58,7 +58,7 @@ class MirrorProgress:
     place: tuple[int, ...] = ()  # the number of the snapshot that is sent, and where it last resumed
     advanced_ns: int = 0  # since when it is there
     refusals: int = 0  # the failures there that were not the link's
-    kept_as: str = ""  # the snapshot that a failback has taken
+    kept_as: Snapshot | None = None  # by a failback
     warning: str = ""
     is_transferring: bool = False
     link_bytes: int = 0
@@ -149,14 +149,13 @@ class Site:
         wanted = Wanted(share, instant or secrets.token_hex(8), of_working_tree=True)
         return await self.snapshots.take(f"{MIRRORED}-{secrets.token_hex(6)}", MIRRORED, wanted=wanted)
 
-    async def keep_for_admin(self, share: int, prefix: str, note: str = "") -> str:
-        """Take a listed snapshot of what users see, and return its name. Raises WormError."""
+    async def keep_for_admin(self, share: int, prefix: str, note: str = "") -> Snapshot:
+        """Take a listed snapshot of what users see. Raises WormError."""
         for each in self.machine.keeper.identity.snapshots.of(share).in_order if note else ():
             if each.note == note:  # of an earlier try
-                return each.name
+                return each
         name = time_name(prefix, self.machine.now_ns())
-        await self.snapshots.take(name, wanted=Wanted(share, note, is_needed=True))
-        return name
+        return await self.snapshots.take(name, wanted=Wanted(share, note, is_needed=True))
 
     async def keep_only(self, share: int, *kept: Snapshot | None, keeps_pinned: bool = True) -> None:
         """Delete a mirror's other snapshots, unless they are shown or pinned."""

@@ -20,6 +20,7 @@ from wormfs.core.errors import (
 from wormfs.core.events import InodesMarked, MirrorSet, ScheduleSet
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, UNKNOWN, Mirror, MirrorPeer, MirrorRole
+from wormfs.core.model.records import Snapshot
 from wormfs.core.namespace.changes import decide_make_node
 from wormfs.core.objects.editor import Draft
 from wormfs.core.shares.membership import decide_make_share
@@ -34,6 +35,7 @@ from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring.kept_locks import lock_after_resend
 from wormfs.workers.mirroring.link import LinkConnection
 from wormfs.workers.mirroring.settings import Settings, directory_at
 from wormfs.workers.mirroring.site import MirrorProgress, Site
@@ -236,14 +238,23 @@ class MirrorTarget:
                     )
                 base = site.top_in(shown).inode if request.since else 0
                 await self._follow(share, tree, _Records(connection, progress), base, may_repeat=resumes)
-                if mirror.synced_ns and not request.since:  # a restored source may have the older state
-                    await site.keep_for_admin(share, "before-resend", f"the mirror's instant {shown.note}")
-                new = await site.take(share, request.instant)
+                new = await self._take_received(mirror, shown, request)
                 await roles.show(site, new, receiving="", since="", synced_ns=equal_ns, wants_locks=False)
                 progress.equal_ns, progress.contact_s = equal_ns, trio.current_time()
                 progress.old_paths.clear()
                 await site.keep_only(share)
                 await tree.remove_superseded()
+
+    async def _take_received(self, mirror: Mirror, shown: Snapshot, request: pb.LinkStream) -> Snapshot:
+        site, share, kept = self._site, mirror.share, None
+        if not request.since:
+            await self._settings.suspend(share)  # the new directories get their rules
+            if mirror.synced_ns:  # a restored source may have the older state
+                kept = await site.keep_for_admin(share, "before-resend", f"the mirror's instant {shown.note}")
+        new = await site.take(share, request.instant)
+        if kept is not None:
+            await lock_after_resend(site, kept, new)
+        return new
 
     async def _follow(
         self, share: int, tree: WorkingTree, records: "_Records", base: int, *, may_repeat: bool
