@@ -311,7 +311,8 @@ class StateKeeper:
         copies = self.log.copy_disks()
         if not copies:
             raise UnavailableError(_NO_COPIES)
-        begun_s = time.monotonic()
+        begun_s, self._freed = time.monotonic(), FreedSpace()
+        self._was_space_freed()  # space may be freed while this attempt fails
         try:
             # The disk that just failed comes last.
             left = self.disk
@@ -323,7 +324,20 @@ class StateKeeper:
             raise
         finally:
             now_s = time.monotonic()
-            self._no_rebuild_before_s, self._freed = now_s + 4 * (now_s - begun_s), FreedSpace()
+            self._no_rebuild_before_s = now_s + 4 * (now_s - begun_s)
+            self._was_space_freed()  # the disk may have filled meanwhile
+
+    @property
+    def _rebuild_bytes(self) -> int:
+        checkpoint = self.log.checkpoint
+        return self.log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
+
+    def _was_space_freed(self) -> bool:
+        free = {}
+        for disk in self.log.copy_disks():
+            with suppress(OSError):
+                free[disk] = self._guard.call(disk, spare_disks.free_bytes, disk)
+        return self._freed.has_grown(free, self._rebuild_bytes)
 
     def _make_again(self) -> None:
         """Rebuild the lost state, if a disk has space now."""
@@ -331,13 +345,9 @@ class StateKeeper:
             return
         if self.on_loss is not None and found_damage(state_files.state_path(self.disk)):
             return  # a rebuild would hold up the resignation
-        checkpoint = self.log.checkpoint
-        needed = self.log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
-        copies = self.log.copy_disks()
-        if time.monotonic() < self._no_rebuild_before_s and not self._freed.has_grown(
-            {disk: spare_disks.free_bytes(disk) for disk in copies}, needed
-        ):
+        if time.monotonic() < self._no_rebuild_before_s and not self._was_space_freed():
             return
+        copies, needed = self.log.copy_disks(), self._rebuild_bytes
         places = chain(copies, self.space.spill_folder()) if copies else ()
         if not any(
             spare_disks.free_bytes(disk) + state_files.stored_bytes(disk) >= needed for disk in places

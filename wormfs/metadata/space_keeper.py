@@ -215,6 +215,7 @@ class SpaceKeeper:
         try:
             if began_s >= self._rest_until_s or self._was_space_freed():
                 self._rest_until_s, self._freed = 0.0, FreedSpace()
+                self._was_space_freed()  # space may be freed while a step fails
                 urgent = self._drop_past, self._shorten_log, self._place_state, self._replace_copy
                 for step in (*urgent, self._shrink):
                     if await step():

@@ -180,8 +180,12 @@ async def test_freed_space_ends_the_pause_after_a_slow_failure(disks, monkeypatc
     machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT)
     space, now_s, tries = machine.keeper.space, [0.0], []
 
+    ballast = fill_up(disks[0], 40 * SEGMENT)
+
     async def fail_slowly() -> bool:
         tries.append(fill_up(disks[1], 2 * SEGMENT) if not tries else None)  # after the last measure
+        if len(tries) == 2:
+            ballast.unlink()
         now_s[0] += 100
         raise OSError(errno.ENOSPC, "full")
 
@@ -190,15 +194,17 @@ async def test_freed_space_ends_the_pause_after_a_slow_failure(disks, monkeypatc
     with pytest.raises(OSError, match="full"):
         await space.mind()
     tries[0].unlink()
-    with pytest.raises(OSError, match="full"):
-        await space.mind()
+    for _ in ("freed after the attempt", "freed during it"):
+        with pytest.raises(OSError, match="full"):
+            await space.mind()
     now_s[0] += 399
     await space.mind()  # no more space was freed
-    assert len(tries) == 2
+    assert len(tries) == 3
     machine.close()
 
 
-async def test_freed_space_ends_the_pause_after_a_failed_rebuild(disks) -> None:
+@pytest.mark.parametrize("rounds", [0, 1])
+async def test_freed_space_ends_the_pause_after_a_failed_rebuild(disks, rounds) -> None:
     machine = Machine.open(disks, copies=2, segment_bytes=SEGMENT)
     keeper = machine.keeper
     machine.cluster.form("cluster", "test", Policy(2, 1, 65536))
@@ -208,7 +214,8 @@ async def test_freed_space_ends_the_pause_after_a_failed_rebuild(disks) -> None:
         with pytest.raises(UnavailableError):
             keeper.rebuild_state("the disk is full")
     keeper._no_rebuild_before_s += 400  # as after a long attempt
-    await upkeep.care(keeper)
+    for _ in range(rounds):
+        await upkeep.care(keeper)
     assert keeper.is_lost
     ballast[0].unlink()
     await upkeep.care(keeper)
