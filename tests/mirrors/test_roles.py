@@ -157,26 +157,49 @@ def test_a_failback_locks_its_snapshot_as_the_files_that_only_this_site_has_lock
     sites.a.wormfs("snapshot remove", *remove[2:])
 
 
-@pytest.mark.parametrize("is_lost", [False, True])
-def test_a_resend_locks_its_snapshot_if_a_held_file_does_not_come_again(sites, is_lost):
-    share = f"held-{is_lost}".lower()
+@pytest.mark.parametrize("resends", [False, True])
+def test_a_failback_locks_no_snapshot_if_both_sites_have_the_locks(sites, resends):
+    share = f"same-{resends}".lower()
+    here, _ = sites.share(share)
+    write(here / "deed", b"held")
+    sites.a.wormfs("retention hold", f"/{share}/deed")
+    sites.add(share)
+    sites.sync(share)
+    sites.b.wormfs("mirror promote", share)
+    if resends:
+        sites.a.wormfs("mirror set", share, "--resend")
+    assert "locked" not in sites.a.wormfs("mirror failback", share)
+    wait_in_sync(sites.b, share)
+    sites.a.wormfs("snapshot remove", *snapshots_of(sites.a, share), "--share", share, "--yes")
+    assert snapshots_of(sites.a, share) == []
+
+
+@pytest.mark.parametrize("lost", ["nothing", "hold", "date", "file"])
+def test_the_snapshot_of_a_resend_inherits_the_locks_that_do_not_come_again(sites, lost):
+    share, deed = f"lost-{lost}", f"/lost-{lost}/year/deed"
     here, _ = sites.share(share)
     (here / "year").mkdir()
     write(here / "year/deed", b"held")
-    sites.a.wormfs("retention hold", f"/{share}/year/deed")
-    sites.a.wormfs("retention set", f"/{share}/year", "--for", "1d", *GOVERNANCE)
+    sites.a.wormfs("retention hold", deed)
+    for path in (deed, f"/{share}/year"):
+        sites.a.wormfs("retention set", path, "--for", "1d", *GOVERNANCE)
+    until_ns = json.loads(sites.a.wormfs("retention show", deed, "--json"))["lock"]["until_ns"]
     sites.add(share)
     sites.sync(share)
-    sites.wan.cut()
-    if is_lost:  # as if the source were restored from an older backup
-        sites.a.wormfs("retention release", f"/{share}/year/deed")
+    sites.wan.cut()  # what follows is as if the source were restored from an older backup
+    if loses_hold := lost in ("hold", "file"):
+        sites.a.wormfs("retention release", deed)
+    if loses_date := lost in ("date", "file"):
+        sites.a.wormfs("retention lift", deed)
+    if lost == "file":
         (here / "year/deed").unlink()
     sites.a.wormfs("mirror set", share, "--resend", "--every", "1h", "--max-lag", "2h")
     sites.wan.mend()
     wait_until(lambda: any("before-resend" in each for each in snapshots_of(sites.b, share)), "it is resent")
     wait_in_sync(sites.a, share)
     (name,) = [each for each in snapshots_of(sites.b, share) if "before-resend" in each]
-    assert lock_of_snapshot(sites.b, share, name).get("legal_hold", False) is is_lost
+    lock = lock_of_snapshot(sites.b, share, name)
+    assert (lock.get("legal_hold", False), lock.get("until_ns", 0)) == (loses_hold, until_ns * loses_date)
     assert "governance" in sites.b.wormfs("retention show", f"/{share}/year")
 
 

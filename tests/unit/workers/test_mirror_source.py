@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError, NotMasterError
+from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError, NoSpaceError, NotMasterError
 from wormfs.core.events import MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
 from wormfs.core.retention.rules import decide_set_hold
@@ -18,6 +18,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
+from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper, kept_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
@@ -164,3 +165,18 @@ async def test_a_sealed_file_and_its_clone_are_not_read_to_compare_them(tmp_path
         await world.write(new, 5, b"changed")
         await world.closed()
         assert not await have_same_bytes(machine, world.other, old, world.row(new), waits=True)
+
+
+async def test_a_failback_that_is_tried_again_keeps_one_snapshot(tmp_path, monkeypatch):
+    monkeypatch.setattr(roles, "demote", AsyncMock(side_effect=NoSpaceError("full")))
+    async with mirrored(tmp_path) as it:
+        it.site.keep_for_admin = keep = AsyncMock(wraps=it.site.keep_for_admin)
+        for _ in range(2):
+            with pytest.raises(NoSpaceError):
+                await roles.give_way(it.site, it.keeper.settings, SHARE)
+        assert keep.call_count == 1
+        it.site.update(SHARE, role=MirrorRole.SOURCE)  # cancelled: users may write again
+        keep.side_effect = NoSpaceError("full")
+        with pytest.raises(NoSpaceError):
+            await roles.give_way(it.site, it.keeper.settings, SHARE)
+        assert (keep.call_count, it.site.progress[SHARE].kept_as) == (2, None)

@@ -25,6 +25,7 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.mirrors import FROZEN, MIRRORS_MAX, PEERS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.retention import NO_LOCK
 from wormfs.core.namespace.changes import directory
+from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.namespace.snapshots import (
     SHARE_LIMIT,
     ended_with,
@@ -46,7 +47,6 @@ from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 from wormfs.workers.mirroring import roles, tokens
 from wormfs.workers.mirroring.keeper import MirrorKeeper, new_mirror
-from wormfs.workers.mirroring.kept_locks import snapshot_lock
 from wormfs.workers.mirroring.pace import URGENT_S, is_behind
 from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
 from wormfs.workers.mirroring.verifying import verify
@@ -420,7 +420,8 @@ async def fail_back(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -
             raise
     if (kept := site.progress[share].kept_as) is None:
         return pb.FailBackReply()
-    return pb.FailBackReply(snapshot=kept.name, is_locked=snapshot_lock(site, kept) != NO_LOCK)
+    lock = cluster.machine.read(lambda state: snapshot_lock(state, kept))
+    return pb.FailBackReply(snapshot=kept.name, is_locked=lock != NO_LOCK)
 
 
 @stream_operation(m.MIRRORS_VERIFY_MIRROR, Permission.ADMINISTER)

@@ -881,7 +881,7 @@ COMMENTS = {
     'ListMirrorsReply.past_step_s': 'between two of `past_lags_s`',
     'FailBackReply': 'A source has become a target.',
     'FailBackReply.snapshot': "the name of the share's snapshot that keeps what it held",
-    'FailBackReply.is_locked': 'the snapshot has inherited the locks of files that the other site lacks',
+    'FailBackReply.is_locked': 'the snapshot has inherited locks that the other site may lack',
     'VerifyMirrorReply': 'How far a comparison is.',
     'VerifyMirrorReply.paths': 'compared so far',
     'VerifyMirrorReply.size_bytes': 'the same',

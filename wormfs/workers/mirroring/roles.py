@@ -85,9 +85,12 @@ async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: Mirro
 
 async def give_way(site: Site, settings: Settings, share: int) -> None:
     """Make a source a target, and keep its state as a snapshot. Can be repeated."""
+    progress, own = site.progress[share], site.machine.keeper.identity.snapshots.of(share).in_order
+    if site.mirror(share).role != MirrorRole.YIELDING or progress.kept_as not in own:
+        progress.kept_as = None
     await freeze(site, share, MirrorRole.YIELDING)
-    kept = site.progress[share].kept_as = await site.keep_for_admin(share, "before-failback")
-    await lock_before_failback(site, kept)
+    progress.kept_as = progress.kept_as or await site.keep_for_admin(share, "before-failback")
+    await lock_before_failback(site, progress.kept_as)
     await demote(site, settings, await site.take(share), MirrorRole.TARGET)
 
 

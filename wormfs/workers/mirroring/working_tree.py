@@ -35,6 +35,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
+from wormfs.workers.mirroring.kept_locks import lacking
 from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy, have_same_bytes
 from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
@@ -136,18 +137,21 @@ class WorkingTree:
     async def protect(self, filesystem: FileSystem, retained: Sequence[Retained]) -> None:
         """Give paths the flags and the locks that they have at the source. `filesystem`: the receiver's."""
         for each in retained:
-            await self._prefer_earlier_copy(filesystem, each.path)
+            await self._prefer_earlier_copy(filesystem, each.path, lock_record(each.lock))
             if (row := self._at(each.path)[2]) is not None:
                 await self._set_flags(row.inode, each.flags)
                 if row.is_file:
                     await self._set_lock(row.inode, lock_record(each.lock))
 
-    async def _prefer_earlier_copy(self, filesystem: FileSystem, path: bytes) -> None:
+    async def _prefer_earlier_copy(self, filesystem: FileSystem, path: bytes, lock: Lock) -> None:
         (parent, name, new), shown = self._at(path), self._site.shown(self._share)
         if new is None or not new.is_file or shown is None:
             return
         shown_top, old_path = self._site.top_in(shown).inode, self._old_paths.get(path, path)
         old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, old_path, new))
+        own = self._machine.read(lambda state: state.retention.lock(old).lock)
+        if not self._site.mirror(self._share).since and lacking(own, lock) != NO_LOCK:
+            return  # it stays aside with its lock, until the resend's snapshot has inherited that
         waits = trio.current_time() - self._site.progress[self._share].failing_s < _OFFLINE_DISKS_S
         if old and await have_same_bytes(self._machine, filesystem, old, new, waits=waits):
             now_ns = self._machine.now_ns()
