@@ -203,6 +203,24 @@ def test_the_snapshot_of_a_resend_inherits_the_locks_that_do_not_come_again(site
     assert "governance" in sites.b.wormfs("retention show", f"/{share}/year")
 
 
+def test_a_compliance_file_whose_hold_has_ended_is_not_stored_twice(sites):
+    here, there = sites.share("ended")
+    write(here / "deed", b"held")
+    sites.a.wormfs("retention set", "/ended/deed", *COMPLIANCE)
+    sites.a.wormfs("retention hold", "/ended/deed")
+    sites.add("ended")
+    sites.sync("ended")
+    sites.wan.cut()
+    sites.a.wormfs("retention release", "/ended/deed")
+    sites.a.wormfs("mirror set", "ended", "--resend")
+    sites.wan.mend()
+    sites.sync("ended")
+    (name,) = [each for each in snapshots_of(sites.b, "ended") if "before-resend" in each]
+    assert lock_of_snapshot(sites.b, "ended", name)["legal_hold"]
+    sites.a.wormfs("mirror switch", "ended")
+    assert os.listdir(there) == ["deed"]
+
+
 @pytest.mark.unsampled
 def test_a_failback_that_cannot_keep_the_state_waits_and_never_hands_over(sites):
     here, there = sites.share("stuck")

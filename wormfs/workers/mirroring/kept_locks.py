@@ -40,6 +40,11 @@ async def lock_before_failback(site: Site, kept: Snapshot) -> None:
             await _inherit(site, kept, paths, lambda *_: NO_LOCK)  # snapshots do not have the earlier lock
 
 
+async def keep_before_resend(site: Site, shown: Snapshot) -> Snapshot:
+    """The admin's snapshot of the state that a resend replaces; the first call takes it. Raises WormError."""
+    return await site.keep_for_admin(shown.share, "before-resend", f"the mirror's instant {shown.note}")
+
+
 async def lock_after_resend(site: Site, kept: Snapshot, received: Snapshot) -> None:
     """Inherit the locks that have not come again. Raises WormError."""
     if _may_have_locks(site, kept.share):
@@ -69,9 +74,15 @@ async def _inherit(
             lost = lacking(own, machine.read(partial(other_lock, pair)))
             found = max(found, lost)._replace(legal_hold=found.legal_hold or lost.legal_hold)
         await pacer.rest_if_due()
+    add_lock(site, kept, found)
+
+
+def add_lock(site: Site, kept: Snapshot, lock: Lock) -> None:
+    """Make a snapshot's lock at least as strict as this one. Raises WormError."""
+    machine = site.machine
     now_ns, before = machine.now_ns(), machine.read(lambda state: snapshot_lock(state, kept))
-    for change in (changes := changes_to_adopt(before, found, now_ns, confirmed=True)):
+    for change in (changes := changes_to_adopt(before, lock, now_ns, confirmed=True)):
         machine.change(partial(decide_snapshot_lock, now_ns=now_ns, snapshot=kept, change=change))
-    if changes:
+    if changes and before == NO_LOCK:
         name = site.share(kept.share).name
         log.warning("the snapshot %s of %s inherits locks that the other site lacks", kept.name, name)

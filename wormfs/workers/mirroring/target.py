@@ -35,7 +35,7 @@ from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.kept_locks import lock_after_resend
+from wormfs.workers.mirroring.kept_locks import keep_before_resend, lock_after_resend
 from wormfs.workers.mirroring.link import LinkConnection
 from wormfs.workers.mirroring.settings import Settings, directory_at
 from wormfs.workers.mirroring.site import MirrorProgress, Site
@@ -250,7 +250,7 @@ class MirrorTarget:
         if not request.since:
             await self._settings.suspend(share)  # the new directories get their rules
             if mirror.synced_ns:  # a restored source may have the older state
-                kept = await site.keep_for_admin(share, "before-resend", f"the mirror's instant {shown.note}")
+                kept = await keep_before_resend(site, shown)
         new = await site.take(share, request.instant)
         if kept is not None:
             await lock_after_resend(site, kept, new)

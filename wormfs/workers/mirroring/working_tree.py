@@ -35,7 +35,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
-from wormfs.workers.mirroring.kept_locks import lacking
+from wormfs.workers.mirroring.kept_locks import add_lock, keep_before_resend, lacking
 from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy, have_same_bytes
 from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
@@ -149,11 +149,11 @@ class WorkingTree:
             return
         shown_top, old_path = self._site.top_in(shown).inode, self._old_paths.get(path, path)
         old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, old_path, new))
-        own = self._machine.read(lambda state: state.retention.lock(old).lock)
-        if not self._site.mirror(self._share).since and lacking(own, lock) != NO_LOCK:
-            return  # it stays aside with its lock, until the resend's snapshot has inherited that
         waits = trio.current_time() - self._site.progress[self._share].failing_s < _OFFLINE_DISKS_S
         if old and await have_same_bytes(self._machine, filesystem, old, new, waits=waits):
+            lost = lacking(self._machine.read(lambda state: state.retention.lock(old).lock), lock)
+            if lost != NO_LOCK and not self._site.mirror(self._share).since:  # the new lock replaces it
+                add_lock(self._site, await keep_before_resend(self._site, shown), lost)
             now_ns = self._machine.now_ns()
             await self._change(
                 partial(decide_put_back, top=self._top, old=old, parent=parent, name=name, now_ns=now_ns)
