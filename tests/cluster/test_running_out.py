@@ -118,8 +118,8 @@ def test_a_full_cluster_comes_back(short_folder, request, name):
         assert [line for line in dropped if "has taken its place" not in line] == []
 
 
-@pytest.mark.parametrize("name", ["packs", "three-nodes"])
-def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, name):
+@pytest.mark.parametrize(("name", "left_mib"), [("packs", 0), ("packs", 28), ("three-nodes", 0)])
+def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, name, left_mib):
     size_bytes, site = 100_000, SITES[name][1]
     with cluster_on_small_disks(short_folder(), **site) as cluster:
         for node in DevFolder(cluster.folder).nodes():
@@ -129,7 +129,13 @@ def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, 
         before_bytes = chunk_bytes(cluster)
         for number in range(1, first, 2):
             (mount / "first" / str(number)).unlink()
+        if left_mib:  # as if the log had begun a new segment on the full disk
+            ballast = cluster.disk(1, 1) / "segment"
+            with ballast.open("wb") as file:
+                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(ballast).free - (left_mib << 20))
         wait_until(lambda: chunk_bytes(cluster) < 0.65 * before_bytes, "the packs are merged", PATIENCE_S)
+        if left_mib:
+            ballast.unlink()
         refilled = []
 
         def is_full_again():  # less than half: placements made ahead took 16 MiB more of each disk at first

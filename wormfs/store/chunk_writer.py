@@ -347,6 +347,7 @@ def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> Removal:
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(path)
                 changed[os.path.dirname(path)] = None
+                disk.lent_bytes = 0
         if not changed and not disk.is_there():
             raise FileNotFoundError(errno.ENOENT, "the folder is gone")
         folders = list(dict.fromkeys(_remove_if_empty(disk, folder) for folder in changed))

@@ -42,6 +42,10 @@ _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 _LENT_BYTES: Final = 16 << 20
 _LENT_INODES: Final = 12
 """So much of what is kept for the metadata may hold chunks for the seconds until longer ones are deleted."""
+_LAST_LENT_BYTES: Final = 40 << 20
+_LAST_LOAN_BYTES: Final = 4 << 20
+"""The metadata itself may have taken more than _LENT_BYTES. Then merges go on in loans of this size, each
+after a delete, and up to _LAST_LENT_BYTES: else the disk would stay full for good."""
 _PROBE_NAME: Final = "probe"
 _HELD_NAMES: Final = (
     *(each for name in (layout.IDENTITY_NAME, layout.HEALTH_NAME) for each in (name, spare_name(name))),
@@ -120,6 +124,7 @@ class Disk:
         self.total_inodes = 0  # 0: the file system has no limit
         self.free_inodes = 0
         self.metadata_bytes = 0  # free space that the metadata need on this file system; the node sets it
+        self.lent_bytes = 0  # of chunks that free space, since the last delete
         self._reserve_bytes = reserve_bytes
         self._lock = lock
         self._held: dict[str, int] = {}  # descriptors, by name
@@ -283,12 +288,14 @@ class Disk:
             if lack := self._lacks(length_bytes, frees_space):
                 raise NoSpaceError(f"{self.path}: {lack}")
         self.free_bytes -= length_bytes
+        self.lent_bytes += length_bytes if frees_space else 0
         self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
 
     def _lacks(self, length_bytes: int, frees_space: bool) -> str:
         kept_bytes, kept_inodes = max(self.reserve_bytes, self.metadata_bytes), _RESERVE_INODES
         if frees_space:
-            kept_bytes, kept_inodes = max(0, self.metadata_bytes - _LENT_BYTES), kept_inodes - _LENT_INODES
+            most_bytes = _LAST_LENT_BYTES if self.lent_bytes < _LAST_LOAN_BYTES else _LENT_BYTES
+            kept_bytes, kept_inodes = max(0, self.metadata_bytes - most_bytes), kept_inodes - _LENT_INODES
         spare_bytes = max(0, self.free_bytes - kept_bytes)
         if spare_bytes < length_bytes:
             return f"{spare_bytes} bytes free, {length_bytes} needed"

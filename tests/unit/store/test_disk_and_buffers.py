@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.store.samples import CLUSTER, open_disk
 from wormfs.codec.chunk_format import CHUNK_LENGTH_MAX_BYTES
-from wormfs.core.errors import DiskError, InvalidError, TooLargeError, WrongClusterError
+from wormfs.core.errors import DiskError, InvalidError, NoSpaceError, TooLargeError, WrongClusterError
 from wormfs.core.types import ChunkKey
 from wormfs.store import layout
 from wormfs.store.buffer_pool import HEADROOM_BYTES, BufferPool
@@ -181,3 +181,15 @@ def test_a_folder_with_other_files_is_no_new_disk(tmp_path: Path) -> None:
         Disk.open(tmp_path)
     (tmp_path / "thesis.txt").unlink()
     Disk.open(tmp_path).close()
+
+
+@pytest.mark.parametrize(("short_mib", "lent_mib"), [(0, 16), (14, 4), (30, 4), (38, 2), (40, 0)])
+def test_merges_borrow_little_if_the_metadata_is_short_of_space(tmp_path, monkeypatch, short_mib, lent_mib):
+    disk = Disk.open(tmp_path / "disk")
+    monkeypatch.setattr(disk, "_measure_space", lambda: None)
+    disk.metadata_bytes, disk.free_bytes = 60 << 20, (60 - short_mib) << 20
+    for _ in range(lent_mib):
+        disk.take_space(1 << 20, frees_space=True)
+    with pytest.raises(NoSpaceError):
+        disk.take_space(1 << 20, frees_space=True)
+    disk.close()
