@@ -132,7 +132,8 @@ def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, 
         if left_mib:  # as if the log had begun a new segment on the full disk
             ballast = cluster.disk(1, 1) / "segment"
             with ballast.open("wb") as file:
-                os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(ballast).free - (left_mib << 20))
+                taken_bytes = shutil.disk_usage(ballast).free - (left_mib << 20)
+                os.posix_fallocate(file.fileno(), 0, max(1, taken_bytes))  # the log may really have done so
         wait_until(lambda: chunk_bytes(cluster) < 0.65 * before_bytes, "the packs are merged", PATIENCE_S)
         if left_mib:
             ballast.unlink()

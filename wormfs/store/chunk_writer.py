@@ -332,7 +332,7 @@ class ChunkWriter:
         put.close()
         if put.temporary and self.disk.online:
             with contextlib.suppress(OSError):
-                os.unlink(put.temporary)
+                self.disk.unlink_chunk(put.temporary)
 
 
 def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> Removal:
@@ -345,9 +345,8 @@ def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> Removal:
         changed: dict[str, None] = {}
         for path in (path for key in keys for path in disk.paths_of(key)):
             with contextlib.suppress(FileNotFoundError):
-                os.unlink(path)
+                disk.unlink_chunk(path)
                 changed[os.path.dirname(path)] = None
-                disk.lent_bytes = 0
         if not changed and not disk.is_there():
             raise FileNotFoundError(errno.ENOENT, "the folder is gone")
         folders = list(dict.fromkeys(_remove_if_empty(disk, folder) for folder in changed))

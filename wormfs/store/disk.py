@@ -44,8 +44,8 @@ _LENT_INODES: Final = 12
 """So much of what is kept for the metadata may hold chunks for the seconds until longer ones are deleted."""
 _LAST_LENT_BYTES: Final = 40 << 20
 _LAST_LOAN_BYTES: Final = 4 << 20
-"""The metadata itself may have taken more than _LENT_BYTES. Then merges go on in loans of this size, each
-after a delete, and up to _LAST_LENT_BYTES: else the disk would stay full for good."""
+"""The metadata itself may have taken more than _LENT_BYTES. Then merges may still owe _LAST_LOAN_BYTES at a
+time, up to _LAST_LENT_BYTES into the reserve: else the disk would stay full for good."""
 _PROBE_NAME: Final = "probe"
 _HELD_NAMES: Final = (
     *(each for name in (layout.IDENTITY_NAME, layout.HEALTH_NAME) for each in (name, spare_name(name))),
@@ -124,7 +124,7 @@ class Disk:
         self.total_inodes = 0  # 0: the file system has no limit
         self.free_inodes = 0
         self.metadata_bytes = 0  # free space that the metadata need on this file system; the node sets it
-        self.lent_bytes = 0  # of chunks that free space, since the last delete
+        self._lent_bytes = 0  # to chunks that free space, and not yet repaid by deletes
         self._reserve_bytes = reserve_bytes
         self._lock = lock
         self._held: dict[str, int] = {}  # descriptors, by name
@@ -288,13 +288,19 @@ class Disk:
             if lack := self._lacks(length_bytes, frees_space):
                 raise NoSpaceError(f"{self.path}: {lack}")
         self.free_bytes -= length_bytes
-        self.lent_bytes += length_bytes if frees_space else 0
+        self._lent_bytes += length_bytes if frees_space else 0
         self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
+
+    def unlink_chunk(self, path: str) -> None:
+        """Remove a chunk's file; its space repays what `take_space` has lent. Raises OSError."""
+        length_bytes = os.stat(path).st_size if self._lent_bytes else 0
+        os.unlink(path)
+        self._lent_bytes = max(0, self._lent_bytes - length_bytes)
 
     def _lacks(self, length_bytes: int, frees_space: bool) -> str:
         kept_bytes, kept_inodes = max(self.reserve_bytes, self.metadata_bytes), _RESERVE_INODES
         if frees_space:
-            most_bytes = _LAST_LENT_BYTES if self.lent_bytes < _LAST_LOAN_BYTES else _LENT_BYTES
+            most_bytes = _LAST_LENT_BYTES if self._lent_bytes < _LAST_LOAN_BYTES else _LENT_BYTES
             kept_bytes, kept_inodes = max(0, self.metadata_bytes - most_bytes), kept_inodes - _LENT_INODES
         spare_bytes = max(0, self.free_bytes - kept_bytes)
         if spare_bytes < length_bytes:

@@ -192,4 +192,10 @@ def test_merges_borrow_little_if_the_metadata_is_short_of_space(tmp_path, monkey
         disk.take_space(1 << 20, frees_space=True)
     with pytest.raises(NoSpaceError):
         disk.take_space(1 << 20, frees_space=True)
+    if short_mib == 30:  # a delete repays as much as it frees
+        (chunk := tmp_path / "chunk").write_bytes(bytes(1 << 20))
+        disk.unlink_chunk(str(chunk))
+        disk.take_space(1 << 20, frees_space=True)
+        with pytest.raises(NoSpaceError):
+            disk.take_space(1 << 20, frees_space=True)
     disk.close()
