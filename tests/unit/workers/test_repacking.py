@@ -154,7 +154,7 @@ async def test_a_disk_without_its_reserve_holds_up_only_its_own_packs(
             fill_disks(world, monkeypatch, {absent: 0})
             groups.append(await pack_of(world, 4))
         await world.remove(*groups[0][2:], *groups[1][2:])
-        fill_disks(world, monkeypatch, {1: 16 << 20, 2: 0, 3: 0, 4: 0})
+        fill_disks(world, monkeypatch, {1: 40 << 20, 2: 0, 3: 0, 4: 0})
         with pytest.raises(NoSpaceError):
             await world.repacker.look()
         assert [world.stripe(each[0]).length_bytes for each in groups] == [4 * 2048, 2 * 2048]
