@@ -30,7 +30,7 @@ class Wan:
         self.moved_bytes = 0
         self.tap: bytearray | None = None
         """If set, it gets all bytes."""
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._free_s = [0.0, 0.0]  # by direction
         self._sockets: set[socket.socket] = set()
         self.is_up = True
@@ -74,8 +74,8 @@ class Wan:
                         self.tap += piece
                     busy_s = len(piece) / self._bytes_s if self._bytes_s else 0
                     sent_s = self._free_s[direction] = max(self._free_s[direction], time.monotonic()) + busy_s
-                if self.moved_bytes >= self._cut_at_bytes:
-                    self.cut()
+                    if self.moved_bytes >= self._cut_at_bytes:
+                        self.cut()  # under the lock, or it could follow the next `mend`
                 pieces.put((sent_s + self.delay_s, piece))
         pieces.put((0, b""))
 
@@ -97,7 +97,8 @@ class Wan:
 
     def mend(self, for_bytes: float = math.inf) -> None:
         """Take connections again, until so many more bytes have crossed."""
-        self._cut_at_bytes, self.is_up = self.moved_bytes + for_bytes, True
+        with self._lock:
+            self._cut_at_bytes, self.is_up = self.moved_bytes + for_bytes, True
 
     def close(self) -> None:
         """End all threads."""
