@@ -36,7 +36,7 @@ from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.log.spare_disks import SpareDisks
 from wormfs.metadata.mover import MetadataMover
 from wormfs.metadata.page_checksums import found_damage, mark_damaged, wal_path
-from wormfs.metadata.space import NO_PLACES, REMEDY, FreedSpace, NodeFolders
+from wormfs.metadata.space import NO_PLACES, REMEDY, NodeFolders, RetryPause
 from wormfs.metadata.space_keeper import SpaceKeeper
 from wormfs.metadata.state import files as state_files
 from wormfs.metadata.state import guarded
@@ -87,8 +87,7 @@ class StateKeeper:
         self.mover = MetadataMover(self, self.space, self.spare_disks, has_peers=has_peers)
         self.is_copying = False  # a thread copies the state, for a checkpoint or to another place
         self._wal_moved_at = 0  # the last entry then; only the next one begins the write-ahead log anew
-        self._no_rebuild_before_s = 0.0  # the last attempt failed just now
-        self._freed = FreedSpace()
+        self._rebuild_pause = RetryPause(self._free_bytes, lambda: self._rebuild_bytes)
         self._scrub_failed_s = inf  # when a scrub first found this state damaged
         self.log_full = ""
         """Set from outside while the shared log has no space, as "WHAT: REMEDY"; see `short_of_space`."""
@@ -311,42 +310,34 @@ class StateKeeper:
         copies = self.log.copy_disks()
         if not copies:
             raise UnavailableError(_NO_COPIES)
-        begun_s, self._freed = time.monotonic(), FreedSpace()
-        self._was_space_freed()  # space may be freed while this attempt fails
+        left = self.disk  # the disk that just failed comes last
+        disks = chain(sorted(copies, key=lambda disk: disk == left), self.space.spill_folder())
         try:
-            # The disk that just failed comes last.
-            left = self.disk
-            disks = chain(sorted(copies, key=lambda disk: disk == left), self.space.spill_folder())
-            self._install(*state_files.rebuild(self.log, disks, self.source, self._old_states()))
+            with self._rebuild_pause.attempt():
+                self._install(*state_files.rebuild(self.log, disks, self.source, self._old_states()))
         except DataLossError as error:
             if descriptors.is_shortage(error) or self._asks_peer(error):
                 raise UnavailableError(error.message) from error
             raise
-        finally:
-            now_s = time.monotonic()
-            self._no_rebuild_before_s = now_s + 4 * (now_s - begun_s)
-            self._was_space_freed()  # the disk may have filled meanwhile
 
     @property
     def _rebuild_bytes(self) -> int:
         checkpoint = self.log.checkpoint
         return self.log.segment_bytes + (checkpoint.length_bytes if checkpoint is not None else 0)
 
-    def _was_space_freed(self) -> bool:
+    def _free_bytes(self) -> dict[Path, int]:
         free = {}
         for disk in self.log.copy_disks():
             with suppress(OSError):
                 free[disk] = self._guard.call(disk, spare_disks.free_bytes, disk)
-        return self._freed.has_grown(free, self._rebuild_bytes)
+        return free
 
     def _make_again(self) -> None:
         """Rebuild the lost state, if a disk has space now."""
-        if self.needs_peer and not self._read_failed:
+        if (self.needs_peer and not self._read_failed) or not self._rebuild_pause.is_over():
             return
         if self.on_loss is not None and found_damage(state_files.state_path(self.disk)):
             return  # a rebuild would hold up the resignation
-        if time.monotonic() < self._no_rebuild_before_s and not self._was_space_freed():
-            return
         copies, needed = self.log.copy_disks(), self._rebuild_bytes
         places = chain(copies, self.space.spill_folder()) if copies else ()
         if not any(
@@ -436,7 +427,7 @@ class StateKeeper:
 
     async def _leave_disk(self) -> None:
         """Rebuild the state on another disk, in a thread. A state that is only slow is used meanwhile."""
-        if self.is_copying or time.monotonic() < self._no_rebuild_before_s:
+        if self.is_copying or time.monotonic() < self._rebuild_pause.until_s:
             return
         self._must_leave = False  # after a failure, a lost state is rebuilt in the usual way
         if not (others := self._successors(self.disk)):
@@ -453,7 +444,7 @@ class StateKeeper:
             return
         finally:
             self.is_copying = False
-            self._no_rebuild_before_s = time.monotonic() + 4 * (time.monotonic() - begun_s)
+            self._rebuild_pause.begin(begun_s)
         self._leave_pause_s = LEAVE_PAUSE_MIN_S
         self._take_staged(others[0])
 

@@ -7,7 +7,8 @@ The *headroom* is the free space beyond those needs. Commands that make the meta
 
 import os
 import shutil
-from collections.abc import Iterable, Iterator, Mapping
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -77,16 +78,43 @@ class FileSystemSpace:
         return self.headroom_bytes < -self.reserve_bytes * 7 // 8 or not self.has_inodes
 
 
-class FreedSpace:
-    """Notices that space was freed since a failure. An admin who did that must not wait for a pause."""
+class RetryPause:
+    """Keeps an attempt that copies the state, and fails again and again, from keeping the disks busy.
 
-    def __init__(self) -> None:
-        self._least: dict[Path, int] = {}
+    The pause is four times as long as the attempt. It ends early when enough space is freed, so that the
+    admin who did that need not wait.
+    """
 
-    def has_grown(self, free: Mapping[Path, int], by_bytes: int) -> bool:
-        """Whether a folder has so many more free bytes than at an earlier call."""
+    def __init__(self, free_bytes: Callable[[], Mapping[Path, int]], needed_bytes: Callable[[], int]) -> None:
+        """`free_bytes`: by folder. `needed_bytes`: so much must be freed in one of them."""
+        self._free_bytes, self._needed_bytes = free_bytes, needed_bytes
+        self._least: dict[Path, int] = {}  # free bytes, since the last attempt began
+        self.until_s = 0.0
+
+    @contextmanager
+    def attempt(self) -> Iterator[None]:
+        """The pause begins when the block ends. Space that is freed during the block counts, too."""
+        began_s, self._least = time.monotonic(), dict(self._free_bytes())
+        try:
+            yield
+        finally:
+            self.begin(began_s)
+            self._note(self._free_bytes())
+
+    def begin(self, attempt_began_s: float) -> None:
+        """After an attempt that ends now. Does not look at the disks, which may hang."""
+        now_s = time.monotonic()
+        self.until_s = now_s + 4 * (now_s - attempt_began_s)
+
+    def is_over(self) -> bool:
+        """Whether the next attempt may begin."""
+        if time.monotonic() >= self.until_s:
+            return True
+        self._note(free := self._free_bytes())
+        return any(now - self._least[folder] >= self._needed_bytes() for folder, now in free.items())
+
+    def _note(self, free: Mapping[Path, int]) -> None:
         self._least = {folder: min(now, self._least.get(folder, now)) for folder, now in free.items()}
-        return any(now - self._least[folder] >= by_bytes for folder, now in free.items())
 
 
 class SpaceBudget:

@@ -10,7 +10,6 @@ import logging
 import os
 import shutil
 import sqlite3
-import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from math import inf
@@ -31,8 +30,8 @@ from wormfs.metadata.space import (
     ETCD_LOG_BYTES,
     REMEDY,
     FileSystemSpace,
-    FreedSpace,
     NodeFolders,
+    RetryPause,
     SpaceBudget,
 )
 from wormfs.metadata.state.sqlite_state import SqliteState, StateSize
@@ -116,8 +115,9 @@ class SpaceKeeper:
         self.places = places
         self.budget = SpaceBudget(self._log, places)
         self._measure_at_bytes = 0
-        self._rest_until_s = 0.0
-        self._freed = FreedSpace()
+        self._pause = RetryPause(
+            self._free_bytes, lambda: self.budget.size.used_bytes + self._log.segment_bytes
+        )
         self._stuck = ""  # the state has no space, and the last care round could not change that
         self._told = ""
         self._calm = Calm()
@@ -211,27 +211,27 @@ class SpaceKeeper:
     async def mind(self) -> None:
         """Free space where it is low, and decide whether writers must stop. Raises as `checkpoint`."""
         self._measure()
-        began_s = time.monotonic()
         try:
-            if began_s >= self._rest_until_s or self._was_space_freed():
-                self._rest_until_s, self._freed = 0.0, FreedSpace()
-                self._was_space_freed()  # space may be freed while a step fails
-                urgent = self._drop_past, self._shorten_log, self._place_state, self._replace_copy
-                for step in (*urgent, self._shrink):
-                    if await step():
-                        self._measure()
-        except Exception:  # each try copies the state: a step that keeps failing must not keep the disks busy
-            self._rest_until_s = time.monotonic() + 4 * (time.monotonic() - began_s)
-            with suppress(OSError, sqlite3.Error, UnavailableError):
-                self._measure()  # the disk may have filled during the step
-                self._was_space_freed()
-            raise
+            if self._pause.is_over():
+                with self._pause.attempt():
+                    await self._free_space()
+                self._pause.until_s = 0.0  # only a failure is followed by a pause
         finally:
             self._judge()
 
-    def _was_space_freed(self) -> bool:
-        free = {each.folder: each.free_bytes for each in self.budget.spaces.values()}
-        return self._freed.has_grown(free, self.budget.size.used_bytes + self._log.segment_bytes)
+    async def _free_space(self) -> None:
+        urgent = self._drop_past, self._shorten_log, self._place_state, self._replace_copy
+        try:
+            for step in (*urgent, self._shrink):
+                if await step():
+                    self._measure()
+        except Exception:
+            with suppress(OSError, sqlite3.Error, UnavailableError):
+                self._measure()  # the disk may have filled during the step
+            raise
+
+    def _free_bytes(self) -> dict[Path, int]:
+        return {each.folder: each.free_bytes for each in self.budget.spaces.values()}
 
     def _measure(self) -> None:
         self._measure_at_bytes = self._log.written_bytes + self._log.segment_bytes // MEASURES_PER_SEGMENT

@@ -14,7 +14,7 @@ import trio
 from tests.support.waiting import until
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.types import Policy
-from wormfs.metadata import space_keeper, upkeep
+from wormfs.metadata import upkeep
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state import files as state_files
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -189,7 +189,7 @@ async def test_freed_space_ends_the_pause_after_a_slow_failure(disks, monkeypatc
         now_s[0] += 100
         raise OSError(errno.ENOSPC, "full")
 
-    monkeypatch.setattr(space_keeper, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr("wormfs.metadata.space.time", SimpleNamespace(monotonic=lambda: now_s[0]))
     monkeypatch.setattr(space, "_place_state", fail_slowly)
     with pytest.raises(OSError, match="full"):
         await space.mind()
@@ -213,7 +213,7 @@ async def test_freed_space_ends_the_pause_after_a_failed_rebuild(disks, rounds) 
         patch.setattr(state_files, "rebuild", Mock(side_effect=UnavailableError("no space")))
         with pytest.raises(UnavailableError):
             keeper.rebuild_state("the disk is full")
-    keeper._no_rebuild_before_s += 400  # as after a long attempt
+    keeper._rebuild_pause.until_s += 400  # as after a long attempt
     for _ in range(rounds):
         await upkeep.care(keeper)
     assert keeper.is_lost
