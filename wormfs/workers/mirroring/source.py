@@ -217,18 +217,18 @@ class MirrorSource:
     async def _rest(self, new: Snapshot, worked_s: float) -> None:
         """After a step of work on the transfer of this snapshot."""
         await trio.lowlevel.checkpoint()
-        if self._may_rest(new):
+        if not self._is_urgent(new):
             end_s = trio.current_time() + self._site.pace.rest_s(trio.current_time(), worked_s)
-            while trio.current_time() < end_s and self._may_rest(new):  # noqa: ASYNC110
+            while trio.current_time() < end_s and not self._is_urgent(new):  # noqa: ASYNC110
                 await trio.sleep_until(min(end_s, trio.current_time() + _RECHECK_S))
 
-    def _may_rest(self, new: Snapshot) -> bool:
+    def _is_urgent(self, new: Snapshot) -> bool:
         site, mirror, now_s = self._site, self._site.mirror(new.share), trio.current_time()
         if now_s < site.progress[new.share].urgent_until_s or self._peers.links[mirror.peer].has_waiters:
-            return False
+            return True
         if (lag_s := site.lag_s(mirror)) is None:  # a first copy must end, too
             lag_s = (self._machine.now_ns() - new.taken_ns) / 1e9
-        return may_rest(mirror, lag_s)
+        return not may_rest(mirror, lag_s)
 
     async def _short_file(self, filesystem: FileSystem, inode: int) -> bytes | None:
         def map_of(state: SqliteState) -> FileMapReply | None:
