@@ -74,7 +74,12 @@ class Sites:
         self.a.wormfs("mirror add", name, "--to", self.token, "--every", "1s", *options)
 
     def sync(self, name):
-        wait_in_sync(self.a, name)
+        try:
+            wait_in_sync(self.a, name)
+        except AssertionError as error:  # to the source a dead target looks like a cut link
+            error.add_note(f"the link is up: {self.wan.is_up}; the target runs: {self.b.running(1)}")
+            error.add_note("\n".join(self.b.log_tails(5)))
+            raise
 
     def moved_by(self, name, change):
         """The bytes on the link for a change."""

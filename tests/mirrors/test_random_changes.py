@@ -7,7 +7,7 @@ import pytest
 
 from tests.cluster.trees import describe
 from tests.mirrors.churn import Churn, without_times
-from tests.mirrors.sites import wait_in_sync, write
+from tests.mirrors.sites import write
 from tests.support.clusters.harness import wait_until
 from tests.support.run.sampling import rounds
 
@@ -36,7 +36,7 @@ def test_the_target_has_a_state_of_the_source_after_each_transfer_and_each_promo
             sites.wan.mend()
             sites.b.wormfs("mirror failback", "random")
         sites.wan.mend()
-        wait_in_sync(sites.a, "random")
+        sites.sync("random")
         assert describe(there) == describe(here)
         assert without_times(there / "tree") == without_times(churn.model)
     sites.verify("random")
