@@ -160,14 +160,15 @@ class Peers:
     async def _accept(self, tcp: trio.SocketStream) -> None:
         if not self._greetings.value:
             return
-        self._server = self._server or LinkServer(self._greeter())
-        try:
-            async with self._greetings:
-                connection, theirs = await self._server.greet(tcp)
-        except WormError as error:
-            log.debug("a connection for mirrors was refused: %s", error.message)
-            return
-        await self._use(theirs.peer, connection, sends=not theirs.sends)
+        with self._site.worker.item("a connection from another site"):
+            self._server = self._server or LinkServer(self._greeter())
+            try:
+                async with self._greetings:
+                    connection, theirs = await self._server.greet(tcp)
+            except WormError as error:
+                log.debug("a connection for mirrors was refused: %s", error.message)
+                return
+            await self._use(theirs.peer, connection, sends=not theirs.sends)
 
     async def _dial_all(self, peer: str, link: PeerLink, scope: trio.CancelScope) -> None:
         with scope:
@@ -177,22 +178,25 @@ class Peers:
 
     async def _keep_dialing(self, peer: str, link: PeerLink, sends: bool) -> None:
         while link.addresses:
-            problems = []
-            for address in sorted(link.addresses, key=lambda each: each != link.last_address):
-                try:
-                    connection = await self._dial(peer, address, sends=sends)
-                except WormError as error:  # only the master listens, so refusals say the least
-                    problems.append(
-                        (isinstance(error, PeerError | RefusedError), f"{address}: {error.message}")
-                    )
-                    continue
-                link.last_address = address
-                await self._use(peer, connection, sends=sends)
-                break
-            else:
-                link.problem = max(problems)[1]
-                await trio.sleep(RETRY_S)
-            await trio.sleep(RETRY_S / 20)
+            was_connected = False
+            with self._site.worker.item(f"a connection to the peer {peer}"):
+                was_connected = await self._use_first_address(peer, link, sends=sends)
+            await trio.sleep(RETRY_S / 20 if was_connected else RETRY_S)
+
+    async def _use_first_address(self, peer: str, link: PeerLink, *, sends: bool) -> bool:
+        """Until the connection ends. False if no address gives one."""
+        problems = []
+        for address in sorted(link.addresses, key=lambda each: each != link.last_address):
+            try:
+                connection = await self._dial(peer, address, sends=sends)
+            except WormError as error:  # only the master listens, so refusals say the least
+                problems.append((isinstance(error, PeerError | RefusedError), f"{address}: {error.message}"))
+                continue
+            link.last_address = address
+            await self._use(peer, connection, sends=sends)
+            return True
+        link.problem = max(problems)[1]
+        return False
 
     async def _dial(self, peer: str, address: str, *, sends: bool) -> LinkConnection:
         try:

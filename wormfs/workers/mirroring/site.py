@@ -79,6 +79,17 @@ class MirrorProgress:
         self.dropped, self.is_writable_twice = "", False
 
 
+@dataclass(slots=True)
+class _Client:
+    filesystem: FileSystem
+    session: trio.CancelScope  # cancelled to end it
+    use: trio.CancelScope = field(default_factory=trio.CancelScope)  # cancelled if the client has failed
+
+    @property
+    def is_usable(self) -> bool:
+        return not self.use.cancel_called and self.session.deadline > trio.current_time() + 1
+
+
 class Site:
     """This cluster, for one mastership. Shares are given by their numbers."""
 
@@ -90,7 +101,7 @@ class Site:
     ) -> None:
         self.machine, self.master, self.snapshots = machine, master, snapshots
         self._connect = connect
-        self._idle: list[tuple[FileSystem, trio.CancelScope]] = []
+        self._idle: list[_Client] = []
         self._pinned = Counter[int]()
         self.progress = defaultdict[int, MirrorProgress](MirrorProgress)
         self.pace = Pace()
@@ -219,27 +230,36 @@ class Site:
     @asynccontextmanager
     async def client(self) -> AsyncIterator[FileSystem]:
         """A client for the block alone. An exception ends its session, with all that it has not committed."""
-        self._idle = [each for each in self._idle if each[1].deadline > trio.current_time() + 1]
-        filesystem, scope = self._idle.pop() if self._idle else await self.nursery.start(self._hold_client)
-        scope.deadline = math.inf
+        self._idle = [each for each in self._idle if each.is_usable]
+        client: _Client = self._idle.pop() if self._idle else await self.nursery.start(self._hold_client)
+        client.session.deadline = math.inf
         try:
-            yield filesystem
+            with client.use:
+                yield client.filesystem
         except BaseException:
-            scope.cancel()
+            client.session.cancel()
             raise
-        scope.deadline = trio.current_time() + IDLE_S
-        self._idle.append((filesystem, scope))
+        if client.use.cancel_called:
+            raise UnavailableError("a transfer has failed with an internal error; the master's log says more")
+        client.session.deadline, client.use = trio.current_time() + IDLE_S, trio.CancelScope()
+        self._idle.append(client)
 
-    async def _hold_client(
-        self, *, task_status: trio.TaskStatus[tuple[FileSystem, trio.CancelScope]]
-    ) -> None:
-        with suppress(InterruptedWorkError):
-            async with self._connect() as filesystem:
-                filesystem.writer.is_repeatable = True
-                with trio.move_on_after(IDLE_S) as scope:
-                    task_status.started((filesystem, scope))
-                    await trio.sleep_forever()
-                raise InterruptedWorkError("not needed")  # so that the session ends without a flush
+    async def _hold_client(self, *, task_status: trio.TaskStatus[_Client]) -> None:
+        client = None
+        try:
+            with suppress(InterruptedWorkError):
+                async with self._connect() as filesystem:
+                    filesystem.writer.is_repeatable = True
+                    with trio.move_on_after(IDLE_S) as session:
+                        task_status.started(client := _Client(filesystem, session))
+                        await trio.sleep_forever()
+                    raise InterruptedWorkError("not needed")  # noqa: TRY301 (it ends without a flush)
+        except Exception:
+            if client is None:
+                raise  # to the caller of `client`
+            client.use.cancel()  # it may wait for the task that has failed
+            with self.worker.item("a client"):
+                raise
 
 
 class InterruptedWorkError(BusyError):
