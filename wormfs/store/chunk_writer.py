@@ -77,6 +77,7 @@ class Put:
     path: str = ""  # once it is in place
     is_direct: bool = False
     has_replaced: bool = False
+    lent_bytes: int = 0  # see Disk.take_space
 
     def __del__(self) -> None:
         self.close()  # the disk hung or failed before the chunk's round
@@ -217,6 +218,7 @@ class ChunkWriter:
         length = len(packed) + buffer.length_bytes
         padded = round_up(length)
         self.disk.take_space(padded, frees_space=put.frees_space)
+        put.lent_bytes = padded if put.frees_space else 0
         region = buffer.region(len(packed), padded - len(packed))
         region[: len(packed)] = packed
         reserved = self._reserved(put)  # it is gone if the disk was offline meanwhile
@@ -332,7 +334,10 @@ class ChunkWriter:
         put.close()
         if put.temporary and self.disk.online:
             with contextlib.suppress(OSError):
-                self.disk.unlink_chunk(put.temporary)
+                os.unlink(put.temporary)
+        if put.lent_bytes and (put.has_replaced or not put.path):  # no delete would repay this
+            self.disk.repay(put.lent_bytes)
+            put.lent_bytes = 0
 
 
 def delete_chunks(disk: Disk, keys: Iterable[ChunkKey]) -> Removal:

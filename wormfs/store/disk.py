@@ -25,6 +25,7 @@ from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
 from wormfs.core.wording import plain_reason
 from wormfs.store import layout
+from wormfs.store.buffer_pool import round_up
 from wormfs.store.io_meter import IoMeter
 from wormfs.store.reserved_runs import ReservedRuns
 from wormfs.system import block_devices, spares
@@ -42,10 +43,10 @@ _METADATA_MARGIN_BYTES: Final = FREE_RESERVE_BYTES * 3 // 4
 _LENT_BYTES: Final = 16 << 20
 _LENT_INODES: Final = 12
 """So much of what is kept for the metadata may hold chunks for the seconds until longer ones are deleted."""
-_LAST_LENT_BYTES: Final = 40 << 20
-_LAST_LOAN_BYTES: Final = 4 << 20
-"""The metadata itself may have taken more than _LENT_BYTES. Then merges may still owe _LAST_LOAN_BYTES at a
-time, up to _LAST_LENT_BYTES into the reserve: else the disk would stay full for good."""
+_MERGE_DEPTH_BYTES: Final = 40 << 20
+_DEBT_MAX_BYTES: Final = 4 << 20
+"""The metadata itself may have taken more than _LENT_BYTES, and the disk would then stay full for good. So a
+merge may write up to _MERGE_DEPTH_BYTES into that reserve, while merges owe less than _DEBT_MAX_BYTES."""
 _PROBE_NAME: Final = "probe"
 _HELD_NAMES: Final = (
     *(each for name in (layout.IDENTITY_NAME, layout.HEALTH_NAME) for each in (name, spare_name(name))),
@@ -124,7 +125,8 @@ class Disk:
         self.total_inodes = 0  # 0: the file system has no limit
         self.free_inodes = 0
         self.metadata_bytes = 0  # free space that the metadata need on this file system; the node sets it
-        self._lent_bytes = 0  # to chunks that free space, and not yet repaid by deletes
+        self._debt_bytes = 0  # lent to chunks that free space, and not yet repaid
+        self._accounting = threading.Lock()  # for the debt: puts and deletes have their own threads
         self._reserve_bytes = reserve_bytes
         self._lock = lock
         self._held: dict[str, int] = {}  # descriptors, by name
@@ -288,19 +290,26 @@ class Disk:
             if lack := self._lacks(length_bytes, frees_space):
                 raise NoSpaceError(f"{self.path}: {lack}")
         self.free_bytes -= length_bytes
-        self._lent_bytes += length_bytes if frees_space else 0
         self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
+        if frees_space:
+            with self._accounting:
+                self._debt_bytes += length_bytes
+
+    def repay(self, length_bytes: int) -> None:
+        """So much of the space that `take_space` has lent is free again."""
+        with self._accounting:
+            self._debt_bytes = max(0, self._debt_bytes - length_bytes)
 
     def unlink_chunk(self, path: str) -> None:
         """Remove a chunk's file; its space repays what `take_space` has lent. Raises OSError."""
-        length_bytes = os.stat(path).st_size if self._lent_bytes else 0
+        length_bytes = round_up(os.stat(path).st_size) if self._debt_bytes else 0
         os.unlink(path)
-        self._lent_bytes = max(0, self._lent_bytes - length_bytes)
+        self.repay(length_bytes)
 
     def _lacks(self, length_bytes: int, frees_space: bool) -> str:
         kept_bytes, kept_inodes = max(self.reserve_bytes, self.metadata_bytes), _RESERVE_INODES
         if frees_space:
-            most_bytes = _LAST_LENT_BYTES if self._lent_bytes < _LAST_LOAN_BYTES else _LENT_BYTES
+            most_bytes = _MERGE_DEPTH_BYTES if self._debt_bytes < _DEBT_MAX_BYTES else _LENT_BYTES
             kept_bytes, kept_inodes = max(0, self.metadata_bytes - most_bytes), kept_inodes - _LENT_INODES
         spare_bytes = max(0, self.free_bytes - kept_bytes)
         if spare_bytes < length_bytes:

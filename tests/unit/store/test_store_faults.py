@@ -15,7 +15,7 @@ import trio
 import trio.testing
 
 from tests.support.clusters.live_files import chunks_under
-from tests.unit.store.samples import CLUSTER, content_of, get, open_disk, put
+from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put, put_as
 from wormfs.core.errors import DiskError, NoSpaceError, NotFoundError, UnavailableError
 from wormfs.core.types import ChunkKey
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
@@ -327,3 +327,37 @@ async def test_a_killed_writer_loses_nothing_it_acknowledged(tmp_path: Path, lin
         nursery.cancel_scope.cancel()
     store.close()
     assert len(present) >= lines // 2
+
+
+@pytest.mark.parametrize("end", ["deleted", "repeated", "failed"])
+async def test_chunks_of_merges_that_take_no_space_leave_no_debt(folder, nursery, monkeypatch, end):
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async def merge(key):
+        await put_as(store, header_of(key, data), data, frees_space=True)
+
+    disk, data = open_disk(folder), content_of(KEY, 5000)
+    store = ChunkStore([disk], cluster_id=CLUSTER, options=StoreOptions(health_interval_s=3600))
+    await nursery.start(store.run)
+    monkeypatch.setattr("wormfs.store.disk._DEBT_MAX_BYTES", 20_000)
+    monkeypatch.setattr(disk, "_measure_space", lambda: None)
+    disk.metadata_bytes, disk.free_bytes = 60 << 20, 30 << 20
+    for _ in range(20):
+        if end == "failed":
+            with monkeypatch.context() as patch:
+                patch.setattr(os, "pwrite", fail)
+                with pytest.raises(NoSpaceError):
+                    await merge(KEY)
+            disk.free_bytes = 30 << 20
+        else:
+            await merge(KEY)
+            if end == "deleted":
+                await store.delete(1, [KEY])
+    for key in (KEY, ChunkKey(12, 34, 0)):  # each takes 12 KiB
+        await merge(key)
+    with pytest.raises(NoSpaceError):
+        await merge(ChunkKey(12, 34, 1))
+    assert await get(store, KEY) == data
+    nursery.cancel_scope.cancel()
+    store.close()
