@@ -79,9 +79,9 @@ class FileSystemSpace:
 
 
 class RetryPause:
-    """Keeps an attempt that copies the state, and fails again and again, from keeping the disks busy.
+    """The pause between attempts to copy the state, so that repeated failures do not keep the disks busy.
 
-    The pause is four times as long as the attempt. It ends early when enough space is freed, so that the
+    It is four times as long as the attempt. It ends early when enough space is freed, so that the
     admin who did that need not wait.
     """
 
@@ -105,6 +105,10 @@ class RetryPause:
         """After an attempt that ends now. Does not look at the disks, which may hang."""
         now_s = time.monotonic()
         self.until_s = now_s + 4 * (now_s - attempt_began_s)
+
+    def end(self) -> None:
+        """The next attempt may begin at once."""
+        self.until_s = 0.0
 
     def is_over(self) -> bool:
         """Whether the next attempt may begin."""

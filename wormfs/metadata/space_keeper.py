@@ -215,7 +215,7 @@ class SpaceKeeper:
             if self._pause.is_over():
                 with self._pause.attempt():
                     await self._free_space()
-                self._pause.until_s = 0.0  # only a failure is followed by a pause
+                self._pause.end()  # only a failure is followed by a pause
         finally:
             self._judge()
 

@@ -179,7 +179,7 @@ async def test_a_replica_recovers_alone_from_a_transient_read_error(pair, monkey
         with pytest.raises(UnavailableError):
             keeper.rebuild_state("test")
     assert keeper.needs_peer  # the error may last
-    keeper._rebuild_pause.until_s = 0.0
+    keeper._rebuild_pause.end()
     await upkeep.care(keeper)
     await two.catch_up()
     assert two.names() == [NAME]
