@@ -77,8 +77,8 @@ class Sites:
         try:
             wait_in_sync(self.a, name)
         except AssertionError as error:  # to the source a dead target looks like a cut link
-            error.add_note(f"the link is up: {self.wan.is_up}; the target runs: {self.b.running(1)}")
-            error.add_note("\n".join(self.b.log_tails(5)))
+            error.add_note(f"link is up: {self.wan.is_up}; node 1 of the target runs: {self.b.running(1)}")
+            error.add_note("\n".join(self.b.log_tails(40)))
             raise
 
     def moved_by(self, name, change):
