@@ -122,7 +122,7 @@ async def test_a_stream_may_be_cut_off_anywhere(tmp_path, seed):
                     await follow_stream(
                         writer, AsyncMock(side_effect=arriving), places[-1], note, AsyncMock()
                     )
-                await writer._close()
+                await writer.close()
             assert await described(fs, copy) == await described(fs, source)
             since = await keeper.take(f"received-{number}")
 

@@ -284,7 +284,7 @@ class MasterService:
         if reply.created and self.leases.writers.get(inode) == session:
             reply.write_lease = True
             self.quotas.add_reservation(session, reply)
-            if request.unnamed:
+            if request.unnamed or session in self.mirrors.receivers.values():
                 self._pack_writers.offer(reply)
             else:
                 self._offer_buffer(reply)

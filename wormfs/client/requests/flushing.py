@@ -1,8 +1,8 @@
 """Flushes written bytes: close commits them, fsync makes them durable, and both report losses.
 
-An *upload* is a file without a name that a command, REST or the library writes. Its writer waits until it is
-durable, so the packs of delegated operations do not serve it. Short uploads go into shared packs instead,
-while many of them are under way.
+An *upload* is a file without a name that a command, REST or the library writes, or a new file of a mirror's
+target. The packs of delegated operations serve only mounts. Short uploads go into shared packs instead, while
+many of them are under way.
 """
 
 from collections.abc import Awaitable, Callable

@@ -72,7 +72,9 @@ class OpenRequests:
         handle = await self._resized(self._inodes.opened(reply, flags, returned))
         if self._reservations.are_needed:
             self._reservations.adopt(handle.state, reply.message.credit)
-        if not reply.message.created:
+        if reply.message.created:
+            self._uploads.begin(handle.state, reply.message)
+        else:
             try:
                 if handle.writable:
                     found = handle.state.attributes

@@ -38,6 +38,7 @@ from wormfs.fs.replication.changes import (
     has_old_content,
     visible_attributes,
 )
+from wormfs.fs.replication.parallel_files import parallel_files
 from wormfs.fs.replication.stream import OWN_XATTR, StreamReader, order_of, token_of
 from wormfs.fs.replication.writer import TreeWriter
 from wormfs.fs.tree import Tree
@@ -242,32 +243,33 @@ async def follow_stream(
 
     async def save() -> None:
         nonlocal saved_s
-        await writer.sync()
+        await files.sync()
         await note(done)
         saved_s = trio.current_time()
 
-    while True:
-        try:
-            record = await read()
-        except WormError:
-            with suppress(WormError):  # the stream's error says more
+    async with parallel_files(writer) as files:
+        while True:
+            try:
+                record = await read()
+            except WormError:
+                with suppress(WormError):  # the stream's error says more
+                    await save()
+                raise
+            if record.end:
+                return await save()
+            if record.HasField("retention"):
+                await save()  # no change of a sealed file could be repeated
+                await adopt(record.retention.retained)
+                continue
+            after = order_of(record.after)
+            # The record that makes a file moves the place no further: it repeats until bytes follow.
+            if after > start or (after == start and _makes_file(record)):
+                if writer.needs_barrier(record):
+                    await save()
+                await files.follow(record)
+                done = after
+            if trio.current_time() > saved_s + RECEIPT_S:
                 await save()
-            raise
-        if record.end:
-            return await save()
-        if record.HasField("retention"):
-            await save()  # no change of a sealed file could be repeated
-            await adopt(record.retention.retained)
-            continue
-        after = order_of(record.after)
-        # The record that makes a file moves the place no further: it repeats until bytes follow.
-        if after > start or (after == start and _makes_file(record)):
-            if writer.needs_barrier(record):
-                await save()
-            await writer.follow(record)
-            done = after
-        if trio.current_time() > saved_s + RECEIPT_S:
-            await save()
 
 
 def finish(

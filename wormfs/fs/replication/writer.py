@@ -9,7 +9,7 @@ its new path. Some of its records must not be repeated after later ones: see `ne
 
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, Protocol
 
@@ -90,6 +90,19 @@ class TreeWriter:
         """Follow the stream of a mirror."""
         self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
 
+    def sibling(self) -> "TreeWriter":
+        """A writer for one file, beside this one. It raises NotPermittedError for any flag or lock."""
+        made = TreeWriter(self._fs, self._top, self._base)
+        made.may_repeat = self.may_repeat
+        return made
+
+    async def repeat(self, records: Iterable[StreamRecord]) -> None:
+        """Follow records of which a sibling may have done a part."""
+        before, self.may_repeat = self.may_repeat, True
+        for record in records:
+            await self.follow(record)
+        self.may_repeat = before
+
     def needs_barrier(self, record: StreamRecord) -> bool:
         """Whether the records so far must be durable, and known to be so, before this one is followed.
 
@@ -153,7 +166,7 @@ class TreeWriter:
         """Into the holding directory, or out of it. A directory that is there already has moved before."""
         if self._overrides is None:
             raise DataLossError("the stream is one of a mirror")
-        await self._close()
+        await self.close()
         departs, held = not change.HasField("new"), b"%d" % change.moved
         if departs:
             with suppress(ExistsError):
@@ -209,7 +222,8 @@ class TreeWriter:
             self._directory = above, await self._find(self._top, above)
         return self._directory[1], name
 
-    async def _close(self) -> None:
+    async def close(self) -> None:
+        """Flush and release the file that is being written."""
         if self._open is not None:
             (_, handle), self._open = self._open, None
             try:
@@ -219,7 +233,7 @@ class TreeWriter:
 
     async def _begin(self, begin: StreamChange) -> None:
         change, new, fs = begin.change, begin.change.new, self._fs
-        await self._close()
+        await self.close()
         if not change.HasField("new"):
             with suppress(NotFoundError, NotDirectoryError, IsADirectoryWormError):  # removed before
                 await (
@@ -276,7 +290,7 @@ class TreeWriter:
 
     async def _write(self, content: StreamBytes) -> None:
         if self._open is None or self._open[0] != content.path:  # the receive is resumed within this file
-            await self._close()
+            await self.close()
             self._open = (
                 content.path,
                 await self._fs.open(await self._find(self._top, content.path), os.O_WRONLY),
@@ -293,7 +307,7 @@ class TreeWriter:
         new, fs = change.new, self._fs
         is_new = self._open is not None and not change.HasField("old")
         written = self._open[1].inode if self._open is not None and self._open[0] == change.path else 0
-        await self._close()
+        await self.close()
         if self._overrides is not None and not change.path:
             await self._clean_top({each.name for each in change.xattrs})
         if written or not change.path:  # not by its name, which a user may have given to another file

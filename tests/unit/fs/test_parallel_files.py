@@ -1,0 +1,147 @@
+"""The files of a stream are written in parallel."""
+
+import os
+import stat
+from contextlib import asynccontextmanager
+from random import Random
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+import trio
+
+from tests.support.clusters.live_files import is_stored_under
+from tests.unit.client.masters import masters
+from tests.unit.node.space_world import space_world
+from wormfs.core.content.packs import FILES_MIN
+from wormfs.core.errors import NoSpaceError, NotPermittedError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.fs.replication import parallel_files
+from wormfs.fs.replication.receiver import follow_stream
+from wormfs.fs.replication.writer import TreeWriter
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
+
+FILES = {b"%d" % number: Random(number).randbytes(3000) for number in range(20)}
+
+
+def records_of(files):
+    for number, (name, data) in enumerate(files.items()):
+        change = {"path": name, "new": {"mode": stat.S_IFREG | 0o640, "size_bytes": len(data), "uid": 7}}
+        yield StreamRecord(after={"change": number}, begin={"change": change})
+        for offset in range(0, len(data), 1000):
+            content = {"path": name, "offset_bytes": offset, "data": data[offset : offset + 1000]}
+            yield StreamRecord(after={"change": number, "offset_bytes": offset + 1000}, content=content)
+        yield StreamRecord(after={"change": number + 1}, finish=change)
+    top = {"new": {"mode": stat.S_IFDIR | 0o755, "mtime_ns": 12345}}
+    yield StreamRecord(after={"change": len(files) + 1}, finish=top)
+    yield StreamRecord(end=True)
+
+
+@asynccontextmanager
+async def receiving(folder):
+    async with masters(folder) as made, made.mount("one") as one:
+        fs, notes = one.fs, []
+        writer = TreeWriter(fs, ROOT_INODE, 0)
+        writer.mirror(StreamHead(), AsyncMock())
+        writer.may_repeat = False
+
+        async def receive(files):
+            read, note = AsyncMock(side_effect=records_of(files)), AsyncMock(side_effect=notes.append)
+            await follow_stream(writer, read, (0, 0), note, AsyncMock())
+            assert (await fs.getattr(ROOT_INODE)).attributes.mtime_ns == 12345
+            for name, data in files.items():
+                found = (await fs.lookup(ROOT_INODE, name)).attributes
+                handle = await fs.open(found.inode, os.O_RDONLY)
+                assert (bytes(await fs.read(handle, 0, 1 << 20)), found.uid) == (data, 7)
+                await fs.release(handle)
+
+        yield SimpleNamespace(fs=fs, notes=notes, receive=receive)
+
+
+@pytest.mark.parametrize(("max_bytes", "most"), [(1 << 20, 4), (2000, 1)])
+async def test_short_files_are_written_at_once_up_to_a_limit(tmp_path, monkeypatch, max_bytes, most):
+    monkeypatch.setattr(parallel_files, "FILES_AT_ONCE", 4)
+    monkeypatch.setattr(parallel_files, "FILE_MAX_BYTES", max_bytes)
+    async with receiving(tmp_path) as it:
+        flush, flushing, counts = it.fs.flush, set(), []
+
+        async def flush_slowly(handle):
+            flushing.add(handle.inode)
+            counts.append(len(flushing))
+            with trio.move_on_after(5):
+                while max(counts) < most:  # noqa: ASYNC110
+                    await trio.sleep(0.01)
+            await trio.sleep(0.01)
+            await flush(handle)
+            flushing.remove(handle.inode)
+
+        it.fs.flush = flush_slowly
+        await it.receive(FILES)
+        assert max(counts) == most
+
+
+async def test_no_place_is_noted_behind_a_file_that_has_failed(tmp_path):
+    async with receiving(tmp_path) as it:
+        create = it.fs.create
+
+        async def fail_late(parent, name, *rest):
+            if name == b"5":
+                await trio.sleep(0.1)
+                raise NoSpaceError("the disks are full")
+            return await create(parent, name, *rest)
+
+        it.fs.create = fail_late
+        with pytest.raises(NoSpaceError, match=r"^5: the disks are full"):
+            await it.receive(FILES)
+        assert all(place < (5, 1000) for place in it.notes)
+
+
+async def test_a_sync_in_the_middle_of_a_file_has_its_bytes_so_far(tmp_path):
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        async with parallel_files.parallel_files(TreeWriter(one.fs, ROOT_INODE, 0)) as files:
+            for record in list(records_of(FILES))[:8]:
+                await files.follow(record)
+            await files.sync()
+        sizes = [(await one.fs.lookup(ROOT_INODE, name)).attributes.size_bytes for name in (b"0", b"1")]
+        assert sizes == [3000, 2000]
+
+
+@pytest.mark.parametrize("operation", ["create", "write", "setattr"])
+async def test_a_file_that_a_flag_has_stopped_is_written_again(tmp_path, operation):
+    async with receiving(tmp_path) as it:
+        real, refusals = getattr(it.fs, operation), [NotPermittedError("immutable")] * 3
+
+        async def refuse_at_first(*arguments, **more):
+            if refusals:
+                raise refusals.pop().copy()
+            return await real(*arguments, **more)
+
+        setattr(it.fs, operation, refuse_at_first)
+        await it.receive(FILES)
+        assert (refusals, it.notes[-1]) == ([], (21, 0))
+
+
+@pytest.mark.parametrize(("is_target", "encrypted"), [(False, False), (True, False), (True, True)])
+async def test_the_new_files_of_a_target_share_packs(tmp_path, is_target, encrypted):
+    files = {name: data * 10 for name, data in FILES.items()}
+    async with space_world(tmp_path) as world:
+        fs, top = world.one, await world.share(await world.directory(b"top"), encrypted=encrypted)
+        if is_target:
+            world.node.master.mirrors.receivers[world.row(top).share] = fs.session.link.session_id
+        flush, flushing, are_all_there = fs.flush, set(), trio.Event()
+
+        async def flush_together(handle):
+            flushing.add(handle.inode)
+            if len(flushing) == len(files):
+                are_all_there.set()
+            await are_all_there.wait()
+            await flush(handle)
+
+        fs.flush, read = flush_together, AsyncMock(side_effect=records_of(files))
+        await follow_stream(TreeWriter(fs, top, 0), read, (0, 0), AsyncMock(), AsyncMock())
+        for name, data in files.items():
+            world.files[(await fs.lookup(top, name)).attributes.inode] = data
+        pack_count, packed_count = world.packs
+        assert packed_count >= len(files) - FILES_MIN > pack_count if is_target else not packed_count
+        assert is_stored_under(tmp_path, files[b"19"][:64]) != encrypted
+        await world.check()

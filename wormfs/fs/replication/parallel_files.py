@@ -1,0 +1,111 @@
+"""Writes the files of a stream in parallel, so that they share the syncs of the disks and of the log.
+
+The records of one file depend only on directories and links, and those wait for all files before them.
+"""
+
+import stat
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import trio
+
+from wormfs.core.errors import NotPermittedError, WormError
+from wormfs.fs.replication.writer import TreeWriter
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
+
+FILES_AT_ONCE = 32
+FILE_MAX_BYTES = 1 << 20
+"""A file's records wait in memory until its last one has come. With more bytes it is written alone."""
+
+
+def _begins_independent_file(record: StreamRecord) -> bool:
+    begin, change = record.begin, record.begin.change
+    if not change.HasField("new") or stat.S_ISDIR(change.new.mode) or begin.link or change.xattrs_left_out:
+        return False
+    return not (begin.base and change.new.flags)  # a mirror notes where a sealed file comes from
+
+
+class ParallelFiles:
+    """Stands in front of a TreeWriter. Its methods raise WormError, also for an earlier record."""
+
+    def __init__(self, writer: TreeWriter, nursery: trio.Nursery) -> None:
+        self._writer = writer
+        self._nursery = nursery
+        self._arriving: list[StreamRecord] = []  # of one file
+        self._arriving_bytes = 0
+        self._running_count = 0
+        self._ended = trio.Event()
+        self._refused: list[StreamRecord] = []  # of whole files, which have met flags or locks
+        self._failure: WormError | None = None
+
+    async def follow(self, record: StreamRecord) -> None:
+        """Do what one record says, now or before the next `sync` returns."""
+        if self._continues_file(record) or (not self._arriving and _begins_independent_file(record)):
+            self._arriving.append(record)
+            self._arriving_bytes += record.ByteSize()
+            if record.HasField("finish"):
+                await self._wait(FILES_AT_ONCE - 1)
+                self._running_count += 1
+                self._nursery.start_soon(self._write, self._take_arriving())
+            elif self._arriving_bytes > FILE_MAX_BYTES:
+                await self._catch_up()
+        else:
+            await self._catch_up()
+            await self._writer.follow(record)
+
+    async def sync(self) -> None:
+        """Make durable what the records so far say."""
+        await self._catch_up()
+        await self._writer.sync()
+
+    def _continues_file(self, record: StreamRecord) -> bool:
+        path = record.content.path or record.finish.path
+        return bool(self._arriving) and path == self._arriving[0].begin.change.path
+
+    def _take_arriving(self) -> list[StreamRecord]:
+        taken, self._arriving, self._arriving_bytes = self._arriving, [], 0
+        return taken
+
+    async def _write(self, records: list[StreamRecord]) -> None:
+        writer = self._writer.sibling()
+        try:
+            for record in records:
+                await writer.follow(record)
+        except NotPermittedError:
+            self._refused += records
+            with suppress(WormError):  # the file is written again
+                await writer.close()
+        except WormError as error:
+            self._failure = self._failure or error
+        self._running_count -= 1
+        self._ended.set()
+
+    async def _wait(self, running_max: int) -> None:
+        while self._running_count > running_max and self._failure is None:
+            self._ended = trio.Event()
+            await self._ended.wait()
+        if self._failure is not None:
+            raise self._failure
+        if self._refused and running_max:  # else they could fill the memory
+            await self._wait(0)
+        elif self._refused:
+            refused, self._refused = self._refused, []
+            await self._writer.repeat(refused)
+
+    async def _catch_up(self) -> None:
+        await self._wait(0)
+        for record in self._take_arriving():
+            await self._writer.follow(record)
+
+
+@asynccontextmanager
+async def parallel_files(writer: TreeWriter) -> AsyncIterator[ParallelFiles]:
+    """The block ends when the files that it has begun are written, or have failed."""
+    failure: Exception | None = None
+    async with trio.open_nursery() as nursery:
+        try:
+            yield ParallelFiles(writer, nursery)
+        except Exception as error:  # raised as it is, not within a nursery's group
+            failure = error
+    if failure is not None:
+        raise failure
