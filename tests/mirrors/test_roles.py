@@ -167,7 +167,7 @@ def test_a_failback_locks_no_snapshot_if_both_sites_have_the_locks(sites, resend
     sites.sync(share)
     sites.b.wormfs("mirror promote", share)
     if resends:
-        sites.a.wormfs("mirror set", share, "--resend")
+        assert "sent again" in sites.a.wormfs("mirror set", share, "--resend")
     assert "locked" not in sites.a.wormfs("mirror failback", share)
     wait_in_sync(sites.b, share)
     sites.a.wormfs("snapshot remove", *snapshots_of(sites.a, share), "--share", share, "--yes")
