@@ -71,6 +71,7 @@ async def test_a_connection_that_fails_leaves_the_port_open(site, monkeypatch):
 async def test_dialing_goes_on_after_an_unexpected_error(site, monkeypatch, autojump_clock):
     monkeypatch.setattr(trio, "open_tcp_stream", dial := Mock(side_effect=KeyError("a bug")))
     site.machine.keeper.identity.mirrors.peers = {"a": Mock(id="a", addresses=("127.0.0.1:1",), listen="")}
-    await peers.Peers(site, Mock(), "127.0.0.1").follow()
+    await (all_peers := peers.Peers(site, Mock(), "127.0.0.1")).follow()
     await trio.sleep(2.5 * peers.RETRY_S)
+    assert "failed at this site" in all_peers.links["a"].problem
     assert (dial.call_count, site.worker.alert) == (3 * 2 * peers.LANES, "KeyError: 'a bug'")

@@ -178,9 +178,11 @@ class Peers:
 
     async def _keep_dialing(self, peer: str, link: PeerLink, sends: bool) -> None:
         while link.addresses:
-            was_connected = False
+            was_connected = None
             with self._site.worker.item(f"a connection to the peer {peer}"):
                 was_connected = await self._use_first_address(peer, link, sends=sends)
+            if was_connected is None:
+                link.problem = "a connection has failed at this site; the master's log says why"
             await trio.sleep(RETRY_S / 20 if was_connected else RETRY_S)
 
     async def _use_first_address(self, peer: str, link: PeerLink, *, sends: bool) -> bool:
