@@ -24,13 +24,13 @@ from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 FILES = {b"%d" % number: Random(number).randbytes(3000) for number in range(20)}
 
 
-def records_of(files):
+def records_of(files, step=1000):
     for number, (name, data) in enumerate(files.items()):
         change = {"path": name, "new": {"mode": stat.S_IFREG | 0o640, "size_bytes": len(data), "uid": 7}}
         yield StreamRecord(after={"change": number}, begin={"change": change})
-        for offset in range(0, len(data), 1000):
-            content = {"path": name, "offset_bytes": offset, "data": data[offset : offset + 1000]}
-            yield StreamRecord(after={"change": number, "offset_bytes": offset + 1000}, content=content)
+        for offset in range(0, len(data), step):
+            content = {"path": name, "offset_bytes": offset, "data": data[offset : offset + step]}
+            yield StreamRecord(after={"change": number, "offset_bytes": offset + step}, content=content)
         yield StreamRecord(after={"change": number + 1}, finish=change)
     top = {"new": {"mode": stat.S_IFDIR | 0o755, "mtime_ns": 12345}}
     yield StreamRecord(after={"change": len(files) + 1}, finish=top)
@@ -39,14 +39,14 @@ def records_of(files):
 
 @asynccontextmanager
 async def receiving(folder):
-    async with masters(folder) as made, made.mount("one") as one:
-        fs, notes = one.fs, []
+    async with space_world(folder) as world:
+        fs, notes = world.one, []
         writer = TreeWriter(fs, ROOT_INODE, 0)
         writer.mirror(StreamHead(), AsyncMock())
         writer.may_repeat = False
 
-        async def receive(files):
-            read, note = AsyncMock(side_effect=records_of(files)), AsyncMock(side_effect=notes.append)
+        async def receive(files, step=1000):
+            read, note = AsyncMock(side_effect=records_of(files, step)), AsyncMock(side_effect=notes.append)
             await follow_stream(writer, read, (0, 0), note, AsyncMock())
             assert (await fs.getattr(ROOT_INODE)).attributes.mtime_ns == 12345
             for name, data in files.items():
@@ -58,10 +58,13 @@ async def receiving(folder):
         yield SimpleNamespace(fs=fs, notes=notes, receive=receive)
 
 
-@pytest.mark.parametrize(("max_bytes", "most"), [(1 << 20, 4), (2000, 1)])
-async def test_short_files_are_written_at_once_up_to_a_limit(tmp_path, monkeypatch, max_bytes, most):
-    monkeypatch.setattr(parallel_files, "FILES_AT_ONCE", 4)
-    monkeypatch.setattr(parallel_files, "FILE_MAX_BYTES", max_bytes)
+@pytest.mark.parametrize(
+    ("limit", "value", "most"),
+    [("FILES_AT_ONCE", 4, 4), ("BYTES_AT_ONCE", 10_000, 3), ("FILE_MAX_BYTES", 2000, 1)],
+)
+async def test_short_files_are_written_at_once_up_to_a_limit(tmp_path, monkeypatch, limit, value, most):
+    monkeypatch.setattr("wormfs.fs.replication.receiver.RECEIPT_S", 600)
+    monkeypatch.setattr(parallel_files, limit, value)
     async with receiving(tmp_path) as it:
         flush, flushing, counts = it.fs.flush, set(), []
 
@@ -78,6 +81,19 @@ async def test_short_files_are_written_at_once_up_to_a_limit(tmp_path, monkeypat
         it.fs.flush = flush_slowly
         await it.receive(FILES)
         assert max(counts) == most
+
+
+async def test_a_short_file_does_not_take_the_memory_of_a_stripe(tmp_path):
+    async with receiving(tmp_path) as it:
+        flush, held_bytes = it.fs.flush, []
+
+        async def measure(handle):
+            held_bytes.extend(each.held_bytes for each in handle.state.dirty.values())
+            await flush(handle)
+
+        it.fs.flush = measure
+        await it.receive({b"photo": Random(1).randbytes(100_000)}, 100_000)
+        assert held_bytes == [100_000]
 
 
 async def test_no_place_is_noted_behind_a_file_that_has_failed(tmp_path):
@@ -122,7 +138,9 @@ async def test_a_file_that_a_flag_has_stopped_is_written_again(tmp_path, operati
 
 
 @pytest.mark.parametrize(("is_target", "encrypted"), [(False, False), (True, False), (True, True)])
-async def test_the_new_files_of_a_target_share_packs(tmp_path, is_target, encrypted):
+async def test_the_new_files_of_a_target_share_packs(tmp_path, monkeypatch, is_target, encrypted):
+    monkeypatch.setattr("wormfs.fs.replication.receiver.RECEIPT_S", 600)  # a sync would wait for the files
+    monkeypatch.setattr("wormfs.client.content.shared_packs.PACK_WAIT_S", 600)
     files = {name: data * 10 for name, data in FILES.items()}
     async with space_world(tmp_path) as world:
         fs, top = world.one, await world.share(await world.directory(b"top"), encrypted=encrypted)

@@ -148,13 +148,14 @@ class FileWriter:
         dirty = state.dirty.get(index)
         if dirty is None:
             dirty = state.dirty[index] = DirtyStripe(trio.current_time(), first_kept=number)
-        if dirty.wants_buffer(start_bytes, len(data)) and not (
-            start_bytes  # a long write into the middle of a file is probably a random one
-            and index * size + start_bytes < state.size_bytes
-            and (dirty.dirty_bytes + len(data)) * SCATTERED_SHARE <= size
-            and len(dirty.pieces) < PIECES_MAX
-        ):
-            dirty.give_buffer(self._pool.acquire(size + STRIPE_SLACK_BYTES))
+        if dirty.wants_buffer(start_bytes, len(data)):
+            is_scattered = (
+                start_bytes  # a long write into the middle of a file is probably a random one
+                and index * size + start_bytes < state.size_bytes
+                and (dirty.dirty_bytes + len(data)) * SCATTERED_SHARE <= size
+            )
+            if not (is_scattered or state.keeps_pieces) or len(dirty.pieces) >= PIECES_MAX:
+                dirty.give_buffer(self._pool.acquire(size + STRIPE_SLACK_BYTES))
         dirty.write(start_bytes, data)
         dirty.last_write = self._writes
         state.size_bytes = max(state.size_bytes, index * size + start_bytes + len(data))

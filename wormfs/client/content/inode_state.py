@@ -97,6 +97,7 @@ class InodeState:
         "gate",
         "inline",
         "inode",
+        "keeps_pieces",
         "kept_lease",
         "kernel_attributes",
         "kernel_pages",
@@ -141,8 +142,9 @@ class InodeState:
         # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
         self.unanswered: dict[int, int] = {}
         self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
-        self.upload_kind: PackKind | None = None  # the same, if it has no name: requests/flushing.py
+        self.upload_kind: PackKind | None = None  # the same for an upload: requests/flushing.py
         self.buffers_saves = False  # the master's write buffer takes a synced save of the whole file
+        self.keeps_pieces = False  # few bytes will be written, so they get no buffer of a stripe's length
         self.version = 0
         self.map_version = 0
         self.wants_sync = False  # an fsync holds the lock, and waits for one small commit

@@ -14,6 +14,7 @@ from wormfs.fs.replication.writer import TreeWriter
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 
 FILES_AT_ONCE = 32
+BYTES_AT_ONCE = 8 << 20
 FILE_MAX_BYTES = 1 << 20
 """A file's records wait in memory until its last one has come. With more bytes it is written alone."""
 
@@ -33,7 +34,7 @@ class ParallelFiles:
         self._nursery = nursery
         self._arriving: list[StreamRecord] = []  # of one file
         self._arriving_bytes = 0
-        self._running_count = 0
+        self._running_bytes: list[int] = []  # of each file that is being written
         self._ended = trio.Event()
         self._refused: list[StreamRecord] = []  # of whole files, which have met flags or locks
         self._failure: WormError | None = None
@@ -45,8 +46,8 @@ class ParallelFiles:
             self._arriving_bytes += record.ByteSize()
             if record.HasField("finish"):
                 await self._wait(FILES_AT_ONCE - 1)
-                self._running_count += 1
-                self._nursery.start_soon(self._write, self._take_arriving())
+                self._running_bytes.append(length_bytes := self._arriving_bytes)
+                self._nursery.start_soon(self._write, self._take_arriving(), length_bytes)
             elif self._arriving_bytes > FILE_MAX_BYTES:
                 await self._catch_up()
         else:
@@ -66,7 +67,7 @@ class ParallelFiles:
         taken, self._arriving, self._arriving_bytes = self._arriving, [], 0
         return taken
 
-    async def _write(self, records: list[StreamRecord]) -> None:
+    async def _write(self, records: list[StreamRecord], length_bytes: int) -> None:
         writer = self._writer.sibling()
         try:
             for record in records:
@@ -77,11 +78,11 @@ class ParallelFiles:
                 await writer.close()
         except WormError as error:
             self._failure = self._failure or error
-        self._running_count -= 1
+        self._running_bytes.remove(length_bytes)
         self._ended.set()
 
     async def _wait(self, running_max: int) -> None:
-        while self._running_count > running_max and self._failure is None:
+        while self._failure is None and self._has_more_than(running_max):
             self._ended = trio.Event()
             await self._ended.wait()
         if self._failure is not None:
@@ -91,6 +92,11 @@ class ParallelFiles:
         elif self._refused:
             refused, self._refused = self._refused, []
             await self._writer.repeat(refused)
+
+    def _has_more_than(self, running_max: int) -> bool:
+        running = self._running_bytes
+        is_full = bool(running) and sum(running) + self._arriving_bytes > BYTES_AT_ONCE
+        return is_full or len(running) > running_max
 
     async def _catch_up(self) -> None:
         await self._wait(0)

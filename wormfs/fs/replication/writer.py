@@ -83,6 +83,7 @@ class TreeWriter:
         self._holding = b""
         self._removed: bytes | None = None  # the path of the last record, if that removed it
         self._has_departures = False
+        self.has_few_bytes = False
         self.may_repeat = True
         """False: no earlier receive has followed these records, so new paths are free."""
 
@@ -91,9 +92,9 @@ class TreeWriter:
         self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
 
     def sibling(self) -> "TreeWriter":
-        """A writer for one file, beside this one. It raises NotPermittedError for any flag or lock."""
+        """A writer for one short file, beside this one. It raises NotPermittedError for any flag or lock."""
         made = TreeWriter(self._fs, self._top, self._base)
-        made.may_repeat = self.may_repeat
+        made.may_repeat, made.has_few_bytes = self.may_repeat, True
         return made
 
     async def repeat(self, records: Iterable[StreamRecord]) -> None:
@@ -298,7 +299,7 @@ class TreeWriter:
         handle, offset = self._open[1], content.offset_bytes
         if content.zero_bytes and offset < handle.state.size_bytes:
             await self._fs.allocate(handle, KEEP_SIZE | PUNCH_HOLE, offset, content.zero_bytes)
-        data = content.data
+        data, handle.state.keeps_pieces = content.data, self.has_few_bytes
         while data:
             written = await self._fs.write(handle, offset, data)
             offset, data = offset + written, data[written:]
