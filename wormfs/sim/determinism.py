@@ -25,7 +25,7 @@ from typing import Any
 import trio
 from trio._core import _run as trio_run
 
-from wormfs.metadata import keeper, space_keeper, upkeep, warming
+from wormfs.metadata import keeper, space, upkeep, warming
 from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.rpc import stream_server
 from wormfs.sim.processes import current_process
@@ -106,7 +106,7 @@ def deterministic(seed: int) -> Iterator[None]:
             (os, "getloadavg", lambda: (0.0, 0.0, 0.0)),
             (clocks, "time", machine_time),
             (keeper, "time", SimpleNamespace(monotonic=trio.current_time)),
-            (space_keeper, "time", SimpleNamespace(monotonic=trio.current_time)),
+            (space, "time", SimpleNamespace(monotonic=trio.current_time)),
             (warming, "COLD_S", 0.0),  # the kernel's cache is not simulated
             (stream_server, "perf_counter", trio.current_time),
             (DiskThreads, "run", staticmethod(in_no_thread)),
