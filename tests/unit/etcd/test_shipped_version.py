@@ -34,10 +34,13 @@ def test_a_member_survives_defragmenting_on_a_full_disk(tmp_path):
         with EtcdMembers(tmp_path) as members:
             members.api("kv/put", key="YQ==", value="YWJj" * 300_000)
             members.api("maintenance/defragment")
-            take_bytes(tmp_path, leave_bytes=256 << 10)
+            ballast = take_bytes(tmp_path, leave_bytes=256 << 10)
             with pytest.raises(AssertionError, match="no space left"):
                 members.api("maintenance/defragment")
+            assert len(members.api("kv/range", key="YQ==")["kvs"][0]["value"]) == 1_200_000
+            ballast.unlink()  # a delete rewrites the value's page, and etcd exits when that does not fit
             members.api("kv/deleterange", key="YQ==")
+            members.api("maintenance/defragment")
             assert "kvs" not in members.api("kv/range", key="YQ==")
     finally:
         subprocess.run(["umount", tmp_path], check=True)
