@@ -14,6 +14,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import cluster_pb2, shares_pb2
+from wormfs.system.nurseries import plain_nursery
 from wormfs.system.retry import retry
 
 SEARCH_S = 5.0
@@ -144,14 +145,9 @@ async def _call_any_node(
 async def _call_master(target: Target, method: Method[Request, Reply], request: Request) -> Reply:
     """Find the master and ask it; again when the mastership moved, or the master failed, meanwhile."""
     search_s = min(SEARCH_S, target.deadline_s)
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
-        try:
-            peers = PeerTable(target.addresses, nursery, ClientOptions(connect_s=search_s))
-            return await _ask_masters(peers, method, request, trio.current_time() + target.deadline_s)
-        except Exception as error:  # raised as it is, not within a nursery's group
-            failure = error
-    raise failure
+    async with plain_nursery() as nursery:
+        peers = PeerTable(target.addresses, nursery, ClientOptions(connect_s=search_s))
+        return await _ask_masters(peers, method, request, trio.current_time() + target.deadline_s)
 
 
 async def _ask_masters(

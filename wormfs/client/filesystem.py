@@ -38,6 +38,7 @@ from wormfs.client.requests.reading import ReadRequests
 from wormfs.client.requests.sparse_files import SparseFiles
 from wormfs.client.requests.writing import WriteRequests
 from wormfs.core.errors import WormError
+from wormfs.system.nurseries import plain_nursery
 
 __all__ = ["DirPage", "Entry", "FileSystem", "Handle", "KernelCache", "NoKernelCache", "open_filesystem"]
 log = logging.getLogger(__name__)
@@ -202,8 +203,7 @@ async def open_filesystem(
     Raises UnavailableError when the cluster cannot be reached.
     """
     chosen = options or ClientOptions()
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
+    async with plain_nursery() as nursery:
         filesystem = FileSystem(
             addresses, nursery, label, chosen, kernel or NoKernelCache(), root or ShareRoot()
         )
@@ -212,8 +212,6 @@ async def open_filesystem(
             yield filesystem
             await filesystem.access_times.tell()
             await filesystem.sync()
-        except Exception as error:
-            failure = error
         finally:
             with trio.move_on_after(chosen.connect_s, shield=True):
                 try:
@@ -221,5 +219,3 @@ async def open_filesystem(
                 except WormError as error:
                     log.info("the session was not closed: %s", error.message)
             nursery.cancel_scope.cancel()
-    if failure is not None:
-        raise failure

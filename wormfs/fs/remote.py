@@ -25,6 +25,7 @@ from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import filesystem_pb2 as pb
 from wormfs.rpc.v1.cluster_pb2 import GetClusterMapRequest
+from wormfs.system.nurseries import plain_nursery
 
 DATA_TIMEOUT_S = 180.0
 """The time limit for one read or write, and for making all writes durable."""
@@ -244,19 +245,15 @@ async def open_remote(
     addresses: Sequence[str], deadline_s: float, kind: type[RemoteBackend] = RemoteBackend
 ) -> AsyncIterator[RemoteBackend]:
     """Connect through any of `addresses`. Raises UnavailableError."""
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
+    async with plain_nursery() as nursery:
         peers = PeerTable(addresses, nursery, ClientOptions(connect_s=min(SEARCH_S, deadline_s)))
         backend = kind(peers, deadline_s)
         try:
             await backend.connect()
             nursery.start_soon(backend.keep_alive)
             yield backend
-        except Exception as error:  # raised as it is, not within the nursery's group
-            failure = error
-        nursery.cancel_scope.cancel()
-    if failure is not None:
-        raise failure
+        finally:
+            nursery.cancel_scope.cancel()
 
 
 FAILOVER_S = 30.0

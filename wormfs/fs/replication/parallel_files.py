@@ -12,6 +12,7 @@ import trio
 from wormfs.core.errors import NotPermittedError, WormError
 from wormfs.fs.replication.writer import TreeWriter
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
+from wormfs.system.nurseries import plain_nursery
 
 FILES_AT_ONCE = 32
 BYTES_AT_ONCE = 8 << 20
@@ -107,11 +108,5 @@ class ParallelFiles:
 @asynccontextmanager
 async def parallel_files(writer: TreeWriter) -> AsyncIterator[ParallelFiles]:
     """The block ends when the files that it has begun are written, or have failed."""
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
-        try:
-            yield ParallelFiles(writer, nursery)
-        except Exception as error:  # raised as it is, not within a nursery's group
-            failure = error
-    if failure is not None:
-        raise failure
+    async with plain_nursery() as nursery:
+        yield ParallelFiles(writer, nursery)

@@ -22,6 +22,7 @@ from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import note_open, own, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
+from wormfs.system.nurseries import plain_nursery
 from wormfs.system.worker import NodeWorker
 
 _CA_S = 10.0
@@ -71,17 +72,12 @@ async def _join(config: NodeConfig, seeds: Sequence[str]) -> None:
     if config.security_folder is None:
         raise ConfigError("there is no place for it: set `security.folder`")
     _prepare(config)
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
+    async with plain_nursery() as nursery:
         peers = PeerTable(seeds, nursery, ClientOptions())
         try:
             await get_identity(peers, config.security_folder, Kind.NODE, name=config.name)
-        except Exception as error:  # raised as it is, not within a nursery's group
-            failure = error
         finally:
             nursery.cancel_scope.cancel()
-    if failure is not None:
-        raise failure
 
 
 async def follow_closing(config: NodeConfig, access: Callable[[], AccessCopy], seeds: Sequence[str]) -> None:
