@@ -13,6 +13,7 @@ from wormfs.client.calls import Target
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import WormError
+from wormfs.fs.replication.parallel_files import parallel_files
 from wormfs.fs.replication.sender import SnapshotSender, spool_changes, stream_head
 from wormfs.fs.replication.stream import StreamReader
 from wormfs.fs.replication.writer import TreeWriter
@@ -51,6 +52,7 @@ async def _receive(target: Target, path: bytes, reader: StreamReader) -> None:
     await trio.to_thread.run_sync(reader.read)  # the head
     async with open_filesystem(target.addresses, label="copy of a snapshot") as filesystem:
         writer = TreeWriter(filesystem, (await filesystem.resolve(path)).attributes.inode, 0)
-        while not (record := await trio.to_thread.run_sync(reader.read)).end:
-            await writer.follow(record)
-        await writer.sync()
+        async with parallel_files(writer) as files:
+            while not (record := await trio.to_thread.run_sync(reader.read)).end:
+                await files.follow(record)
+            await files.sync()
