@@ -96,7 +96,9 @@ async def test_a_short_file_does_not_take_the_memory_of_a_stripe(tmp_path):
         assert held_bytes == [100_000]
 
 
-async def test_no_place_is_noted_behind_a_file_that_has_failed(tmp_path):
+@pytest.mark.parametrize("receipt_s", [-1, 600])
+async def test_no_place_is_noted_behind_a_file_that_has_failed(tmp_path, monkeypatch, receipt_s):
+    monkeypatch.setattr("wormfs.fs.replication.receiver.RECEIPT_S", receipt_s)
     async with receiving(tmp_path) as it:
         create = it.fs.create
 
@@ -109,7 +111,7 @@ async def test_no_place_is_noted_behind_a_file_that_has_failed(tmp_path):
         it.fs.create = fail_late
         with pytest.raises(NoSpaceError, match=r"^5: the disks are full"):
             await it.receive(FILES)
-        assert all(place < (5, 1000) for place in it.notes)
+        assert it.notes[-1:] == ([(5, 0)] if receipt_s < 0 else [])
 
 
 async def test_a_sync_in_the_middle_of_a_file_has_its_bytes_so_far(tmp_path):

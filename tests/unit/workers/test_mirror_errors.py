@@ -1,7 +1,6 @@
 """An unexpected error fails a mirror's transfer or connection, and not the master."""
 
 import errno
-import socket
 from contextlib import asynccontextmanager
 from unittest.mock import Mock
 
@@ -9,6 +8,7 @@ import pytest
 import trio
 import trio.testing
 
+from benches.mirror.wan import free_port
 from wormfs.core.errors import UnavailableError
 from wormfs.system.worker import Worker
 from wormfs.workers.mirroring import peers
@@ -35,7 +35,7 @@ async def site(nursery, monkeypatch):
 
 
 @pytest.mark.parametrize("is_idle", [False, True])
-async def test_a_client_that_fails_is_replaced(site, is_idle):
+async def test_a_client_that_fails_is_replaced(site, is_idle, autojump_clock):
     async def transfer():
         async with site.client() as filesystem:
             filesystem.fails.set()
@@ -58,8 +58,7 @@ async def test_a_client_that_fails_is_replaced(site, is_idle):
 
 async def test_a_connection_that_fails_leaves_the_port_open(site, monkeypatch):
     monkeypatch.setattr(peers, "LinkServer", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     site.machine.keeper.identity.mirrors.peers = {"a": Mock(id="a", addresses=(), listen=f":{port}")}
     await peers.Peers(site, Mock(), "127.0.0.1").follow()
     for _ in range(2):
