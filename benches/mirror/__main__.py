@@ -191,6 +191,7 @@ def main() -> int:
     if "copy" in arguments.only:
         with two_sites() as sites:
             figures |= _first_copy(sites, "large", 32, 8 * MIB) | _first_copy(sites, "small", 3000, 64 << 10)
+            figures |= _first_copy(sites, "100-kb", 2000, 100_000)
     if "users" in arguments.only:
         with two_sites(target_in_memory=True) as sites:
             for work in users.large_file, users.database, users.rewritten_files, users.new_files:
