@@ -3,6 +3,7 @@
 import os
 import stat
 from contextlib import asynccontextmanager
+from functools import partial
 from random import Random
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -13,12 +14,14 @@ import trio
 from tests.support.clusters.live_files import is_stored_under
 from tests.unit.client.masters import masters
 from tests.unit.node.space_world import space_world
+from wormfs.client.options import ClientOptions
 from wormfs.core.content.packs import FILES_MIN
-from wormfs.core.errors import NoSpaceError, NotPermittedError
+from wormfs.core.errors import NoSpaceError, NotFoundError, NotPermittedError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.fs.replication import parallel_files
 from wormfs.fs.replication.receiver import follow_stream
 from wormfs.fs.replication.writer import TreeWriter
+from wormfs.rpc import methods
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 
 FILES = {b"%d" % number: Random(number).randbytes(3000) for number in range(20)}
@@ -112,6 +115,28 @@ async def test_no_place_is_noted_behind_a_file_that_has_failed(tmp_path, monkeyp
         with pytest.raises(NoSpaceError, match=r"^5: the disks are full"):
             await it.receive(FILES)
         assert it.notes[-1:] == ([(5, 0)] if receipt_s < 0 else [])
+
+
+async def test_a_new_file_takes_no_query_of_its_own(tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "tests.unit.client.masters.ClientOptions", partial(ClientOptions, early_answers=False)
+    )
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        above = await one.fs.make_node(ROOT_INODE, b"a", stat.S_IFDIR | 0o755, 0, 0)
+        await one.fs.make_node(above.attributes.inode, b"b", stat.S_IFDIR | 0o755, 0, 0)
+        one.fs.session.query = query = AsyncMock(wraps=one.fs.session.query)
+        async with parallel_files.parallel_files(TreeWriter(one.fs, ROOT_INODE, 0)) as files:
+            for record in list(records_of({b"a/b/" + name: data for name, data in FILES.items()}))[:-2]:
+                await files.follow(record)
+        asked = [call.args[0] for call in query.await_args_list]
+        assert asked == [methods.METADATA_LOOKUP] * 2
+        assert (await one.fs.resolve(b"/a/b/19")).attributes.size_bytes == 3000
+
+
+async def test_a_missing_directory_is_reported_with_the_path_of_its_file(tmp_path):
+    async with receiving(tmp_path) as it:
+        with pytest.raises(NotFoundError, match=r"^gone/file: "):
+            await it.receive({b"gone/file": b"bytes"})
 
 
 async def test_a_sync_in_the_middle_of_a_file_has_its_bytes_so_far(tmp_path):

@@ -47,8 +47,9 @@ class ParallelFiles:
             self._arriving_bytes += record.ByteSize()
             if record.HasField("finish"):
                 await self._wait(FILES_AT_ONCE - 1)
+                sibling = await self._writer.sibling(record.finish.path)
                 self._running_bytes.append(length_bytes := self._arriving_bytes)
-                self._nursery.start_soon(self._write, self._take_arriving(), length_bytes)
+                self._nursery.start_soon(self._write, sibling, self._take_arriving(), length_bytes)
             elif self._arriving_bytes > FILE_MAX_BYTES:
                 await self._catch_up()
         else:
@@ -68,8 +69,7 @@ class ParallelFiles:
         taken, self._arriving, self._arriving_bytes = self._arriving, [], 0
         return taken
 
-    async def _write(self, records: list[StreamRecord], length_bytes: int) -> None:
-        writer = self._writer.sibling()
+    async def _write(self, writer: TreeWriter, records: list[StreamRecord], length_bytes: int) -> None:
         try:
             for record in records:
                 await writer.follow(record)

@@ -9,12 +9,13 @@ its new path. Some of its records must not be repeated after later ones: see `ne
 
 import os
 import stat
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Protocol
 
 import trio
 
+from wormfs.client.content.entries import Entry
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import (
     BusyError,
@@ -60,6 +61,16 @@ class Overrides(Protocol):
         """A sealed file is made from one at another path, as when S3 moves a version into the history."""
 
 
+@contextmanager
+def _naming(path: bytes) -> Iterator[None]:
+    try:
+        yield
+    except (UnavailableError, BusyError):
+        raise  # the file is not the cause
+    except WormError as error:
+        raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
+
+
 class TreeWriter:
     """Applies the records of a snapshot stream to a directory.
 
@@ -83,7 +94,7 @@ class TreeWriter:
         self._holding = b""
         self._removed: bytes | None = None  # the path of the last record, if that removed it
         self._has_departures = False
-        self.has_few_bytes = False
+        self._has_few_bytes = False
         self.may_repeat = True
         """False: no earlier receive has followed these records, so new paths are free."""
 
@@ -91,10 +102,12 @@ class TreeWriter:
         """Follow the stream of a mirror."""
         self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
 
-    def sibling(self) -> "TreeWriter":
+    async def sibling(self, path: bytes) -> "TreeWriter":
         """A writer for one short file, beside this one. It raises NotPermittedError for any flag or lock."""
+        with _naming(path):
+            await self._place(path)  # here, so that the files of a directory share its lookups
         made = TreeWriter(self._fs, self._top, self._base)
-        made.may_repeat, made.has_few_bytes = self.may_repeat, True
+        made._directory, made.may_repeat, made._has_few_bytes = self._directory, self.may_repeat, True
         return made
 
     async def repeat(self, records: Iterable[StreamRecord]) -> None:
@@ -117,17 +130,13 @@ class TreeWriter:
         """Do what one record says. An error names the path."""
         change = record.begin.change
         path = change.path or record.content.path or record.finish.path or record.xattr.path
-        try:
+        with _naming(path):
             try:
                 await self._follow(record)
             except NotPermittedError:
                 if self._overrides is None:
                     raise
                 await self._force(self._overrides, record, path)
-        except (UnavailableError, BusyError):
-            raise  # the file is not the cause
-        except WormError as error:
-            raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
 
         is_gone = record.HasField("begin") and not change.HasField("new")
         self._removed, self._has_departures = path if is_gone else None, is_gone and bool(change.moved)
@@ -299,22 +308,28 @@ class TreeWriter:
         handle, offset = self._open[1], content.offset_bytes
         if content.zero_bytes and offset < handle.state.size_bytes:
             await self._fs.allocate(handle, KEEP_SIZE | PUNCH_HOLE, offset, content.zero_bytes)
-        data, handle.state.keeps_pieces = content.data, self.has_few_bytes
+        data, handle.state.keeps_pieces = content.data, self._has_few_bytes
         while data:
             written = await self._fs.write(handle, offset, data)
             offset, data = offset + written, data[written:]
 
+    async def _close_and_stat(self, path: bytes) -> Entry:
+        if self._open is None or self._open[0] != path:
+            await self.close()
+            return await (self._fs.lookup(*await self._place(path)) if path else self._fs.getattr(self._top))
+        (_, handle), self._open = self._open, None
+        try:  # not by its name, which a user may have given to another file
+            await self._fs.flush(handle)
+            return await self._fs.getattr(handle.inode)  # costs no request while the file is open
+        finally:
+            await self._fs.release(handle)
+
     async def _finish(self, change: PathChange) -> None:
         new, fs = change.new, self._fs
         is_new = self._open is not None and not change.HasField("old")
-        written = self._open[1].inode if self._open is not None and self._open[0] == change.path else 0
-        await self.close()
+        found = await self._close_and_stat(change.path)
         if self._overrides is not None and not change.path:
             await self._clean_top({each.name for each in change.xattrs})
-        if written or not change.path:  # not by its name, which a user may have given to another file
-            found = await fs.getattr(written or self._top)
-        else:
-            found = await fs.lookup(*await self._place(change.path))
         inode = found.attributes.inode
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             await fs.setattr(inode, size_bytes=new.size_bytes)
