@@ -162,6 +162,20 @@ async def test_long_uploads_share_packs_although_short_ones_have_filled_none(nur
     assert stored == [0, 0, 0, 4]
 
 
+@pytest.mark.parametrize(("wanted", "counts"), [(1, [1, 1, 1, 1, 1]), (3, [3, 2])])
+async def test_a_pack_waits_briefly_for_the_files_that_are_wanted(nursery, autojump_clock, wanted, counts):
+    write = AsyncMock(return_value=WrittenPack(None, [0] * 5))
+    packs = shared_packs.SharedPacks(Mock(write=write), nursery)
+    packs.files_wanted = wanted
+    find_kind = AsyncMock(return_value=pack_files.PackKind(1, 0, 2, 1 << 21, False, True))
+    async with trio.open_nursery() as uploads:
+        for _ in range(5):
+            uploads.start_soon(packs.store, bytes(100_000), 1, find_kind, AsyncMock())
+            await trio.sleep(0.01)
+    assert [len(call.args[2]) for call in write.await_args_list] == counts
+    assert trio.current_time() < 0.05 + shared_packs.GATHER_S
+
+
 async def stored_in_waves(nursery, waves):
     """How many uploads of each wave (pause before it, count, size) get into packs, on slow disks."""
 

@@ -135,6 +135,8 @@ class SharedPacks:
         self._with_users: set[_Batch] = set()
         self._rare_until_s = LruDict[PackKind, float](_RARE_KINDS_MAX)
         self._crowded_until_s = self._paused_until_s = -inf
+        self.files_wanted = 1
+        """A pack waits for so many files, up to GATHER_S. Fewer packs cost less, but delay each file."""
 
     def expect(self, inode: int) -> None:
         """An upload has begun. It counts as under way: inline commits are so quick that few overlap."""
@@ -249,7 +251,8 @@ class SharedPacks:
     def _is_due(self, batch: _Batch) -> bool:
         if self._filling.get(batch.kind) is not batch or batch.content_bytes >= ENOUGH_BYTES:
             return True
-        return batch.is_worth_writing and not self._writing and not self._arriving
+        is_enough = batch.is_worth_writing and len(batch.contents) >= self.files_wanted
+        return is_enough and not self._writing and not self._arriving
 
     async def _write(self, inode: int, batch: _Batch) -> None:
         kind = batch.kind

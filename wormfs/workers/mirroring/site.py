@@ -22,6 +22,7 @@ from wormfs.core.namespace.snapshots import Wanted, time_name
 from wormfs.core.shares.membership import share_numbered
 from wormfs.core.state import Decision
 from wormfs.core.wording import printable
+from wormfs.fs.replication.parallel_files import FILES_AT_ONCE
 from wormfs.master.service import MasterService
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.machine.machine import Machine
@@ -250,6 +251,7 @@ class Site:
             with suppress(InterruptedWorkError):
                 async with self._connect() as filesystem:
                     filesystem.writer.is_repeatable = True
+                    filesystem.shared_packs.files_wanted = FILES_AT_ONCE // 2  # the others commit meanwhile
                     with trio.move_on_after(IDLE_S) as session:
                         task_status.started(client := _Client(filesystem, session))
                         await trio.sleep_forever()
