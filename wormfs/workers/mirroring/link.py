@@ -11,9 +11,10 @@ import datetime
 import hashlib
 import hmac
 import secrets
+import socket
 import ssl
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import NamedTuple, TypeVar
 
 import trio
@@ -21,6 +22,7 @@ from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import RefusedError, UnavailableError, WormError
 from wormfs.core.wording import printable
+from wormfs.rpc.tls import TlsSocket, shake_hands
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkGreeting, LinkMessage
 from wormfs.security.ca import CertificateAuthority
 from wormfs.system import linux
@@ -36,7 +38,6 @@ TEXT_MAX = 500
 _GREETING_MAX_BYTES = 1024
 _MESSAGE_MAX_BYTES = 16 << 20
 _LENGTH_BYTES = 4
-_RECEIVED_BYTES = 256 << 10
 
 
 class PeerError(WormError):
@@ -47,7 +48,7 @@ class PeerError(WormError):
 def _translated() -> Iterator[None]:
     try:
         yield
-    except (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as error:
+    except (trio.ClosedResourceError, OSError) as error:
         raise UnavailableError("the connection to the other site has broken") from error
     except trio.TooSlowError as error:
         raise UnavailableError("the other site does not answer") from error
@@ -56,9 +57,10 @@ def _translated() -> Iterator[None]:
 class LinkConnection:
     """Messages over TLS. Its methods raise UnavailableError."""
 
-    def __init__(self, stream: trio.SSLStream[trio.SocketStream]) -> None:
-        self._stream = stream
-        self._buffer = bytearray()
+    def __init__(self, secured: ssl.SSLSocket) -> None:
+        """`secured`: after the handshake."""
+        self._socket = TlsSocket(secured)
+        self._is_cut = False  # a message was sent in part, so no other can follow
         self._sending = trio.Lock()
         self._arrived, self._incoming = trio.open_memory_channel[LinkMessage](2)
         self._running = trio.CancelScope()
@@ -68,9 +70,15 @@ class LinkConnection:
     async def send(self, message: Message) -> int:
         """Returns its length."""
         packed = message.SerializeToString()
+        rest = memoryview(len(packed).to_bytes(_LENGTH_BYTES) + packed)
         with _translated():
             async with self._sending:
-                await self._stream.send_all(len(packed).to_bytes(_LENGTH_BYTES) + packed)
+                if self._is_cut:
+                    raise trio.ClosedResourceError
+                self._is_cut = True
+                while rest := rest[self._now(self._socket.send, rest) or 0 :]:
+                    await trio.lowlevel.wait_writable(self._socket)
+                self._is_cut = False
         return len(packed)
 
     async def read(self, kind: type[M], limit_bytes: int = _GREETING_MAX_BYTES) -> M:
@@ -84,15 +92,26 @@ class LinkConnection:
         raise UnavailableError("the other side does not speak the protocol of mirrors")
 
     async def _take(self, length_bytes: int) -> bytes:
-        while len(self._buffer) < length_bytes:
-            with _translated(), trio.fail_after(SILENCE_S):
-                more = await self._stream.receive_some(_RECEIVED_BYTES)
-            if not more:
-                raise UnavailableError(self._failure)
-            self._buffer += more
-        taken = bytes(self._buffer[:length_bytes])
-        del self._buffer[:length_bytes]
-        return taken
+        rest = taken = memoryview(bytearray(length_bytes))
+        with _translated():
+            while rest:
+                await trio.lowlevel.checkpoint()
+                while (count := self._now(self._socket.recv_into, rest)) is None:
+                    with trio.fail_after(SILENCE_S):
+                        await trio.lowlevel.wait_readable(self._socket)
+                if not count:
+                    raise UnavailableError(self._failure)
+                rest = rest[count:]
+        return bytes(taken)
+
+    def _now(self, call: Callable[[memoryview], int], view: memoryview) -> int | None:
+        """None if the socket is not ready."""
+        if self.is_closed:
+            raise trio.ClosedResourceError
+        try:
+            return call(view)
+        except BlockingIOError:
+            return None
 
     async def run(self) -> None:
         """Receive messages and send pings, until the connection fails or `close` is called."""
@@ -120,10 +139,13 @@ class LinkConnection:
 
     def close(self) -> None:
         """End the connection at once."""
+        if self.is_closed:
+            return
         self.is_closed = True
         self._running.cancel()
         self._arrived.close()
-        self._stream.transport_stream.socket.close()
+        trio.lowlevel.notify_closing(self._socket)
+        self._socket.close()
 
     async def receive(self) -> LinkMessage:
         """The next message that is no ping."""
@@ -187,6 +209,24 @@ def _check(greeting: LinkGreeting, proof: bytes) -> None:
         raise RefusedError("the other side does not know the token, or something in between ends TLS")
 
 
+@asynccontextmanager
+async def _greeting(
+    tcp: trio.SocketStream, context: ssl.SSLContext, *, server: bool
+) -> AsyncIterator[tuple[LinkConnection, bytes]]:
+    """Takes the socket over, and closes it if the block fails. Gives the peer's certificate, too."""
+    with _translated(), trio.fail_after(GREETING_S):
+        # Not `sockets.adopt`: its fixed buffers and short timeouts are for a LAN.
+        plain = socket.socket(fileno=tcp.socket.detach())
+        plain.setblocking(False)
+        secured = await shake_hands(plain, context, server=server)
+        certificate, connection = secured.getpeercert(binary_form=True) or b"", LinkConnection(secured)
+        try:
+            yield connection, certificate
+        except BaseException:
+            connection.close()
+            raise
+
+
 class LinkServer:
     """The listening side."""
 
@@ -195,18 +235,15 @@ class LinkServer:
         made = CertificateAuthority.form("of a mirror", datetime.datetime.now(datetime.UTC))
         self._certificate = ssl.PEM_cert_to_DER_cert(made.certificate_pem.decode())
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._context.minimum_version = ssl.TLSVersion.TLSv1_3
+        self._context.minimum_version, self._context.num_tickets = ssl.TLSVersion.TLSv1_3, 0
         with open(linux.memfd_create("key"), "wb", buffering=0) as file:  # `ssl` takes keys only from files
             file.write(made.pem)
             self._context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
 
     async def greet(self, tcp: trio.SocketStream) -> tuple[LinkConnection, LinkGreeting]:
-        """Returns the other side's greeting, too. Raises WormError; the caller then closes the socket."""
-        connection, greeter = (
-            LinkConnection(trio.SSLStream(tcp, self._context, server_side=True)),
-            self._greeter,
-        )
-        with _translated(), trio.fail_after(GREETING_S):
+        """Returns the other side's greeting, too. Raises WormError."""
+        greeter = self._greeter
+        async with _greeting(tcp, self._context, server=True) as (connection, _):
             theirs = await connection.read(LinkGreeting)
             try:
                 secret, ours = greeter.secret_of(theirs.peer), greeter.greeting(theirs.peer)
@@ -232,16 +269,11 @@ def _client_context() -> ssl.SSLContext:
 
 
 async def greet_server(tcp: trio.SocketStream, greeter: Greeter, peer: str, *, sends: bool) -> LinkConnection:
-    """The connecting side. Raises WormError; the caller then closes the socket."""
-    stream = trio.SSLStream(tcp, _client_context())
-    connection, secret, ours = (
-        LinkConnection(stream),
-        greeter.secret_of(peer),
-        greeter.greeting(peer, sends=sends),
-    )
-    with _translated(), trio.fail_after(GREETING_S):
+    """The connecting side. Raises WormError."""
+    async with _greeting(tcp, _client_context(), server=False) as (connection, certificate):
+        secret, ours = greeter.secret_of(peer), greeter.greeting(peer, sends=sends)
         await connection.send(ours)
-        theirs, certificate = await connection.read(LinkGreeting), stream.getpeercert(binary_form=True) or b""
+        theirs = await connection.read(LinkGreeting)
         _check(theirs, _proof(secret, b"server", certificate, ours, theirs))
         greeter.admit(theirs)
         await connection.send(LinkGreeting(proof=_proof(secret, b"client", certificate, ours, theirs)))

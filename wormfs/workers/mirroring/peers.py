@@ -208,11 +208,7 @@ class Peers:
             raise UnavailableError(
                 "cannot connect: the other site is down, behind a firewall, or has ended the pairing"
             ) from error
-        try:
-            return await greet_server(tcp, self._greeter(), peer, sends=sends)
-        except BaseException:
-            tcp.socket.close()
-            raise
+        return await greet_server(tcp, self._greeter(), peer, sends=sends)
 
     async def _use(self, peer: str, connection: LinkConnection, *, sends: bool) -> None:
         link = self.links[peer]
