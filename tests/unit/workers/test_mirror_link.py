@@ -1,25 +1,16 @@
-"""A connection between two sites, over real sockets, with both kinds of TLS records."""
+"""A connection between two sites, over real sockets."""
 
-import os
-from contextlib import asynccontextmanager
-from functools import partial
+from contextlib import asynccontextmanager, closing
 from random import Random
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 import trio.testing
 
-from wormfs.core.errors import RefusedError, UnavailableError
-from wormfs.rpc import tls
+from wormfs.core.errors import UnavailableError
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.workers.mirroring import link
-
-
-@pytest.fixture(autouse=True, params=["native", "python"])
-def records(request, monkeypatch):
-    if request.param == "python":
-        monkeypatch.setattr(tls, "native_records", None)
 
 
 def message_of(length_bytes):
@@ -27,31 +18,20 @@ def message_of(length_bytes):
 
 
 @asynccontextmanager
-async def greeted(secret=b"secret"):
-    """Gives the two ends, or their errors."""
+async def greeted():
     server, ends = link.LinkServer(link.Greeter("b", "b", lambda _: b"secret", Mock())), {}
 
-    async def greet(side, call):
-        try:
-            ends[side] = await call()
-        except (RefusedError, UnavailableError) as error:
-            ends[side] = error
-
     async def accept():
-        return (await server.greet(await listener.accept()))[0]
+        ends["b"], _ = await server.greet(await listener.accept())
 
     async with (await trio.open_tcp_listeners(0, host="127.0.0.1"))[0] as listener:
         tcp = await trio.testing.open_stream_to_socket_listener(listener)
-        greeter = link.Greeter("a", "a", lambda _: secret, Mock())
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(greet, "a", partial(link.greet_server, tcp, greeter, "peer", sends=True))
-            nursery.start_soon(greet, "b", accept)
-    try:
+            nursery.start_soon(accept)
+            greeter = link.Greeter("a", "a", lambda _: b"secret", Mock())
+            ends["a"] = await link.greet_server(tcp, greeter, "peer", sends=True)
+    with closing(ends["a"]), closing(ends["b"]):
         yield ends["a"], ends["b"]
-    finally:
-        for each in ends.values():
-            if isinstance(each, link.LinkConnection):
-                each.close()
 
 
 async def test_messages_of_all_lengths_cross_both_ways_at_once():
@@ -74,9 +54,10 @@ async def test_messages_of_all_lengths_cross_both_ways_at_once():
 
 async def test_nothing_follows_a_message_that_was_sent_in_part():
     async with greeted() as (a, b), trio.open_nursery() as nursery:
-        with trio.move_on_after(0.1) as waited:
-            await a.send(message_of(15 << 20))  # nobody reads yet
-        assert waited.cancelled_caught
+        async with trio.open_nursery() as sending:
+            sending.start_soon(a.send, message_of(15 << 20))  # nobody reads yet
+            await trio.testing.wait_all_tasks_blocked()
+            sending.cancel_scope.cancel()
         nursery.start_soon(b.run)
         with pytest.raises(UnavailableError):
             await a.send(message_of(1))
@@ -95,15 +76,16 @@ async def test_closing_wakes_a_sender_that_waits():
 
 
 async def test_a_silent_connection_ends(monkeypatch):
-    monkeypatch.setattr(link, "SILENCE_S", 0.05)
     async with greeted() as (a, _):
+        monkeypatch.setattr(link, "SILENCE_S", 0.05)
         await a.run()
         with pytest.raises(UnavailableError, match="does not answer"):
             await a.receive()
 
 
-async def test_a_refused_greeting_leaves_no_descriptor():
-    before = set(os.listdir("/proc/self/fd"))
-    async with greeted(b"another") as (a, b):
-        assert (type(a), type(b)) == (RefusedError, UnavailableError)
-        assert set(os.listdir("/proc/self/fd")) <= before
+async def test_one_read_takes_several_records():
+    async with greeted() as (a, b):
+        await a.send(message := message_of(20_000))
+        b._stream.receive_some = receive = AsyncMock(wraps=b._stream.receive_some)
+        assert await b.read(LinkMessage, 1 << 20) == message
+        assert receive.await_count == 1

@@ -11,10 +11,9 @@ import datetime
 import hashlib
 import hmac
 import secrets
-import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple, TypeVar
 
 import trio
@@ -22,7 +21,6 @@ from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import RefusedError, UnavailableError, WormError
 from wormfs.core.wording import printable
-from wormfs.rpc.tls import TlsSocket, shake_hands
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkGreeting, LinkMessage
 from wormfs.security.ca import CertificateAuthority
 from wormfs.system import linux
@@ -38,6 +36,7 @@ TEXT_MAX = 500
 _GREETING_MAX_BYTES = 1024
 _MESSAGE_MAX_BYTES = 16 << 20
 _LENGTH_BYTES = 4
+_RECORD_BYTES = 16 << 10
 
 
 class PeerError(WormError):
@@ -48,19 +47,39 @@ class PeerError(WormError):
 def _translated() -> Iterator[None]:
     try:
         yield
-    except (trio.ClosedResourceError, OSError) as error:
+    except (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as error:
         raise UnavailableError("the connection to the other site has broken") from error
     except trio.TooSlowError as error:
         raise UnavailableError("the other site does not answer") from error
 
 
+class _WholeReads(ssl.SSLObject):
+    """Reads all records that have arrived. Else each would take a pass of the event loop.
+
+    The port faces strangers, so OpenSSL does not read the socket itself, as it does for a TlsSocket.
+    """
+
+    def read(self, limit_bytes: int) -> bytes:  # type: ignore[override]
+        """As trio's SSLStream calls it."""
+        taken = bytearray(more := super().read(min(limit_bytes, _RECORD_BYTES)))
+        with suppress(ssl.SSLWantReadError):
+            while more and len(taken) + _RECORD_BYTES <= limit_bytes:
+                taken += (more := super().read(_RECORD_BYTES))
+        return bytes(taken)
+
+
+def _context(protocol: int) -> ssl.SSLContext:
+    context = ssl.SSLContext(protocol)
+    context.minimum_version, context.sslobject_class = ssl.TLSVersion.TLSv1_3, _WholeReads
+    return context
+
+
 class LinkConnection:
     """Messages over TLS. Its methods raise UnavailableError."""
 
-    def __init__(self, secured: ssl.SSLSocket) -> None:
-        """`secured`: after the handshake."""
-        self._socket = TlsSocket(secured)
-        self._is_cut = False  # a message was sent in part, so no other can follow
+    def __init__(self, stream: trio.SSLStream[trio.SocketStream]) -> None:
+        self._stream = stream
+        self._buffer = bytearray()
         self._sending = trio.Lock()
         self._arrived, self._incoming = trio.open_memory_channel[LinkMessage](2)
         self._running = trio.CancelScope()
@@ -70,15 +89,9 @@ class LinkConnection:
     async def send(self, message: Message) -> int:
         """Returns its length."""
         packed = message.SerializeToString()
-        rest = memoryview(len(packed).to_bytes(_LENGTH_BYTES) + packed)
         with _translated():
             async with self._sending:
-                if self._is_cut:
-                    raise trio.ClosedResourceError
-                self._is_cut = True
-                while rest := rest[self._now(self._socket.send, rest) or 0 :]:
-                    await trio.lowlevel.wait_writable(self._socket)
-                self._is_cut = False
+                await self._stream.send_all(len(packed).to_bytes(_LENGTH_BYTES) + packed)
         return len(packed)
 
     async def read(self, kind: type[M], limit_bytes: int = _GREETING_MAX_BYTES) -> M:
@@ -92,26 +105,15 @@ class LinkConnection:
         raise UnavailableError("the other side does not speak the protocol of mirrors")
 
     async def _take(self, length_bytes: int) -> bytes:
-        rest = taken = memoryview(bytearray(length_bytes))
-        with _translated():
-            while rest:
-                await trio.lowlevel.checkpoint()
-                while (count := self._now(self._socket.recv_into, rest)) is None:
-                    with trio.fail_after(SILENCE_S):
-                        await trio.lowlevel.wait_readable(self._socket)
-                if not count:
-                    raise UnavailableError(self._failure)
-                rest = rest[count:]
-        return bytes(taken)
-
-    def _now(self, call: Callable[[memoryview], int], view: memoryview) -> int | None:
-        """None if the socket is not ready."""
-        if self.is_closed:
-            raise trio.ClosedResourceError
-        try:
-            return call(view)
-        except BlockingIOError:
-            return None
+        while len(self._buffer) < length_bytes:
+            with _translated(), trio.fail_after(SILENCE_S):
+                more = await self._stream.receive_some(16 * _RECORD_BYTES)
+            if not more:
+                raise UnavailableError(self._failure)
+            self._buffer += more
+        taken = bytes(self._buffer[:length_bytes])
+        del self._buffer[:length_bytes]
+        return taken
 
     async def run(self) -> None:
         """Receive messages and send pings, until the connection fails or `close` is called."""
@@ -139,13 +141,10 @@ class LinkConnection:
 
     def close(self) -> None:
         """End the connection at once."""
-        if self.is_closed:
-            return
         self.is_closed = True
         self._running.cancel()
         self._arrived.close()
-        trio.lowlevel.notify_closing(self._socket)
-        self._socket.close()
+        self._stream.transport_stream.socket.close()
 
     async def receive(self) -> LinkMessage:
         """The next message that is no ping."""
@@ -209,24 +208,6 @@ def _check(greeting: LinkGreeting, proof: bytes) -> None:
         raise RefusedError("the other side does not know the token, or something in between ends TLS")
 
 
-@asynccontextmanager
-async def _greeting(
-    tcp: trio.SocketStream, context: ssl.SSLContext, *, server: bool
-) -> AsyncIterator[tuple[LinkConnection, bytes]]:
-    """Takes the socket over, and closes it if the block fails. Gives the peer's certificate, too."""
-    with _translated(), trio.fail_after(GREETING_S):
-        # Not `sockets.adopt`: its fixed buffers and short timeouts are for a LAN.
-        plain = socket.socket(fileno=tcp.socket.detach())
-        plain.setblocking(False)
-        secured = await shake_hands(plain, context, server=server)
-        certificate, connection = secured.getpeercert(binary_form=True) or b"", LinkConnection(secured)
-        try:
-            yield connection, certificate
-        except BaseException:
-            connection.close()
-            raise
-
-
 class LinkServer:
     """The listening side."""
 
@@ -234,16 +215,18 @@ class LinkServer:
         self._greeter = greeter
         made = CertificateAuthority.form("of a mirror", datetime.datetime.now(datetime.UTC))
         self._certificate = ssl.PEM_cert_to_DER_cert(made.certificate_pem.decode())
-        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._context.minimum_version, self._context.num_tickets = ssl.TLSVersion.TLSv1_3, 0
+        self._context = _context(ssl.PROTOCOL_TLS_SERVER)
         with open(linux.memfd_create("key"), "wb", buffering=0) as file:  # `ssl` takes keys only from files
             file.write(made.pem)
             self._context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
 
     async def greet(self, tcp: trio.SocketStream) -> tuple[LinkConnection, LinkGreeting]:
-        """Returns the other side's greeting, too. Raises WormError."""
-        greeter = self._greeter
-        async with _greeting(tcp, self._context, server=True) as (connection, _):
+        """Returns the other side's greeting, too. Raises WormError; the caller then closes the socket."""
+        connection, greeter = (
+            LinkConnection(trio.SSLStream(tcp, self._context, server_side=True)),
+            self._greeter,
+        )
+        with _translated(), trio.fail_after(GREETING_S):
             theirs = await connection.read(LinkGreeting)
             try:
                 secret, ours = greeter.secret_of(theirs.peer), greeter.greeting(theirs.peer)
@@ -262,18 +245,22 @@ class LinkServer:
 
 
 def _client_context() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context = _context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the proofs stand in for a CA
     return context
 
 
 async def greet_server(tcp: trio.SocketStream, greeter: Greeter, peer: str, *, sends: bool) -> LinkConnection:
-    """The connecting side. Raises WormError."""
-    async with _greeting(tcp, _client_context(), server=False) as (connection, certificate):
-        secret, ours = greeter.secret_of(peer), greeter.greeting(peer, sends=sends)
+    """The connecting side. Raises WormError; the caller then closes the socket."""
+    stream = trio.SSLStream(tcp, _client_context())
+    connection, secret, ours = (
+        LinkConnection(stream),
+        greeter.secret_of(peer),
+        greeter.greeting(peer, sends=sends),
+    )
+    with _translated(), trio.fail_after(GREETING_S):
         await connection.send(ours)
-        theirs = await connection.read(LinkGreeting)
+        theirs, certificate = await connection.read(LinkGreeting), stream.getpeercert(binary_form=True) or b""
         _check(theirs, _proof(secret, b"server", certificate, ours, theirs))
         greeter.admit(theirs)
         await connection.send(LinkGreeting(proof=_proof(secret, b"client", certificate, ours, theirs)))

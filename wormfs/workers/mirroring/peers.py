@@ -208,7 +208,11 @@ class Peers:
             raise UnavailableError(
                 "cannot connect: the other site is down, behind a firewall, or has ended the pairing"
             ) from error
-        return await greet_server(tcp, self._greeter(), peer, sends=sends)
+        try:
+            return await greet_server(tcp, self._greeter(), peer, sends=sends)
+        except BaseException:
+            tcp.socket.close()
+            raise
 
     async def _use(self, peer: str, connection: LinkConnection, *, sends: bool) -> None:
         link = self.links[peer]
