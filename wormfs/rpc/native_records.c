@@ -21,11 +21,13 @@
 #define READ_AHEAD_BYTES (6 * RECORD_BYTES) /* OpenSSL allocates it for each use: below malloc's limit for mmap */
 #define WITH_GIL_MAX_BYTES (2 * RECORD_BYTES) /* to get the GIL back may take longer than such a call */
 #define BUFFERS_MAX 256
+#define MESSAGES_MAX 64 /* key updates and session tickets, in one receive */
 
 /* --- OpenSSL 3 ------------------------------------------------------------------------------------------- */
 
 enum { ERROR_WANT_READ = 2, ERROR_SYSCALL = 5, ERROR_ZERO_RETURN = 6 };
 enum { EX_INDEX_SSL = 0, CTRL_FLUSH = 11, TYPE_SOURCE_SINK = 0x400 };
+enum { CALLBACK_EXIT = 2, RECEIVED_SHUTDOWN = 2 };
 enum { REASON_MASK = 0x7fffff, REASON_UNEXPECTED_EOF = 294 };
 
 typedef void ex_data_callback(void *, void *, void *, int, long, void *);
@@ -51,6 +53,8 @@ typedef void ex_data_callback(void *, void *, void *, int, long, void *);
     X(int, SSL_read_ex, (void *, void *, size_t, size_t *))                                                  \
     X(int, SSL_write_ex, (void *, const void *, size_t, size_t *))                                           \
     X(int, SSL_has_pending, (void *))                                                                        \
+    X(void, SSL_set_info_callback, (void *, void (*)(void *, int, int)))                                     \
+    X(void, SSL_set_shutdown, (void *, int))                                                                 \
     X(int, SSL_get_error, (void *, int))
 
 #define DECLARE(result, name, parameters) result(*name) parameters;
@@ -214,9 +218,19 @@ static void end(Records *self, PyThreadState *state)
     self->is_busy = 0;
 }
 
+/* OpenSSL reads key updates for as long as they come, so a flood of them would block the event loop. */
+static _Thread_local int messages_left;
+
+static void count_message(void *ssl, int where, int result)
+{
+    if (where & CALLBACK_EXIT && messages_left && --messages_left == 0)
+        openssl.SSL_set_shutdown(ssl, RECEIVED_SHUTDOWN); /* the connection ends */
+}
+
 static size_t receive(Records *self, char *target, size_t wanted)
 {
     size_t count = 0, got = 0;
+    messages_left = MESSAGES_MAX;
     openssl.ERR_clear_error();
     while (count < wanted) {
         errno = 0;
@@ -235,6 +249,7 @@ static size_t receive(Records *self, char *target, size_t wanted)
         if (got < RECORD_BYTES && !openssl.SSL_has_pending(self->ssl))
             break; /* the kernel hardly has more */
     }
+    messages_left = 0; /* those that a send makes do not count */
     return count;
 }
 
@@ -387,6 +402,7 @@ static PyObject *records_start(Records *self, PyObject *unused)
     openssl.BIO_set_data(self->bio, self);
     openssl.BIO_set_init(self->bio, 1);
     openssl.SSL_set0_wbio(self->ssl, self->bio);
+    openssl.SSL_set_info_callback(self->ssl, count_message);
     openssl.SSL_set_read_ahead(self->ssl, 1);
     openssl.SSL_set_default_read_buffer_len(self->ssl, READ_AHEAD_BYTES);
     self->output = &self->unsent;

@@ -102,9 +102,9 @@ async def shake_hands(
             else:
                 return secured
     except ssl.SSLError as error:
-        if server:
-            await let_leave(secured)
-        secured.close()
+        with secured:  # also if the wait is cancelled
+            if server:
+                await let_leave(secured)
         raise plain_error(error) from error
     except BaseException:
         secured.close()
@@ -116,7 +116,7 @@ async def let_leave(sock: socket.socket) -> None:
     with contextlib.suppress(OSError), trio.move_on_after(_LEAVING_S):
         socket.socket.shutdown(sock, socket.SHUT_WR)
         while await receive_some(sock, _DISCARDED_BYTES):
-            pass
+            await trio.lowlevel.checkpoint()  # a client may send without a pause
 
 
 async def receive_some(sock: socket.socket, size: int, flags: int = 0) -> bytes:

@@ -10,12 +10,13 @@ import threading
 from collections import Counter
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from tests.unit.rpc.conftest import ECHO, GET, PUT, Server, allocate, make_registry, pattern
 from tests.unit.security.machines import CLUSTER, make_machine
@@ -388,3 +389,49 @@ def test_bytes_before_a_forged_record_arrive_and_then_the_connection_fails(
     assert failure.value.errno == errno.EPROTO
     sender.close()
     receiver.close()
+
+
+@pytest.mark.parametrize(("ticket_count", "received"), [(2, b"data"), (70, b"")])
+async def test_a_flood_of_handshake_messages_ends_the_connection(node, laptop, ticket_count, received):
+    """Session tickets stand for key updates, which Python cannot send."""
+    context, ends = node.server_context(), {}
+    context.num_tickets = ticket_count
+
+    async def shake(sock, context, server):
+        sock.setblocking(False)
+        ends[server] = TlsSocket(await tls.shake_hands(sock, context, server=server))
+
+    one, other = socket.socketpair()
+    one.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(shake, one, context, True)
+        nursery.start_soon(shake, other, laptop.client_context(), False)
+    with closing(ends[True]) as sender, closing(ends[False]) as receiver:
+        sender.send(b"data")
+        buffer = bytearray(4)
+        assert buffer[: receiver.recv_into(memoryview(buffer))] == received
+
+
+async def test_a_refused_client_that_keeps_sending_does_not_block_the_loop():
+    one, other = socket.socketpair()
+    with one, other:
+        one.setblocking(False)
+        other.sendall(bytes(100_000))
+        other.shutdown(socket.SHUT_WR)
+        with trio.testing.assert_checkpoints():
+            await tls.let_leave(one)
+
+
+async def test_a_refused_handshake_that_is_cancelled_closes_its_socket(node, monkeypatch):
+    async def let_leave(_):
+        scope.cancel()
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(tls, "let_leave", let_leave)
+    monkeypatch.setattr(tls, "wrap", lambda *_, **__: secured)
+    one, other = socket.socketpair()
+    secured = node.server_context().wrap_socket(one, server_side=True, do_handshake_on_connect=False)
+    with other, trio.CancelScope() as scope:
+        other.sendall(b"this is no TLS")
+        await tls.shake_hands(one, node.server_context(), server=True)
+    assert (scope.cancelled_caught, secured.fileno()) == (True, -1)
