@@ -346,7 +346,7 @@ def _set(arguments: argparse.Namespace) -> int:
     if status.role == "source":
         text += f", {'with' if has.users else 'without'} users"
     if arguments.resend:
-        text += "\nthe whole share is sent again; `wormfs mirror list` shows how far that is"
+        text += "\nthe whole share is sent again; `wormfs mirror list` shows the progress"
     if arguments.address:
         text += (
             f"\nall mirrors to {escaped(status.peer)} connect to {escaped(', '.join(arguments.address))} now"

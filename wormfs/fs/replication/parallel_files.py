@@ -1,6 +1,6 @@
 """Writes the files of a stream in parallel, so that they share the syncs of the disks and of the log.
 
-The records of one file depend only on directories and links, and those wait for all files before them.
+Files do not depend on each other. Directories, hard links and removals wait for all files before them.
 """
 
 import stat
@@ -37,7 +37,7 @@ class ParallelFiles:
         self._arriving_bytes = 0
         self._running_bytes: list[int] = []  # of each file that is being written
         self._ended = trio.Event()
-        self._refused: list[StreamRecord] = []  # of whole files, which have met flags or locks
+        self._refused: list[StreamRecord] = []  # of whole files that a flag or a lock has refused
         self._failure: WormError | None = None
 
     async def follow(self, record: StreamRecord) -> None:
