@@ -133,6 +133,39 @@ async def test_a_new_file_takes_no_query_of_its_own(tmp_path, monkeypatch):
         assert (await one.fs.resolve(b"/a/b/19")).attributes.size_bytes == 3000
 
 
+@pytest.mark.parametrize("refused_count", [0, 1])
+async def test_directories_overlap_and_get_their_times_last(tmp_path, refused_count):
+    async with receiving(tmp_path) as it:
+        create, refusals, both_wait = (
+            it.fs.create,
+            [NotPermittedError("sealed")] * refused_count,
+            trio.Event(),
+        )
+
+        async def create_late(parent, name, *rest):
+            if name == b"second":
+                both_wait.set()
+            await both_wait.wait()
+            await trio.sleep(0.05)
+            if refusals and name == b"first":
+                raise refusals.pop()
+            return await create(parent, name, *rest)
+
+        it.fs.create = create_late
+        with trio.fail_after(20):
+            async with parallel_files.parallel_files(TreeWriter(it.fs, ROOT_INODE, 0)) as files:
+                for above, name in (b"a", b"first"), (b"b", b"second"):
+                    change = {"path": above, "new": {"mode": stat.S_IFDIR | 0o750, "mtime_ns": 777}}
+                    await files.follow(StreamRecord(begin={"change": change}))
+                    for record in list(records_of({above + b"/" + name: b"bytes"}))[:-2]:
+                        await files.follow(record)
+                    await files.follow(StreamRecord(finish=change))
+                await files.sync()
+        found = [(await it.fs.resolve(path)).attributes for path in (b"/a", b"/b", b"/a/first", b"/b/second")]
+        assert [each.mtime_ns for each in found[:2]] == [777, 777]
+        assert ([each.size_bytes for each in found[2:]], refusals) == ([5, 5], [])
+
+
 async def test_a_missing_directory_is_reported_with_the_path_of_its_file(tmp_path):
     async with receiving(tmp_path) as it:
         with pytest.raises(NotFoundError, match=r"^gone/file: "):

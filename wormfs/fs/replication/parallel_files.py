@@ -1,6 +1,7 @@
 """Writes the files of a stream in parallel, so that they share the syncs of the disks and of the log.
 
-Files do not depend on each other. Directories, hard links and removals wait for all files before them.
+Files do not depend on each other. A directory is made at once, and gets its times and attributes when the
+files before it are written. Hard links, moves and removals wait for all records before them.
 """
 
 import stat
@@ -14,7 +15,7 @@ from wormfs.fs.replication.writer import TreeWriter
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.system.nurseries import plain_nursery
 
-FILES_AT_ONCE = 32
+FILES_AT_ONCE = 128
 BYTES_AT_ONCE = 8 << 20
 FILE_MAX_BYTES = 1 << 20
 """A file's records wait in memory until its last one has come. With more bytes it is written alone."""
@@ -27,6 +28,14 @@ def _begins_independent_file(record: StreamRecord) -> bool:
     return not (begin.base and change.new.flags)  # a mirror notes where a sealed file comes from
 
 
+def _begins_directory(record: StreamRecord) -> bool:
+    return stat.S_ISDIR(record.begin.change.new.mode) and not record.begin.change.moved
+
+
+def _finishes_subdirectory(record: StreamRecord) -> bool:
+    return stat.S_ISDIR(record.finish.new.mode) and bool(record.finish.path)
+
+
 class ParallelFiles:
     """Stands in front of a TreeWriter. Its methods raise WormError, also for an earlier record."""
 
@@ -35,25 +44,24 @@ class ParallelFiles:
         self._nursery = nursery
         self._arriving: list[StreamRecord] = []  # of one file
         self._arriving_bytes = 0
-        self._running_bytes: list[int] = []  # of each file that is being written
+        self._running_bytes: dict[trio.Event, int] = {}  # of each task, by the event of its end
         self._ended = trio.Event()
-        self._refused: list[StreamRecord] = []  # of whole files that a flag or a lock has refused
+        self._refused: list[StreamRecord] = []  # of whole files that a flag or a lock has refused, in order
         self._failure: WormError | None = None
 
     async def follow(self, record: StreamRecord) -> None:
         """Do what one record says, now or before the next `sync` returns."""
-        if self._continues_file(record) or (not self._arriving and _begins_independent_file(record)):
+        is_independent = _begins_independent_file(record) or _finishes_subdirectory(record)
+        if self._continues_file(record) or (is_independent and not self._arriving):
             self._arriving.append(record)
             self._arriving_bytes += record.ByteSize()
             if record.HasField("finish"):
-                await self._wait(FILES_AT_ONCE - 1)
-                sibling = await self._writer.sibling(record.finish.path)
-                self._running_bytes.append(length_bytes := self._arriving_bytes)
-                self._nursery.start_soon(self._write, sibling, self._take_arriving(), length_bytes)
+                await self._start()
             elif self._arriving_bytes > FILE_MAX_BYTES:
                 await self._catch_up()
         else:
-            await self._catch_up()
+            if self._arriving or not _begins_directory(record):
+                await self._catch_up()
             await self._writer.follow(record)
 
     async def sync(self) -> None:
@@ -69,7 +77,29 @@ class ParallelFiles:
         taken, self._arriving, self._arriving_bytes = self._arriving, [], 0
         return taken
 
-    async def _write(self, writer: TreeWriter, records: list[StreamRecord], length_bytes: int) -> None:
+    async def _start(self) -> None:
+        """Write the records that have arrived, in a task."""
+        last, done = self._arriving[-1], trio.Event()
+        await self._wait(FILES_AT_ONCE - 1)
+        sibling = await self._writer.sibling(last.finish.path)
+        earlier = list(self._running_bytes) if _finishes_subdirectory(last) else []
+        self._running_bytes[done] = self._arriving_bytes
+        self._nursery.start_soon(self._write, sibling, self._take_arriving(), earlier, done)
+
+    async def _write(
+        self, writer: TreeWriter, records: list[StreamRecord], earlier: list[trio.Event], done: trio.Event
+    ) -> None:
+        for each in earlier:
+            await each.wait()
+        if self._refused and _finishes_subdirectory(records[0]):
+            self._refused += records  # a file that is written again changes its directory's mtime
+        else:
+            await self._attempt(writer, records)
+        del self._running_bytes[done]
+        done.set()
+        self._ended.set()
+
+    async def _attempt(self, writer: TreeWriter, records: list[StreamRecord]) -> None:
         try:
             for record in records:
                 await writer.follow(record)
@@ -79,8 +109,6 @@ class ParallelFiles:
                 await writer.close()
         except WormError as error:
             self._failure = self._failure or error
-        self._running_bytes.remove(length_bytes)
-        self._ended.set()
 
     async def _wait(self, running_max: int) -> None:
         while self._failure is None and self._has_more_than(running_max):
@@ -95,7 +123,7 @@ class ParallelFiles:
             await self._writer.repeat(refused)
 
     def _has_more_than(self, running_max: int) -> bool:
-        running = self._running_bytes
+        running = self._running_bytes.values()
         is_full = bool(running) and sum(running) + self._arriving_bytes > BYTES_AT_ONCE
         return is_full or len(running) > running_max
 

@@ -103,7 +103,8 @@ class TreeWriter:
         self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
 
     async def sibling(self, path: bytes) -> "TreeWriter":
-        """A writer for one short file, beside this one. It raises NotPermittedError for any flag or lock."""
+        """A writer for one path, beside this one. It raises NotPermittedError for any flag or lock."""
+        self._removed, self._has_departures = None, False  # as after any other record
         with _naming(path):
             await self._place(path)  # here, so that the files of a directory share its lookups
         made = TreeWriter(self._fs, self._top, self._base)
