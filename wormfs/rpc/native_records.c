@@ -219,7 +219,7 @@ static void end(Records *self, PyThreadState *state)
 }
 
 /* OpenSSL reads key updates for as long as they come, so a flood of them would block the event loop. */
-static _Thread_local int messages_left;
+static _Thread_local int messages_left; /* 0: not counting */
 
 static void count_message(void *ssl, int where, int result)
 {

@@ -1,6 +1,7 @@
 """The records of a TLS connection through Python's ssl, where native_records.c cannot be used.
 
-It works on the descriptor itself: that takes half the processor time of trio's SSLStream.
+It works on the descriptor itself: that takes half the processor time of trio's SSLStream. Unlike the
+compiled records it cannot limit key updates, so a peer that floods them keeps one read busy.
 """
 
 import contextlib

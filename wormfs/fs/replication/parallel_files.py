@@ -42,11 +42,11 @@ class ParallelFiles:
     def __init__(self, writer: TreeWriter, nursery: trio.Nursery) -> None:
         self._writer = writer
         self._nursery = nursery
-        self._arriving: list[StreamRecord] = []  # of one file
+        self._arriving: list[StreamRecord] = []  # of one path
         self._arriving_bytes = 0
         self._running_bytes: dict[trio.Event, int] = {}  # of each task, by the event of its end
         self._ended = trio.Event()
-        self._refused: list[StreamRecord] = []  # of whole files that a flag or a lock has refused, in order
+        self._refused: list[StreamRecord] = []  # of files that met a flag or lock, then of directories
         self._failure: WormError | None = None
 
     async def follow(self, record: StreamRecord) -> None:

@@ -104,7 +104,7 @@ class TreeWriter:
 
     async def sibling(self, path: bytes) -> "TreeWriter":
         """A writer for one path, beside this one. It raises NotPermittedError for any flag or lock."""
-        self._removed, self._has_departures = None, False  # as after any other record
+        self._removed, self._has_departures = None, False  # `needs_barrier` looks only at the last record
         with _naming(path):
             await self._place(path)  # here, so that the files of a directory share its lookups
         made = TreeWriter(self._fs, self._top, self._base)

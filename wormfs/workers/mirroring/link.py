@@ -54,9 +54,10 @@ def _translated() -> Iterator[None]:
 
 
 class _WholeReads(ssl.SSLObject):
-    """Reads all records that have arrived. Else each would take a pass of the event loop.
+    """Decrypts all records that trio has received. Else each would take a pass of the event loop.
 
-    The port faces strangers, so OpenSSL does not read the socket itself, as it does for a TlsSocket.
+    A TlsSocket lets OpenSSL read the socket itself. Without the compiled records, a stranger's flood of key
+    updates would then block the master's event loop.
     """
 
     def read(self, limit_bytes: int) -> bytes:  # type: ignore[override]
