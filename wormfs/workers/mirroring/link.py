@@ -56,8 +56,8 @@ def _translated() -> Iterator[None]:
 class _WholeReads(ssl.SSLObject):
     """Decrypts all records that trio has received. Else each would take a pass of the event loop.
 
-    A TlsSocket lets OpenSSL read the socket itself. Without the compiled records, a stranger's flood of key
-    updates would then block the master's event loop.
+    A TlsSocket lets OpenSSL read the socket itself. Without the compiled records, an unauthenticated
+    client's flood of key updates would then block the master's event loop.
     """
 
     def read(self, limit_bytes: int) -> bytes:  # type: ignore[override]
