@@ -14,8 +14,8 @@ from termios import FIONREAD
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.tls_errors import plain_error
 
-_RECORD_BYTES = 16 * 1024
-_PIECE_MAX_BYTES = 16 * _RECORD_BYTES
+RECORD_BYTES = 16 * 1024
+_PIECE_MAX_BYTES = 16 * RECORD_BYTES
 """One call encrypts and sends so much, and lets other threads run meanwhile."""
 _NONE_RECEIVED = bytes(4)  # of FIONREAD, which fills in an int
 
@@ -46,7 +46,7 @@ class SslRecords:
         try:
             count = got = receive(wanted, target)
             while got and count < wanted:  # one call reads one record at most
-                if got < _RECORD_BYTES and not self._has_more():
+                if got < RECORD_BYTES and not self._has_more():
                     break
                 got = receive(wanted - count, target[count:])
                 count += got
@@ -70,7 +70,7 @@ class SslRecords:
     def send(self, data: Buffer) -> int:
         """As socket.send."""
         size = len(data)
-        if self._unfinished or size > _RECORD_BYTES:
+        if self._unfinished or size > RECORD_BYTES:
             return self.sendmsg((data,))
         try:
             return self._sock.write(data)
@@ -84,7 +84,7 @@ class SslRecords:
 
     def sendmsg(self, buffers: Sequence[Buffer]) -> int:
         """As socket.sendmsg."""
-        if not self._is_tcp or sum(map(len, buffers)) <= _RECORD_BYTES:
+        if not self._is_tcp or sum(map(len, buffers)) <= RECORD_BYTES:
             return self._send_pieces(buffers)
         # OpenSSL writes each record by itself. Uncorked, each would be a packet and wake the receiver.
         self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
@@ -123,12 +123,12 @@ class SslRecords:
 def _pieces(buffers: Sequence[Buffer], skip: int) -> Iterator[Buffer]:
     """What one call sends each: a part of one buffer, or several in one record. `skip` bytes are left out."""
     joined: list[Buffer] = []
-    space = _RECORD_BYTES
+    space = RECORD_BYTES
     for buffer in buffers:
         view, end = memoryview(buffer), len(buffer)
         while skip < end:
             left = end - skip
-            if not joined and left >= _RECORD_BYTES:
+            if not joined and left >= RECORD_BYTES:
                 count = left if left <= _PIECE_MAX_BYTES else _PIECE_MAX_BYTES
                 yield view[skip : skip + count]
                 skip += count
@@ -141,7 +141,7 @@ def _pieces(buffers: Sequence[Buffer], skip: int) -> Iterator[Buffer]:
                 if space:
                     continue
             yield b"".join(joined)
-            joined, space = [], _RECORD_BYTES
+            joined, space = [], RECORD_BYTES
         skip = 0
     if joined:
         yield b"".join(joined)

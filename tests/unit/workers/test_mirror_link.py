@@ -89,3 +89,21 @@ async def test_one_read_takes_several_records():
         b._stream.receive_some = receive = AsyncMock(wraps=b._stream.receive_some)
         assert await b.read(LinkMessage, 1 << 20) == message
         assert receive.await_count == 1
+
+
+async def test_only_an_authenticated_peer_gets_long_reads(monkeypatch):
+    asked, receive_some = [], trio.SocketStream.receive_some
+
+    async def noting(stream, max_bytes=None):
+        asked.append(max_bytes)
+        return await receive_some(stream, max_bytes)
+
+    monkeypatch.setattr(trio.SocketStream, "receive_some", noting)
+    async with greeted() as (a, b), trio.open_nursery() as nursery:
+        assert set(asked) == {16 << 10}
+        asked.clear()
+        nursery.start_soon(b.run)
+        await a.send(message := message_of(20_000))
+        assert await b.receive() == message
+        assert set(asked) == {256 << 10}
+        b.close()

@@ -21,6 +21,7 @@ from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import RefusedError, UnavailableError, WormError
 from wormfs.core.wording import printable
+from wormfs.rpc.ssl_records import RECORD_BYTES
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkGreeting, LinkMessage
 from wormfs.security.ca import CertificateAuthority
 from wormfs.system import linux
@@ -36,7 +37,7 @@ TEXT_MAX = 500
 _GREETING_MAX_BYTES = 1024
 _MESSAGE_MAX_BYTES = 16 << 20
 _LENGTH_BYTES = 4
-_RECORD_BYTES = 16 << 10
+_READ_BYTES = 16 * RECORD_BYTES
 
 
 class PeerError(WormError):
@@ -62,11 +63,34 @@ class _WholeReads(ssl.SSLObject):
 
     def read(self, limit_bytes: int) -> bytes:  # type: ignore[override]
         """As trio's SSLStream calls it."""
-        taken = bytearray(more := super().read(min(limit_bytes, _RECORD_BYTES)))
+        taken = bytearray(more := super().read(min(limit_bytes, RECORD_BYTES)))
         with suppress(ssl.SSLWantReadError):
-            while more and len(taken) + _RECORD_BYTES <= limit_bytes:
-                taken += (more := super().read(_RECORD_BYTES))
+            while more and len(taken) + RECORD_BYTES <= limit_bytes:
+                taken += (more := super().read(RECORD_BYTES))
         return bytes(taken)
+
+
+class _Transport(trio.abc.Stream):
+    """Lets an SSLStream take more from its socket than trio's 64 KiB for each pass of the event loop.
+
+    Else a busy target gets one file at a time, and its requests are not batched.
+    """
+
+    def __init__(self, tcp: trio.SocketStream) -> None:
+        self.tcp = tcp
+        self.read_bytes = RECORD_BYTES
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        return await self.tcp.receive_some(max_bytes or self.read_bytes)
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        await self.tcp.send_all(data)
+
+    async def wait_send_all_might_not_block(self) -> None:
+        await self.tcp.wait_send_all_might_not_block()
+
+    async def aclose(self) -> None:
+        await self.tcp.aclose()
 
 
 def _context(protocol: int) -> ssl.SSLContext:
@@ -78,7 +102,7 @@ def _context(protocol: int) -> ssl.SSLContext:
 class LinkConnection:
     """Messages over TLS. Its methods raise UnavailableError."""
 
-    def __init__(self, stream: trio.SSLStream[trio.SocketStream]) -> None:
+    def __init__(self, stream: trio.SSLStream[_Transport]) -> None:
         self._stream = stream
         self._buffer = bytearray()
         self._sending = trio.Lock()
@@ -108,7 +132,7 @@ class LinkConnection:
     async def _take(self, length_bytes: int) -> bytes:
         while len(self._buffer) < length_bytes:
             with _translated(), trio.fail_after(SILENCE_S):
-                more = await self._stream.receive_some(16 * _RECORD_BYTES)
+                more = await self._stream.receive_some(_READ_BYTES)
             if not more:
                 raise UnavailableError(self._failure)
             self._buffer += more
@@ -118,6 +142,7 @@ class LinkConnection:
 
     async def run(self) -> None:
         """Receive messages and send pings, until the connection fails or `close` is called."""
+        self._stream.transport_stream.read_bytes = _READ_BYTES  # the other side is authenticated now
         try:
             with self._running:
                 async with trio.open_nursery() as nursery:
@@ -145,7 +170,7 @@ class LinkConnection:
         self.is_closed = True
         self._running.cancel()
         self._arrived.close()
-        self._stream.transport_stream.socket.close()
+        self._stream.transport_stream.tcp.socket.close()
 
     async def receive(self) -> LinkMessage:
         """The next message that is no ping."""
@@ -217,6 +242,7 @@ class LinkServer:
         made = CertificateAuthority.form("of a mirror", datetime.datetime.now(datetime.UTC))
         self._certificate = ssl.PEM_cert_to_DER_cert(made.certificate_pem.decode())
         self._context = _context(ssl.PROTOCOL_TLS_SERVER)
+        self._context.num_tickets = 0  # no client resumes a session
         with open(linux.memfd_create("key"), "wb", buffering=0) as file:  # `ssl` takes keys only from files
             file.write(made.pem)
             self._context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
@@ -224,7 +250,7 @@ class LinkServer:
     async def greet(self, tcp: trio.SocketStream) -> tuple[LinkConnection, LinkGreeting]:
         """Returns the other side's greeting, too. Raises WormError; the caller then closes the socket."""
         connection, greeter = (
-            LinkConnection(trio.SSLStream(tcp, self._context, server_side=True)),
+            LinkConnection(trio.SSLStream(_Transport(tcp), self._context, server_side=True)),
             self._greeter,
         )
         with _translated(), trio.fail_after(GREETING_S):
@@ -253,7 +279,7 @@ def _client_context() -> ssl.SSLContext:
 
 async def greet_server(tcp: trio.SocketStream, greeter: Greeter, peer: str, *, sends: bool) -> LinkConnection:
     """The connecting side. Raises WormError; the caller then closes the socket."""
-    stream = trio.SSLStream(tcp, _client_context())
+    stream = trio.SSLStream(_Transport(tcp), _client_context())
     connection, secret, ours = (
         LinkConnection(stream),
         greeter.secret_of(peer),
