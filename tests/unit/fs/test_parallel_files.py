@@ -25,6 +25,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 
 FILES = {b"%d" % number: Random(number).randbytes(3000) for number in range(20)}
+LONGER_FILES = {name: data * 10 for name, data in FILES.items()}
 
 
 def records_of(files, step=1000):
@@ -197,12 +198,12 @@ async def test_a_file_that_a_flag_has_stopped_is_written_again(tmp_path, operati
         assert (refusals, it.notes[-1]) == ([], (21, 0))
 
 
-@pytest.mark.parametrize(("is_target", "encrypted"), [(False, False), (True, False), (True, True)])
-async def test_the_new_files_of_a_target_share_packs(tmp_path, monkeypatch, is_target, encrypted):
+@asynccontextmanager
+async def packing(folder, monkeypatch, *, is_target=True, encrypted=False):
+    """The flushes of all FILES wait for each other, so that they can share a pack."""
     monkeypatch.setattr("wormfs.fs.replication.receiver.RECEIPT_S", 600)  # a sync would wait for the files
     monkeypatch.setattr("wormfs.client.content.shared_packs.PACK_WAIT_S", 600)
-    files = {name: data * 10 for name, data in FILES.items()}
-    async with space_world(tmp_path) as world:
+    async with space_world(folder) as world:
         fs, top = world.one, await world.share(await world.directory(b"top"), encrypted=encrypted)
         if is_target:
             world.node.master.mirrors.receivers[world.row(top).share] = fs.session.link.session_id
@@ -210,16 +211,51 @@ async def test_the_new_files_of_a_target_share_packs(tmp_path, monkeypatch, is_t
 
         async def flush_together(handle):
             flushing.add(handle.inode)
-            if len(flushing) == len(files):
+            if len(flushing) == len(FILES):
                 are_all_there.set()
             await are_all_there.wait()
             await flush(handle)
 
-        fs.flush, read = flush_together, AsyncMock(side_effect=records_of(files))
-        await follow_stream(TreeWriter(fs, top, 0), read, (0, 0), AsyncMock(), AsyncMock())
-        for name, data in files.items():
-            world.files[(await fs.lookup(top, name)).attributes.inode] = data
+        async def receive(records):
+            read = AsyncMock(side_effect=records)
+            await follow_stream(TreeWriter(fs, top, 0), read, (0, 0), AsyncMock(), AsyncMock())
+            return {name: (await fs.lookup(top, name)).attributes.inode for name in FILES}
+
+        fs.flush = flush_together
+        yield world, receive
+
+
+@pytest.mark.parametrize(("is_target", "encrypted"), [(False, False), (True, False), (True, True)])
+async def test_the_new_files_of_a_target_share_packs(tmp_path, monkeypatch, is_target, encrypted):
+    async with packing(tmp_path, monkeypatch, is_target=is_target, encrypted=encrypted) as (world, receive):
+        for name, inode in (await receive(records_of(LONGER_FILES))).items():
+            world.files[inode] = LONGER_FILES[name]
         pack_count, packed_count = world.packs
-        assert packed_count >= len(files) - FILES_MIN > pack_count if is_target else not packed_count
-        assert is_stored_under(tmp_path, files[b"19"][:64]) != encrypted
+        assert packed_count >= len(FILES) - FILES_MIN > pack_count if is_target else not packed_count
+        assert is_stored_under(tmp_path, LONGER_FILES[b"19"][:64]) != encrypted
         await world.check()
+
+
+@pytest.mark.parametrize(
+    ("more", "needs_setattr"),
+    [
+        ({}, False),
+        ({"atime_ns": 0, "mtime_ns": 0}, False),
+        ({"mtime_ns": -5}, False),
+        ({"size_bytes": 50_000}, True),  # it ends in a hole
+        ({"mode": stat.S_IFREG | 0o4755}, True),
+    ],
+)
+async def test_a_packed_file_gets_its_times_with_its_commit(tmp_path, monkeypatch, more, needs_setattr):
+    wanted = {"atime_ns": 111, "mtime_ns": 222, "uid": 7, "gid": 8} | more
+    records = list(records_of(LONGER_FILES))
+    for change in [each for record in records for each in (record.begin.change, record.finish) if each.path]:
+        for name, value in wanted.items():
+            setattr(change.new, name, value)
+    async with packing(tmp_path, monkeypatch) as (world, receive):
+        world.one.setattr = spy = AsyncMock(wraps=world.one.setattr)
+        inodes = set((await receive(records)).values())
+        for inode in inodes:
+            assert {name: getattr(world.row(inode), name) for name in wanted} == wanted
+        changed = inodes & {call.args[0] for call in spy.await_args_list}
+        assert changed == inodes if needs_setattr else len(changed) <= FILES_MIN

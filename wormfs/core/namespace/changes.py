@@ -383,6 +383,15 @@ def decide_set_attr(
     return Decision(tuple(events), row, touched, change=change)
 
 
+def then_set_times(decision: Decision, at: At, atime_ns: int, mtime_ns: int) -> Decision:
+    """Add to a decision that changes a file what `decide_set_attr` would do after it with these times."""
+    row = decision.inode
+    assert row is not None
+    check_changeable(row)
+    event = AttributesSet(row.inode, None, None, None, atime_ns, mtime_ns, at.time_ns, None)
+    return decision._replace(events=(*decision.events, event), inode=attributes_set(row, event, at))
+
+
 def _new_access(
     row: Inode, mode: int | None, inline: dict[str, bytes], *, sets_owner: bool
 ) -> tuple[int | None, bytes | None]:

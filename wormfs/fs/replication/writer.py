@@ -9,8 +9,8 @@ its new path. Some of its records must not be repeated after later ones: see `ne
 
 import os
 import stat
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, Protocol
 
 import trio
@@ -42,6 +42,7 @@ from wormfs.core.namespace.xattrs import inline_values
 from wormfs.core.objects.records import DOCUMENT_XATTRS
 from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replication.stream import OWN_XATTR
+from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
 
@@ -236,11 +237,19 @@ class TreeWriter:
     async def close(self) -> None:
         """Flush and release the file that is being written."""
         if self._open is not None:
-            (_, handle), self._open = self._open, None
-            try:
-                await self._fs.flush(handle)
-            finally:
-                await self._fs.release(handle)
+            async with self._closing():
+                pass
+
+    @asynccontextmanager
+    async def _closing(self) -> AsyncIterator[Handle]:
+        """The block runs between the flush and the release of the file that is being written."""
+        assert self._open is not None
+        (_, handle), self._open = self._open, None
+        try:
+            await self._fs.flush(handle)
+            yield handle
+        finally:
+            await self._fs.release(handle)
 
     async def _begin(self, begin: StreamChange) -> None:
         change, new, fs = begin.change, begin.change.new, self._fs
@@ -314,26 +323,24 @@ class TreeWriter:
             written = await self._fs.write(handle, offset, data)
             offset, data = offset + written, data[written:]
 
-    async def _close_and_stat(self, path: bytes) -> Entry:
+    async def _close_and_stat(self, change: PathChange) -> Entry:
+        path, new = change.path, change.new
         if self._open is None or self._open[0] != path:
             await self.close()
             return await (self._fs.lookup(*await self._place(path)) if path else self._fs.getattr(self._top))
-        (_, handle), self._open = self._open, None
-        try:  # not by its name, which a user may have given to another file
-            await self._fs.flush(handle)
+        self._open[1].state.upload_times = FileTimes(atime_ns=new.atime_ns, mtime_ns=new.mtime_ns)
+        async with self._closing() as handle:  # not by its name, which a user may have given to another file
             return await self._fs.getattr(handle.inode)  # costs no request while the file is open
-        finally:
-            await self._fs.release(handle)
 
     async def _finish(self, change: PathChange) -> None:
         new, fs = change.new, self._fs
         is_new = self._open is not None and not change.HasField("old")
-        found = await self._close_and_stat(change.path)
+        found = await self._close_and_stat(change)
         if self._overrides is not None and not change.path:
             await self._clean_top({each.name for each in change.xattrs})
         inode = found.attributes.inode
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
-            await fs.setattr(inode, size_bytes=new.size_bytes)
+            found = await fs.setattr(inode, size_bytes=new.size_bytes)
         sent = {each.name: each.value for each in change.xattrs}
         if not is_new:
             for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *INLINE_FIELDS, *sent}:
@@ -347,9 +354,10 @@ class TreeWriter:
         # A needless chmod would seal a read-only file below a retention rule of this cluster.
         if not stat.S_ISLNK(new.mode) and found.attributes.mode != new.mode:
             access["mode"] = stat.S_IMODE(new.mode)
-        await fs.setattr(
-            inode, uid=new.uid, gid=new.gid, atime_ns=new.atime_ns, mtime_ns=new.mtime_ns, **access
-        )
+        wanted = {name: getattr(new, name) for name in ("uid", "gid", "atime_ns", "mtime_ns")}
+        is_done = is_new and all(getattr(found.attributes, name) == wanted[name] for name in wanted)
+        if access or not is_done:
+            await fs.setattr(inode, **wanted, **access)
 
     async def _clean_top(self, sent: set[bytes]) -> None:
         """Listings of extended attributes leave out a bucket's configuration."""

@@ -22,7 +22,7 @@ from wormfs.core.layout.slices import Slice
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
 from wormfs.core.model.patches import PACK_NUMBER, PATCH_BYTES, newest
-from wormfs.core.namespace.changes import check_content, existing_inode
+from wormfs.core.namespace.changes import check_content, existing_inode, then_set_times
 from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_chunks
 from wormfs.core.state import At, Decision
 from wormfs.metadata.operations.record import Operation
@@ -135,7 +135,9 @@ def _commit_packed(state: "SqliteState", at: At, request: md.CommitWriteRequest)
         *patch, offset_bytes = newest(patches[0].packed)
         if (patches[0].index, *patch) == (0, 0, request.size_bytes, PACK_NUMBER):
             place = written_stripe(request.stripes[0]), request.size_bytes, offset_bytes
-            return decide_mount_pack(state, at, row, request.caller.session_id, *place, request.mtime_ns)
+            written = decide_mount_pack(state, at, row, request.caller.session_id, *place, request.mtime_ns)
+            times = request.times.atime_ns, request.times.mtime_ns
+            return then_set_times(written, at, *times) if request.HasField("times") else written
     raise InvalidError.at(row.inode, "a pack comes with one patch for the whole file, and nothing else")
 
 

@@ -510,7 +510,7 @@ class AllocateStripesReply(_message.Message):
     def __init__(self, stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., compress: _Optional[bool] = ...) -> None: ...
 
 class CommitWriteRequest(_message.Message):
-    __slots__ = ("caller", "sync", "inode", "stripes", "extents", "patches", "size_bytes", "mtime_ns")
+    __slots__ = ("caller", "sync", "inode", "stripes", "extents", "patches", "size_bytes", "mtime_ns", "times")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     SYNC_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
@@ -519,6 +519,7 @@ class CommitWriteRequest(_message.Message):
     PATCHES_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     MTIME_NS_FIELD_NUMBER: _ClassVar[int]
+    TIMES_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     sync: bool
     inode: int
@@ -527,7 +528,16 @@ class CommitWriteRequest(_message.Message):
     patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
     size_bytes: int
     mtime_ns: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., sync: _Optional[bool] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ...) -> None: ...
+    times: FileTimes
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., sync: _Optional[bool] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., times: _Optional[_Union[FileTimes, _Mapping]] = ...) -> None: ...
+
+class FileTimes(_message.Message):
+    __slots__ = ("atime_ns", "mtime_ns")
+    ATIME_NS_FIELD_NUMBER: _ClassVar[int]
+    MTIME_NS_FIELD_NUMBER: _ClassVar[int]
+    atime_ns: int
+    mtime_ns: int
+    def __init__(self, atime_ns: _Optional[int] = ..., mtime_ns: _Optional[int] = ...) -> None: ...
 
 class PunchHoleRequest(_message.Message):
     __slots__ = ("caller", "inode", "offset_bytes", "length_bytes", "size_bytes")

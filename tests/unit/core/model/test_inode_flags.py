@@ -17,6 +17,7 @@ from wormfs.core.namespace.changes import (
     decide_set_attr,
     decide_set_xattr,
     decide_unlink,
+    then_set_times,
 )
 from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
 from wormfs.core.namespace.unnamed import decide_make_unnamed
@@ -42,6 +43,7 @@ Change = Callable[[World], Decision]
 OF_A_FILE: dict[str, Change] = {
     "chmod": lambda w: decide_set_attr(w.state, w.next(), inode=number(w, b"f"), mode=0o600),
     "chown": lambda w: decide_set_attr(w.state, w.next(), inode=number(w, b"f"), uid=5),
+    "times of a commit": lambda w: then_set_times(Decision((), w.row(number(w, b"f"))), w.next(), 1, 2),
     "truncate": lambda w: decide_set_attr(w.state, w.next(), inode=number(w, b"f"), size_bytes=0),
     "unlink": lambda w: decide_unlink(w.state, w.next(), parent=1, name=b"f"),
     "link": lambda w: decide_link(w.state, w.next(), inode=number(w, b"f"), parent=1, name=b"g"),
