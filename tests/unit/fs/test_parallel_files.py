@@ -18,6 +18,7 @@ from wormfs.client.options import ClientOptions
 from wormfs.core.content.packs import FILES_MIN
 from wormfs.core.errors import NoSpaceError, NotFoundError, NotPermittedError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace.changes import then_set_times
 from wormfs.fs.replication import parallel_files
 from wormfs.fs.replication.receiver import follow_stream
 from wormfs.fs.replication.writer import TreeWriter
@@ -236,6 +237,20 @@ async def test_the_new_files_of_a_target_share_packs(tmp_path, monkeypatch, is_t
         await world.check()
 
 
+async def check_received(world, receive, more, *, needs_setattr):
+    wanted = {"atime_ns": 111, "mtime_ns": 222, "uid": 7, "gid": 8} | more
+    records = list(records_of(LONGER_FILES))
+    for change in [each for record in records for each in (record.begin.change, record.finish) if each.path]:
+        for name, value in wanted.items():
+            setattr(change.new, name, value)
+    world.one.setattr = spy = AsyncMock(wraps=world.one.setattr)
+    inodes = set((await receive(records)).values())
+    for inode in inodes:
+        assert {name: getattr(world.row(inode), name) for name in wanted} == wanted
+    changed = inodes & {call.args[0] for call in spy.await_args_list}
+    assert changed == inodes if needs_setattr else len(changed) <= FILES_MIN
+
+
 @pytest.mark.parametrize(
     ("more", "needs_setattr"),
     [
@@ -247,15 +262,22 @@ async def test_the_new_files_of_a_target_share_packs(tmp_path, monkeypatch, is_t
     ],
 )
 async def test_a_packed_file_gets_its_times_with_its_commit(tmp_path, monkeypatch, more, needs_setattr):
-    wanted = {"atime_ns": 111, "mtime_ns": 222, "uid": 7, "gid": 8} | more
-    records = list(records_of(LONGER_FILES))
-    for change in [each for record in records for each in (record.begin.change, record.finish) if each.path]:
-        for name, value in wanted.items():
-            setattr(change.new, name, value)
     async with packing(tmp_path, monkeypatch) as (world, receive):
-        world.one.setattr = spy = AsyncMock(wraps=world.one.setattr)
-        inodes = set((await receive(records)).values())
-        for inode in inodes:
-            assert {name: getattr(world.row(inode), name) for name in wanted} == wanted
-        changed = inodes & {call.args[0] for call in spy.await_args_list}
-        assert changed == inodes if needs_setattr else len(changed) <= FILES_MIN
+        await check_received(world, receive, more, needs_setattr=needs_setattr)
+
+
+async def test_a_packed_file_keeps_its_group_in_a_set_gid_directory(tmp_path, monkeypatch):
+    async with packing(tmp_path, monkeypatch) as (world, receive):
+        top = (await world.one.lookup(ROOT_INODE, b"top")).attributes.inode
+        await world.one.setattr(top, mode=0o2775, gid=99)
+        await check_received(world, receive, {}, needs_setattr=True)
+
+
+@pytest.mark.parametrize("times", [None, (0, 222), (111, 0)])
+async def test_times_that_a_master_has_not_set_follow_the_commit(tmp_path, monkeypatch, times):
+    def set_other_times(decision, at, *_):
+        return then_set_times(decision, at, *times) if times else decision
+
+    monkeypatch.setattr("wormfs.metadata.operations.content.then_set_times", set_other_times)
+    async with packing(tmp_path, monkeypatch) as (world, receive):
+        await check_received(world, receive, {}, needs_setattr=True)

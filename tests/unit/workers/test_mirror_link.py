@@ -107,3 +107,8 @@ async def test_only_an_authenticated_peer_gets_long_reads(monkeypatch):
         assert await b.receive() == message
         assert set(asked) == {256 << 10}
         b.close()
+
+
+async def test_a_client_gets_no_session_ticket():
+    async with greeted() as (a, _):
+        assert not a._stream.session.has_ticket

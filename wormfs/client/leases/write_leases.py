@@ -230,6 +230,7 @@ class WriteLeases:
 
         The master forgets its replies when a session ends. Then the file's present attributes, `found`, tell:
         a commit sets mtime and ctime to the nanosecond of its last write, and any later change moves ctime.
+        A commit with `times` of its own is not recognized so; the receiver that sends it fails, and resumes.
         """
         if 0 < found.ctime_ns == found.mtime_ns and found.mtime_ns in state.unanswered.values():
             state.leases.own_commit(found.change)
