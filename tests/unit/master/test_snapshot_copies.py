@@ -89,6 +89,7 @@ async def test_a_file_that_cannot_go_back_into_an_immutable_directory_keeps_its_
         machine.execute(fs.RenameRequest(parent=locked, name=b"photo", new_parent=top, new_name=b"a"))
         machine.execute(fs.SetAttrRequest(inode=locked, flags=IMMUTABLE))
         machine.execute(fs.UnlinkRequest(parent=top, name=b"removed"))
-        assert await problems_of_restore(world, b"/top")
+        problems = await problems_of_restore(world, b"/top")
+        assert f"/top/locked/photo: directory {locked} is immutable" in problems
         assert list(rows(world, top)) == [b"a", b"locked", b"removed"]
         assert rows(world, top)[b"a"].inode == file

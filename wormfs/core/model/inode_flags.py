@@ -37,13 +37,13 @@ def check_flags(flags: int) -> None:
 def check_changeable(row: Inode) -> None:
     """Check that permissions, names, size and extended attributes may change. Raises NotPermittedError."""
     if row.flags & _GUARDED:
-        _refuse(row.inode, row.flags)
+        _refuse(row.inode, row.flags, is_dir=row.is_dir)
 
 
 def check_not_immutable(row: Inode) -> None:
     """Check that times may be set, or entries added to a directory. Raises NotPermittedError."""
     if row.flags & _FROZEN:
-        _refuse(row.inode, row.flags)
+        _refuse(row.inode, row.flags, is_dir=row.is_dir)
 
 
 def check_writable(inode: int, flags: int, *, appends: bool) -> None:
@@ -52,6 +52,7 @@ def check_writable(inode: int, flags: int, *, appends: bool) -> None:
         _refuse(inode, flags)
 
 
-def _refuse(inode: int, flags: int) -> None:
+def _refuse(inode: int, flags: int, *, is_dir: bool = False) -> None:
     check_not_sealed(inode, flags)
-    raise NotPermittedError.about(inode, f"is {'immutable' if flags & IMMUTABLE else 'append-only'}")
+    flag = "immutable" if flags & IMMUTABLE else "append-only"
+    raise NotPermittedError.about(inode, f"is {flag}", "directory" if is_dir else "inode")
