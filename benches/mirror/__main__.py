@@ -17,6 +17,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
+import trio
+
 from benches import fs, programs, results
 from benches.mirror import users
 from benches.mirror.sites import BYTES_S, ROUND_TRIP_S, Sites, two_sites
@@ -83,18 +85,13 @@ def _first_copy(sites: Sites, name: str, count: int, file_bytes: int) -> Figures
 def _lags(sites: Sites, name: str, lags_s: list[float]) -> Iterator[None]:
     """Samples a mirror's lag during the block."""
     stop = threading.Event()
-
-    def sample() -> None:
-        while not stop.wait(0.25):
-            lags_s.append(sites.status(name).lag_s)
-
     with ThreadPoolExecutor(1) as pool:
-        sampling = pool.submit(sample)
+        sampling = pool.submit(trio.run, sites.sample_lags_s, name, stop)
         try:
             yield
         finally:
             stop.set()
-        sampling.result()
+        lags_s += sampling.result()
 
 
 def _user(

@@ -3,15 +3,20 @@
 import json
 import os
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
+
+import trio
 
 from benches import fs, programs
 from benches.mirror.wan import free_port, wan_to
 from benches.scale import stopped
 from wormfs.client.calls import Target, call_master
+from wormfs.client.master.peers import PeerTable
+from wormfs.client.options import ClientOptions
 from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods
 from wormfs.rpc.v1.mirrors_pb2 import ListMirrorsRequest, MirrorStatus
@@ -103,9 +108,24 @@ class Sites:
 
     def status(self, name: str) -> MirrorStatus:
         """As the source has it."""
-        target = Target(tuple(node.addresses().streams for node in self._a.nodes()), 60)
-        listed = call_master(target, methods.MIRRORS_LIST_MIRRORS, ListMirrorsRequest(with_past=True)).mirrors
+        request = ListMirrorsRequest(with_past=True)
+        listed = call_master(Target(self._addresses(), 60), methods.MIRRORS_LIST_MIRRORS, request).mirrors
         return next(each for each in listed if each.share == name)
+
+    async def sample_lags_s(self, name: str, stop: threading.Event) -> list[float]:
+        """Four times a second. Over one connection: TLS handshakes would load the master that is measured."""
+        lags_s, request = list[float](), ListMirrorsRequest()
+        async with trio.open_nursery() as nursery:
+            master = await PeerTable(self._addresses(), nursery, ClientOptions()).reach_master(election_s=60)
+            with closing(master):
+                while not stop.is_set():
+                    reply = await master.call(methods.MIRRORS_LIST_MIRRORS, request, timeout_s=60)
+                    lags_s += [each.lag_s for each in reply.message.mirrors if each.share == name]
+                    await trio.sleep(0.25)
+        return lags_s
+
+    def _addresses(self) -> tuple[str, ...]:
+        return tuple(node.addresses().streams for node in self._a.nodes())
 
     def mirror(
         self, name: str, watch: Callable[[int], object] = lambda _: None, options: Sequence[str] = ()
