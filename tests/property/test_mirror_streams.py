@@ -49,7 +49,8 @@ async def described(fs, top):
             handle = await fs.open(has.inode, os.O_RDONLY)
             data = await read_fully(fs, handle, 0, has.size_bytes)
             await fs.release(handle)
-        found[path] = has.mode, has.mtime_ns, data, first_names.setdefault(has.inode, path)
+        xattrs = {name: await fs.getxattr(has.inode, name) for name in await fs.listxattrs(has.inode)}
+        found[path] = has.mode, has.mtime_ns, data, xattrs, first_names.setdefault(has.inode, path)
     return found
 
 
@@ -58,7 +59,8 @@ async def change(fs, top, random):
     listed = await entries(fs, top)
     folders = [top] + [has.inode for *_, has in listed if stat.S_ISDIR(has.mode)]
     new = random.choice(folders), random.choice((b"a", b"b", b"c"))
-    kind = random.choice(["mkdir", "write"] + ["move", "move", "move", "link", "remove"] * bool(listed))
+    of_listed = ["move", "move", "move", "link", "remove", "xattr"]
+    kind = random.choice(["mkdir", "write"] + of_listed * bool(listed))
     _, parent, name, has = random.choice(listed) if listed else (None,) * 4
     with suppress(WormError):
         if kind == "mkdir":
@@ -70,6 +72,10 @@ async def change(fs, top, random):
             await fs.release(handle)
         elif kind == "move":
             await fs.rename(parent, name, *new, 0)
+        elif kind == "xattr" and await fs.listxattrs(has.inode):
+            await fs.removexattr(has.inode, b"user.a")
+        elif kind == "xattr":
+            await fs.setxattr(has.inode, b"user.a", random.randbytes(4))
         elif kind == "link":
             await fs.link(has.inode, *new)
         else:
@@ -152,4 +158,36 @@ async def test_a_file_that_was_half_replaced_is_not_written_in_place(tmp_path):
         writer = TreeWriter(fs, copy, number_in(since.number, copy))
         writer.mirror(head.head, AsyncMock())
         await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
+        assert await described(fs, copy) == await described(fs, source)
+
+
+@pytest.mark.parametrize("changes_directory", [False, True])
+async def test_a_file_that_is_written_in_place_costs_its_directory_no_change(tmp_path, changes_directory):
+    async with space_world(tmp_path) as world:
+        fs, keeper = world.one, SnapshotKeeper(world.node.machine, world.node.master)
+        source, copy = [await world.directory(name) for name in (b"source", b"copy")]
+        empty = await keeper.take("empty")
+        folder = (await fs.make_node(source, b"d", FOLDER, 0, 0)).attributes.inode
+        await fs.setxattr(folder, b"user.a", b"1")
+
+        async def write_and_send(data, since):
+            _, handle = await fs.create(folder, b"file", 0o644, 0, 0, os.O_WRONLY)
+            await fs.write(handle, 0, data)
+            await fs.flush(handle)
+            await fs.release(handle)
+            head, *records = await records_of(world, since, await keeper.take(data.decode()), source, (0, 0))
+            writer = TreeWriter(fs, copy, number_in(since.number, copy))
+            writer.mirror(head.head, AsyncMock())
+            writer.may_repeat = False
+            await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
+
+        await write_and_send(b"one", empty)
+        since = await keeper.take("since")
+        if changes_directory:
+            await fs.removexattr(folder, b"user.a")
+        fs.setattr, fs.listxattrs = AsyncMock(wraps=fs.setattr), AsyncMock(wraps=fs.listxattrs)
+        await write_and_send(b"two", since)
+        copied = (await fs.lookup(copy, b"d")).attributes.inode
+        assert (copied in [call.args[0] for call in fs.listxattrs.await_args_list]) == changes_directory
+        assert {call.args[0] for call in fs.setattr.await_args_list} <= {copy}
         assert await described(fs, copy) == await described(fs, source)

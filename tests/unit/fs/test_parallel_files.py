@@ -16,7 +16,7 @@ from tests.unit.client.masters import masters
 from tests.unit.node.space_world import space_world
 from wormfs.client.options import ClientOptions
 from wormfs.core.content.packs import FILES_MIN
-from wormfs.core.errors import NoSpaceError, NotFoundError, NotPermittedError
+from wormfs.core.errors import InvalidError, NoSpaceError, NotFoundError, NotPermittedError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import then_set_times
 from wormfs.fs.replication import parallel_files
@@ -131,7 +131,10 @@ async def test_a_new_file_takes_no_query_of_its_own(tmp_path, monkeypatch):
             for record in list(records_of({b"a/b/" + name: data for name, data in FILES.items()}))[:-2]:
                 await files.follow(record)
         asked = [call.args[0] for call in query.await_args_list]
-        assert asked == [methods.METADATA_LOOKUP] * 2
+        # A timer reports closed files in batches.
+        assert [each for each in asked if each != methods.METADATA_CLOSE_FILES] == [
+            methods.METADATA_LOOKUP
+        ] * 2
         assert (await one.fs.resolve(b"/a/b/19")).attributes.size_bytes == 3000
 
 
@@ -168,6 +171,42 @@ async def test_directories_overlap_and_get_their_times_last(tmp_path, refused_co
         assert ([each.size_bytes for each in found[2:]], refusals) == ([5, 5], [])
 
 
+async def test_directories_are_looked_up_in_parallel_and_once(tmp_path):
+    async with space_world(tmp_path) as world:
+        fs, above = world.one, await world.directory(b"above")
+        for name in FILES:
+            await fs.make_node(above, name, stat.S_IFDIR | 0o755, 0, 0)
+        lookup, asked, are_all_asked = fs.lookup, [], trio.Event()
+
+        async def look_up_together(parent, name):
+            asked.append(name)
+            if len(asked) > len(FILES):
+                are_all_asked.set()
+            if parent == above:
+                await are_all_asked.wait()
+            return await lookup(parent, name)
+
+        fs.lookup, writer = look_up_together, TreeWriter(fs, ROOT_INODE, 0)
+        paths = {b"above/%s/%s" % (name, each): FILES[name] for name in FILES for each in (b"x", b"y")}
+        with trio.fail_after(60):
+            async with parallel_files.parallel_files(writer) as files:
+                for record in list(records_of(paths))[:-2]:
+                    await files.follow(record)
+                await files.sync()
+        assert sorted(asked) == sorted([b"above", *FILES])
+
+
+@pytest.mark.parametrize("path", [b"../x", b"a//x", b"/a/x", b"a/./x"])
+async def test_a_path_that_could_leave_the_top_is_refused(tmp_path, path):
+    async with space_world(tmp_path) as world:
+        fs, top = world.one, await world.directory(b"top")
+        await fs.make_node(top, b"a", stat.S_IFDIR | 0o755, 0, 0)
+        fs.create, read = AsyncMock(wraps=fs.create), AsyncMock(side_effect=records_of({path: b"data"}))
+        with pytest.raises((InvalidError, NotFoundError)):
+            await follow_stream(TreeWriter(fs, top, 0), read, (0, 0), AsyncMock(), AsyncMock())
+        fs.create.assert_not_called()
+
+
 async def test_a_missing_directory_is_reported_with_the_path_of_its_file(tmp_path):
     async with receiving(tmp_path) as it:
         with pytest.raises(NotFoundError, match=r"^gone/file: "):
@@ -185,7 +224,9 @@ async def test_a_sync_in_the_middle_of_a_file_has_its_bytes_so_far(tmp_path):
 
 
 @pytest.mark.parametrize("operation", ["create", "write", "setattr"])
-async def test_a_file_that_a_flag_has_stopped_is_written_again(tmp_path, operation):
+async def test_a_file_that_a_flag_has_stopped_is_written_again(tmp_path, monkeypatch, operation):
+    # Without their times the commits leave a SetAttr to do.
+    monkeypatch.setattr("wormfs.metadata.operations.content.then_set_times", lambda decision, *_: decision)
     async with receiving(tmp_path) as it:
         real, refusals = getattr(it.fs, operation), [NotPermittedError("immutable")] * 3
 

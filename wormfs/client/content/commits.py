@@ -108,11 +108,10 @@ class Commits:
         stripes: list[types_pb2.Stripe],
         inline: list[types_pb2.Extent],
         patches: Sequence[types_pb2.RangePatches] = (),
-        times: metadata_pb2.FileTimes | None = None,
     ) -> None:
         """Commit durable stripes, inline data and patches. They extend the file if they go past its end."""
         size = state.stripe_size_bytes
-        request = metadata_pb2.CommitWriteRequest(times=times)
+        request = metadata_pb2.CommitWriteRequest(times=state.final_times)
         end = 0
         for stripe in stripes:
             request.stripes.append(stripe)

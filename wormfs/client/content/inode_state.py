@@ -94,6 +94,7 @@ class InodeState:
         "dirty",
         "failed_s",
         "failure",
+        "final_times",
         "gate",
         "inline",
         "inode",
@@ -117,7 +118,6 @@ class InodeState:
         "turn",
         "unanswered",
         "upload_kind",
-        "upload_times",
         "version",
         "wants_sync",
     )
@@ -144,7 +144,7 @@ class InodeState:
         self.unanswered: dict[int, int] = {}
         self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
         self.upload_kind: PackKind | None = None  # the same for an upload: requests/flushing.py
-        self.upload_times: metadata_pb2.FileTimes | None = None  # set by the commit, if that goes into a pack
+        self.final_times: metadata_pb2.FileTimes | None = None  # of a copy: each commit sets them
         self.buffers_saves = False  # the master's write buffer takes a synced save of the whole file
         self.keeps_pieces = False  # few bytes will be written, so they get no buffer of a stripe's length
         self.version = 0

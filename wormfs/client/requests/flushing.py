@@ -93,7 +93,7 @@ class UploadPacks:
             raise StaleError(f"inode {state.inode}: its write lease has ended")
         patch = types_pb2.RangePatches(packed=pack([(0, state.size_bytes, PACK_NUMBER, place.offset_bytes)]))
         try:
-            await self._commits.send(state, [place.stripe], [], [patch], state.upload_times)
+            await self._commits.send(state, [place.stripe], [], [patch])
         except SessionExpiredError as error:
             raise StaleError(error.message) from error
         state.drop_map()  # a reader needs the pack as the master describes it, with a capability to read

@@ -81,7 +81,7 @@ class ParallelFiles:
         """Write the records that have arrived, in a task."""
         last, done = self._arriving[-1], trio.Event()
         await self._wait(FILES_AT_ONCE - 1)
-        sibling = await self._writer.sibling(last.finish.path)
+        sibling = self._writer.sibling(last.finish.path)
         earlier = list(self._running_bytes) if _finishes_subdirectory(last) else []
         self._running_bytes[done] = self._arriving_bytes
         self._nursery.start_soon(self._write, sibling, self._take_arriving(), earlier, done)

@@ -41,6 +41,7 @@ from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.core.namespace.xattrs import inline_values
 from wormfs.core.objects.records import DOCUMENT_XATTRS
 from wormfs.fs.namespace import DirectoryReader
+from wormfs.fs.replication.directory_path import DirectoryPath
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
@@ -90,7 +91,7 @@ class TreeWriter:
         self._top = top
         self._base = base
         self._open: tuple[bytes, Handle] | None = None  # the file that is being written
-        self._directory = (b"", top)  # the one that was used last
+        self._directory = DirectoryPath(top)  # the one that was used last
         self._overrides: Overrides | None = None
         self._holding = b""
         self._removed: bytes | None = None  # the path of the last record, if that removed it
@@ -103,11 +104,10 @@ class TreeWriter:
         """Follow the stream of a mirror."""
         self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
 
-    async def sibling(self, path: bytes) -> "TreeWriter":
+    def sibling(self, path: bytes) -> "TreeWriter":
         """A writer for one path, beside this one. It raises NotPermittedError for any flag or lock."""
         self._removed, self._has_departures = None, False  # `needs_barrier` looks only at the last record
-        with _naming(path):
-            await self._place(path)  # here, so that the files of a directory share its lookups
+        self._directory = self._directory.to(path.rpartition(b"/")[0])
         made = TreeWriter(self._fs, self._top, self._base)
         made._directory, made.may_repeat, made._has_few_bytes = self._directory, self.may_repeat, True
         return made
@@ -194,7 +194,7 @@ class TreeWriter:
                 await self._fs.rename(parent, name, new_parent, new_name, RENAME_NOREPLACE)
             except NotPermittedError:
                 await self._overrides.move(parent, name, new_parent, new_name)
-        self._directory = (b"", self._top)
+        self._directory = DirectoryPath(self._top)
 
     async def sync(self) -> None:
         """Make durable what the records so far have done."""
@@ -230,9 +230,8 @@ class TreeWriter:
     async def _place(self, path: bytes) -> tuple[int, bytes]:
         above, _, name = path.rpartition(b"/")
         check_name(name)
-        if self._directory[0] != above:
-            self._directory = above, await self._find(self._top, above)
-        return self._directory[1], name
+        self._directory = self._directory.to(above)
+        return await self._directory.inode(self._fs), name
 
     async def close(self) -> None:
         """Flush and release the file that is being written."""
@@ -259,7 +258,7 @@ class TreeWriter:
                 await (
                     fs.rmdir(*await self._place(change.path)) if change.leaves else self._unlink(change.path)
                 )
-            self._directory = (b"", self._top)
+            self._directory = DirectoryPath(self._top)
             return
         if not change.path:
             return
@@ -328,7 +327,7 @@ class TreeWriter:
         if self._open is None or self._open[0] != path:
             await self.close()
             return await (self._fs.lookup(*await self._place(path)) if path else self._fs.getattr(self._top))
-        self._open[1].state.upload_times = FileTimes(atime_ns=new.atime_ns, mtime_ns=new.mtime_ns)
+        self._open[1].state.final_times = FileTimes(atime_ns=new.atime_ns, mtime_ns=new.mtime_ns)
         async with self._closing() as handle:  # not by its name, which a user may have given to another file
             return await self._fs.getattr(handle.inode)  # costs no request while the file is open
 
@@ -342,10 +341,10 @@ class TreeWriter:
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             found = await fs.setattr(inode, size_bytes=new.size_bytes)
         sent = {each.name: each.value for each in change.xattrs}
-        if not is_new:
+        if not is_new and not change.stays:
             for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *INLINE_FIELDS, *sent}:
                 await fs.removexattr(inode, name)
-        for each in change.xattrs:
+        for each in () if change.stays else change.xattrs:
             await self._set_xattr(inode, each)
         # Inherited ACLs go. Of the sent values only those count that were in force, unlike any of 0.4.0.
         inline = dict.fromkeys(inline_values(found.attributes), b"")
@@ -355,8 +354,8 @@ class TreeWriter:
         if not stat.S_ISLNK(new.mode) and found.attributes.mode != new.mode:
             access["mode"] = stat.S_IMODE(new.mode)
         wanted = {name: getattr(new, name) for name in ("uid", "gid", "atime_ns", "mtime_ns")}
-        is_done = is_new and all(getattr(found.attributes, name) == wanted[name] for name in wanted)
-        if access or not is_done:
+        differs = any(getattr(found.attributes, name) != wanted[name] for name in wanted)
+        if access or differs or found.attributes.flags:  # a refusal makes a mirror clear the flags
             await fs.setattr(inode, **wanted, **access)
 
     async def _clean_top(self, sent: set[bytes]) -> None:

@@ -135,16 +135,18 @@ def _commit_packed(state: "SqliteState", at: At, request: md.CommitWriteRequest)
         *patch, offset_bytes = newest(patches[0].packed)
         if (patches[0].index, *patch) == (0, 0, request.size_bytes, PACK_NUMBER):
             place = written_stripe(request.stripes[0]), request.size_bytes, offset_bytes
-            written = decide_mount_pack(state, at, row, request.caller.session_id, *place, request.mtime_ns)
-            times = request.times.atime_ns, request.times.mtime_ns
-            return then_set_times(written, at, *times) if request.HasField("times") else written
+            return decide_mount_pack(state, at, row, request.caller.session_id, *place, request.mtime_ns)
     raise InvalidError.at(row.inode, "a pack comes with one patch for the whole file, and nothing else")
 
 
 def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
     if names_pack(request):
-        return _commit_packed(state, at, request)
-    return commit_write(state, at, request, request.caller.session_id)
+        written = _commit_packed(state, at, request)
+    else:
+        written = commit_write(state, at, request, request.caller.session_id)
+    if request.HasField("times"):
+        return then_set_times(written, at, request.times.atime_ns, request.times.mtime_ns)
+    return written
 
 
 def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, session_id: int) -> Decision:

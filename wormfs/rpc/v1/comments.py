@@ -1527,7 +1527,7 @@ COMMENTS = {
     'PathChange.target': 'of a new symlink',
     'PathChange.xattrs': 'of the new inode',
     'PathChange.xattrs_left_out': '`xattrs` is empty, as they have over 2 MiB: read them from the inode one by one',
-    'PathChange.stays': 'with `details`: no change, but the name of a file that has several',
+    'PathChange.stays': 'with `details`: no change, but the name of a file that has several.',
     'PathChange.leaves': 'the directory is named again: all changes below it came before',
     'PathChange.same_content': 'without `details`: `old` and `new` are files with one size and mtime, and surely',
     'PathChange.rewritten': 'without `details`: the old snapshot has the new file under another name, with the',

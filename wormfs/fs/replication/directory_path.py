@@ -1,0 +1,46 @@
+"""Remembers the directories above a stream's present path, so that its files share their lookups."""
+
+from dataclasses import dataclass, field
+
+import trio
+
+from wormfs.client.filesystem import FileSystem
+from wormfs.core.namespace.changes import check_name
+
+
+@dataclass(slots=True)
+class _Directory:
+    name: bytes
+    inode: int = 0  # 0: not looked up yet
+    lock: trio.Lock = field(default_factory=trio.Lock)
+
+
+@dataclass(frozen=True, slots=True)
+class DirectoryPath:
+    """A path below `top`. Each directory is looked up once, by the first task that needs it.
+
+    Begin again with `DirectoryPath(top)` after a directory was moved or removed.
+    """
+
+    top: int
+    _directories: tuple[_Directory, ...] = ()
+
+    def to(self, path: bytes) -> "DirectoryPath":
+        """Another path below the top. It shares the directories that both begin with."""
+        names, common = path.split(b"/") if path else [], 0
+        for known, name in zip(self._directories, names, strict=False):
+            if known.name != name:
+                break
+            common += 1
+        return DirectoryPath(self.top, (*self._directories[:common], *map(_Directory, names[common:])))
+
+    async def inode(self, filesystem: FileSystem) -> int:
+        """Of the last directory. Raises WormError."""
+        above = self.top
+        for each in self._directories:
+            if not each.inode:
+                check_name(each.name)
+                async with each.lock:
+                    each.inode = each.inode or (await filesystem.lookup(above, each.name)).attributes.inode
+            above = each.inode
+        return above
