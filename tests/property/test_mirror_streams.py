@@ -50,7 +50,8 @@ async def described(fs, top):
             data = await read_fully(fs, handle, 0, has.size_bytes)
             await fs.release(handle)
         xattrs = {name: await fs.getxattr(has.inode, name) for name in await fs.listxattrs(has.inode)}
-        found[path] = has.mode, has.mtime_ns, data, xattrs, first_names.setdefault(has.inode, path)
+        first_name = first_names.setdefault(has.inode, path)
+        found[path] = has.mode, has.uid, has.gid, has.mtime_ns, data, xattrs, first_name
     return found
 
 
@@ -59,7 +60,7 @@ async def change(fs, top, random):
     listed = await entries(fs, top)
     folders = [top] + [has.inode for *_, has in listed if stat.S_ISDIR(has.mode)]
     new = random.choice(folders), random.choice((b"a", b"b", b"c"))
-    of_listed = ["move", "move", "move", "link", "remove", "xattr"]
+    of_listed = ["move", "move", "move", "link", "remove", "xattr", "setattr"]
     kind = random.choice(["mkdir", "write"] + of_listed * bool(listed))
     _, parent, name, has = random.choice(listed) if listed else (None,) * 4
     with suppress(WormError):
@@ -76,6 +77,9 @@ async def change(fs, top, random):
             await fs.removexattr(has.inode, b"user.a")
         elif kind == "xattr":
             await fs.setxattr(has.inode, b"user.a", random.randbytes(4))
+        elif kind == "setattr":  # one mtime for all, so that often only another attribute tells
+            values = random.choice([{}, {"uid": 1}, {"uid": 0}, {"gid": 1}, {"mode": 0o2750}])
+            await fs.setattr(has.inode, mtime_ns=5, **values)
         elif kind == "link":
             await fs.link(has.inode, *new)
         else:

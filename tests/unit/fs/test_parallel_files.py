@@ -131,10 +131,8 @@ async def test_a_new_file_takes_no_query_of_its_own(tmp_path, monkeypatch):
             for record in list(records_of({b"a/b/" + name: data for name, data in FILES.items()}))[:-2]:
                 await files.follow(record)
         asked = [call.args[0] for call in query.await_args_list]
-        # A timer reports closed files in batches.
-        assert [each for each in asked if each != methods.METADATA_CLOSE_FILES] == [
-            methods.METADATA_LOOKUP
-        ] * 2
+        asked = [each for each in asked if each != methods.METADATA_CLOSE_FILES]  # a timer sends these
+        assert asked == [methods.METADATA_LOOKUP] * 2
         assert (await one.fs.resolve(b"/a/b/19")).attributes.size_bytes == 3000
 
 

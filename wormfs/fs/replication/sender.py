@@ -177,7 +177,7 @@ def for_stream(change: pb.PathChange, *, is_mirrored: bool) -> pb.PathChange:
             each.value = for_mirror(each.value, change.new.change)
     if is_mirrored and change.leaves and change.path and change.HasField("old") and change.HasField("new"):
         old, new = change.old, change.new
-        sent.stays = (real_inode(old.inode), old.change) == (real_inode(new.inode), new.change)
+        sent.only_below = (real_inode(old.inode), old.change) == (real_inode(new.inode), new.change)
     for side in ("old", "new"):
         if sent.HasField(side):
             getattr(sent, side).inode = 0

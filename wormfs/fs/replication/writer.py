@@ -341,10 +341,10 @@ class TreeWriter:
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             found = await fs.setattr(inode, size_bytes=new.size_bytes)
         sent = {each.name: each.value for each in change.xattrs}
-        if not is_new and not change.stays:
+        if not is_new and not change.only_below:
             for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *INLINE_FIELDS, *sent}:
                 await fs.removexattr(inode, name)
-        for each in () if change.stays else change.xattrs:
+        for each in () if change.only_below else change.xattrs:
             await self._set_xattr(inode, each)
         # Inherited ACLs go. Of the sent values only those count that were in force, unlike any of 0.4.0.
         inline = dict.fromkeys(inline_values(found.attributes), b"")
