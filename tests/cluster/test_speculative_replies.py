@@ -142,7 +142,7 @@ def test_nothing_synced_is_lost_with_master_and_mount(etcd_cluster: Cluster) -> 
             (mount / f"early-{number}").mkdir()
         kill(last_mount_pid(mount))
         kill(etcd_cluster.pid(master))
-    assert etcd_cluster.master() != master  # a new mount does not wait for the election
+    assert etcd_cluster.master() != master
     names = {each.name for each in etcd_cluster.remount(mount).iterdir()}
     early = [f"early-{number}" in names for number in range(4)]
     assert "synced" in names
@@ -165,4 +165,5 @@ def test_what_another_mount_has_seen_outlives_the_master_and_the_maker(etcd_clus
         kill(last_mount_pid(mount))
         kill(etcd_cluster.pid(master))
     thread.join(60)
+    assert etcd_cluster.master() != master
     assert seen == [(etcd_cluster.remount(mount) / "early").exists()]

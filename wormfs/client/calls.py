@@ -8,6 +8,7 @@ from functools import partial
 import trio
 
 from wormfs.client.master.peers import PeerTable
+from wormfs.client.master.search import ELECTION_S, SEARCH_S
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError, NotMasterError, UnavailableError, WrongClusterError
 from wormfs.rpc import methods
@@ -17,10 +18,6 @@ from wormfs.rpc.v1 import cluster_pb2, shares_pb2
 from wormfs.system.nurseries import plain_nursery
 from wormfs.system.retry import retry
 
-SEARCH_S = 5.0
-"""The time to look for a master while any node answers. An election usually takes less."""
-ELECTION_S = 5.0
-"""Is added if an election can be under way. When etcd's leader has died too, two elections add up."""
 _RETRY_PAUSE_S = 0.2
 
 

@@ -10,9 +10,10 @@ from typing import Any, NoReturn
 
 import trio
 
-from wormfs.client.calls import SEARCH_S, election_within, master_of
+from wormfs.client.calls import election_within, master_of
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.master.peers import PeerTable
+from wormfs.client.master.search import SEARCH_S
 from wormfs.client.options import ClientOptions
 from wormfs.client.requests.inline_xattrs import check_stored
 from wormfs.core.auth.acls import under_umask

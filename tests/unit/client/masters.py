@@ -91,12 +91,16 @@ class Masters:
         return found
 
     async def lose_quorum(self) -> None:
-        """Stop the master. Every node reports that only one of three etcd members answers."""
+        """Stop the master, with too few etcd members left to elect the next."""
+        await self.lose_master(up=1)
+
+    async def lose_master(self, *, up: int) -> None:
+        """Stop the master. Every node reports that `up` of three etcd members answer."""
         await self.depose()
         self.master = -1
         told = cluster_pb2.LogMembersReply(needed=2)
         for number in (1, 2, 3):
-            told.members.add(address=f"10.0.0.{number}:2379", answers=number == 1)
+            told.members.add(address=f"10.0.0.{number}:2379", answers=number <= up)
 
         async def tell(
             _: RequestContext, __: cluster_pb2.GetLogMembersRequest, ___: DataBuffer | None

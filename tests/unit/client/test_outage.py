@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from tests.unit.client.masters import masters
+from wormfs.client.master.peers import PeerTable
 from wormfs.core.errors import NoQuorumError
 from wormfs.core.limits import ROOT_INODE
 
@@ -60,3 +61,24 @@ async def test_calls_that_wait_side_by_side_share_one_search(tmp_path: Path) -> 
                     nursery.start_soon(ask, number)
         assert refused == 40
         await made.lead(1)
+
+
+async def test_a_new_mount_waits_for_a_slow_election(tmp_path: Path, monkeypatch) -> None:
+    searching = trio.Event()
+    reach_master = PeerTable.reach_master
+
+    async def noted(peers, **how):
+        searching.set()
+        return await reach_master(peers, **how)
+
+    async def elect_late() -> None:
+        await searching.wait()
+        await trio.sleep(2.5)  # longer than a search
+        await made.lead(1)
+
+    monkeypatch.setattr(PeerTable, "reach_master", noted)
+    async with masters(tmp_path) as made, trio.open_nursery() as nursery:
+        await made.lose_master(up=2)
+        nursery.start_soon(elect_late)
+        async with made.mount("new") as new:
+            assert new.fs.session.link.connection.address == made.addresses[1]

@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from wormfs.client.calls import SEARCH_S
+from wormfs.client.master.search import SEARCH_S
 from wormfs.core.errors import UnavailableError
 from wormfs.fs.remote import FAILOVER_S, FailoverBackend
 from wormfs.rpc.v1.cluster_pb2 import ClusterMap, NodeInfo

@@ -26,6 +26,7 @@ from wormfs.client.master.operations import Operations
 from wormfs.client.master.outage import Outage
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
+from wormfs.client.master.search import ELECTION_S, SEARCH_S
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
@@ -264,7 +265,7 @@ class SessionLink:
         self.delegated.disconnected()
         self.root.check(trio.current_time())
         try:
-            connection = self._watch.take_found() or await self._peers.reach_master()
+            connection = self._watch.take_found() or await self._search_master()
         except UnavailableError as error:
             self.outage.goes_on(error)
             raise
@@ -276,6 +277,13 @@ class SessionLink:
             connection.on_push = None
             connection.close()
             raise
+
+    async def _search_master(self) -> StreamConnection:
+        """The first search waits for an election as a command does. Later searches are repeated instead."""
+        if self.attempts:
+            return await self._peers.reach_master()
+        longest_s = min(SEARCH_S + ELECTION_S, self._options.deadline_s / 2)
+        return await self._peers.reach_master(election_s=max(0.0, longest_s - self._options.connect_s))
 
     def _introduction(self) -> metadata_pb2.OpenSessionRequest:
         """All that the session holds. This ends its reservations."""

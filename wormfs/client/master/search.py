@@ -31,6 +31,10 @@ from wormfs.security.credentials import own
 log = logging.getLogger(__name__)
 
 
+SEARCH_S = 5.0
+"""The time that a command looks for a master while any node answers. An election usually takes less."""
+ELECTION_S = 5.0
+"""Is added if an election can be under way. When etcd's leader has died too, two elections add up."""
 STAGGER_S = 0.25
 """If a node does not answer within this time, the next one is asked, too."""
 AGAIN_S = 0.2
