@@ -1,12 +1,13 @@
 """Writes the files of a stream in parallel, so that they share the syncs of the disks and of the log.
 
 Files do not depend on each other. A directory is made at once, and gets its times and attributes when the
-files before it are written. Hard links, moves and removals wait for all records before them.
+files below it are written. Hard links, moves and removals wait for all records before them.
 """
 
 import stat
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from itertools import takewhile
 
 import trio
 
@@ -44,7 +45,8 @@ class ParallelFiles:
         self._nursery = nursery
         self._arriving: list[StreamRecord] = []  # of one path
         self._arriving_bytes = 0
-        self._running_bytes: dict[trio.Event, int] = {}  # of each task, by the event of its end
+        self._running: dict[trio.Event, bytes] = {}  # the path of each task, by the event of its end
+        self._running_bytes = 0
         self._ended = trio.Event()
         self._refused: list[StreamRecord] = []  # of files that met a flag or lock, then of directories
         self._failure: WormError | None = None
@@ -79,23 +81,36 @@ class ParallelFiles:
 
     async def _start(self) -> None:
         """Write the records that have arrived, in a task."""
-        last, done = self._arriving[-1], trio.Event()
+        last, path = self._arriving[-1], self._arriving[-1].finish.path
         await self._wait(FILES_AT_ONCE - 1)
-        sibling = self._writer.sibling(last.finish.path)
-        earlier = list(self._running_bytes) if _finishes_subdirectory(last) else []
-        self._running_bytes[done] = self._arriving_bytes
-        self._nursery.start_soon(self._write, sibling, self._take_arriving(), earlier, done)
+        below = self._tasks_below(path) if _finishes_subdirectory(last) else []
+        sibling, done, size_bytes = self._writer.sibling(path), trio.Event(), self._arriving_bytes
+        self._running[done] = path
+        self._running_bytes += size_bytes
+        self._nursery.start_soon(self._write, sibling, self._take_arriving(), size_bytes, below, done)
+
+    def _tasks_below(self, directory: bytes) -> list[trio.Event]:
+        """They were started last, because a stream is depth first."""
+        prefix = directory + b"/"
+        return list(takewhile(lambda each: self._running[each].startswith(prefix), reversed(self._running)))
 
     async def _write(
-        self, writer: TreeWriter, records: list[StreamRecord], earlier: list[trio.Event], done: trio.Event
+        self,
+        writer: TreeWriter,
+        records: list[StreamRecord],
+        size_bytes: int,
+        below: list[trio.Event],
+        done: trio.Event,
     ) -> None:
-        for each in earlier:
-            await each.wait()
+        for each in below:
+            if not each.is_set():  # else the wait would still cost a turn of the scheduler
+                await each.wait()
         if self._refused and _finishes_subdirectory(records[0]):
             self._refused += records  # a file that is written again changes its directory's mtime
         else:
             await self._attempt(writer, records)
-        del self._running_bytes[done]
+        del self._running[done]
+        self._running_bytes -= size_bytes
         done.set()
         self._ended.set()
 
@@ -123,9 +138,8 @@ class ParallelFiles:
             await self._writer.repeat(refused)
 
     def _has_more_than(self, running_max: int) -> bool:
-        running = self._running_bytes.values()
-        is_full = bool(running) and sum(running) + self._arriving_bytes > BYTES_AT_ONCE
-        return is_full or len(running) > running_max
+        is_full = bool(self._running) and self._running_bytes + self._arriving_bytes > BYTES_AT_ONCE
+        return is_full or len(self._running) > running_max
 
     async def _catch_up(self) -> None:
         await self._wait(0)
