@@ -192,6 +192,6 @@ async def test_a_file_that_is_written_in_place_costs_its_directory_no_change(tmp
         fs.setattr, fs.listxattrs = AsyncMock(wraps=fs.setattr), AsyncMock(wraps=fs.listxattrs)
         await write_and_send(b"two", since)
         copied = (await fs.lookup(copy, b"d")).attributes.inode
-        assert (copied in [call.args[0] for call in fs.listxattrs.await_args_list]) == changes_directory
+        assert [call.args[0] for call in fs.listxattrs.await_args_list] == [copied] * changes_directory
         assert {call.args[0] for call in fs.setattr.await_args_list} <= {copy}
         assert await described(fs, copy) == await described(fs, source)

@@ -32,6 +32,8 @@ class DirectoryPath:
             if known.name != name:
                 break
             common += 1
+        if common == len(names) == len(self._directories):
+            return self
         return DirectoryPath(self.top, (*self._directories[:common], *map(_Directory, names[common:])))
 
     async def inode(self, filesystem: FileSystem) -> int:

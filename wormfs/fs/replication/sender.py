@@ -175,9 +175,6 @@ def for_stream(change: pb.PathChange, *, is_mirrored: bool) -> pb.PathChange:
     for each in sent.xattrs if is_mirrored else ():
         if each.name == RECORD_XATTR and stat.S_ISREG(change.new.mode):
             each.value = for_mirror(each.value, change.new.change)
-    if is_mirrored and change.leaves and change.path and change.HasField("old") and change.HasField("new"):
-        old, new = change.old, change.new
-        sent.only_below = (real_inode(old.inode), old.change) == (real_inode(new.inode), new.change)
     for side in ("old", "new"):
         if sent.HasField(side):
             getattr(sent, side).inode = 0

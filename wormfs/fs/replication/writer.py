@@ -46,6 +46,7 @@ from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
+from wormfs.rpc.v1.types_pb2 import Attributes
 
 _HOLDING = b".wormfs-moving-%d"
 
@@ -340,23 +341,28 @@ class TreeWriter:
         inode = found.attributes.inode
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             found = await fs.setattr(inode, size_bytes=new.size_bytes)
-        sent = {each.name: each.value for each in change.xattrs}
-        if not is_new and not change.only_below:
-            for name in {*await fs.listxattrs(inode)} - {OWN_XATTR, *INLINE_FIELDS, *sent}:
+        if not is_new and not change.keeps_xattrs:
+            kept = {OWN_XATTR, *INLINE_FIELDS, *(each.name for each in change.xattrs)}
+            for name in {*await fs.listxattrs(inode)} - kept:
                 await fs.removexattr(inode, name)
-        for each in () if change.only_below else change.xattrs:
+        for each in change.xattrs:
             await self._set_xattr(inode, each)
+        await self._set_attributes(found.attributes, change)
+
+    async def _set_attributes(self, found: Attributes, change: PathChange) -> None:
+        """The owner, the mode, the ACLs and the times, if one of them differs."""
+        new, sent = change.new, {each.name: each.value for each in change.xattrs}
         # Inherited ACLs go. Of the sent values only those count that were in force, unlike any of 0.4.0.
-        inline = dict.fromkeys(inline_values(found.attributes), b"")
+        inline = dict.fromkeys(inline_values(found), b"")
         inline |= {name: sent[name] for name in sent.keys() & INLINE_FIELDS if new.inline_xattrs}
         access: dict[str, Any] = {INLINE_FIELDS[name]: value for name, value in inline.items()}
         # A needless chmod would seal a read-only file below a retention rule of this cluster.
-        if not stat.S_ISLNK(new.mode) and found.attributes.mode != new.mode:
+        if not stat.S_ISLNK(new.mode) and found.mode != new.mode:
             access["mode"] = stat.S_IMODE(new.mode)
         wanted = {name: getattr(new, name) for name in ("uid", "gid", "atime_ns", "mtime_ns")}
-        differs = any(getattr(found.attributes, name) != wanted[name] for name in wanted)
-        if access or differs or found.attributes.flags:  # a refusal makes a mirror clear the flags
-            await fs.setattr(inode, **wanted, **access)
+        differs = any(getattr(found, name) != wanted[name] for name in wanted)
+        if access or differs or found.flags:  # a refusal makes a mirror clear the flags
+            await self._fs.setattr(found.inode, **wanted, **access)
 
     async def _clean_top(self, sent: set[bytes]) -> None:
         """Listings of extended attributes leave out a bucket's configuration."""

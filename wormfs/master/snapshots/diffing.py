@@ -142,14 +142,24 @@ def _change(state: SqliteState, pair: PathPair, request: pb.DiffRequest) -> pb.P
         fill_attributes(change.new, pair.new)
         if request.details:
             change.target = existing_inode(state, pair.new.inode).link_target
-            sizes = state.inodes.xattr_sizes(pair.new.inode)
-            change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
-            for name in () if change.xattrs_left_out else sorted(sizes.keys() - INLINE_FIELDS):
-                change.xattrs.add(name=name, value=state.inodes.xattr(pair.new.inode, name))
+            if request.for_mirror and pair.path and not pair.differs:
+                change.keeps_xattrs = True
+            else:
+                _add_xattrs(state, change, request)
             for name, value in inline_values(pair.new).items():
                 change.xattrs.add(name=name, value=value)
             change.new.mode = mode_without_acl(pair.new)  # the receiver may know no ACLs
     return change
+
+
+def _add_xattrs(state: SqliteState, change: pb.PathChange, request: pb.DiffRequest) -> None:
+    """Those of the new inode that are not in its row."""
+    sizes = state.inodes.xattr_sizes(change.new.inode)
+    change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
+    for name in () if change.xattrs_left_out else sorted(sizes.keys() - INLINE_FIELDS):
+        change.xattrs.add(name=name, value=state.inodes.xattr(change.new.inode, name))
+    if request.for_mirror and change.HasField("old"):
+        change.keeps_xattrs = state.inodes.xattr_sizes(change.old.inode).keys() <= sizes.keys()
 
 
 def _protection(state: SqliteState, pair: PathPair) -> list[Retained]:

@@ -133,7 +133,7 @@ class Xattr(_message.Message):
     def __init__(self, name: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class PathChange(_message.Message):
-    __slots__ = ("path", "old", "new", "target", "xattrs", "xattrs_left_out", "stays", "only_below", "leaves", "same_content", "rewritten", "moved", "old_path")
+    __slots__ = ("path", "old", "new", "target", "xattrs", "xattrs_left_out", "stays", "keeps_xattrs", "leaves", "same_content", "rewritten", "moved", "old_path")
     PATH_FIELD_NUMBER: _ClassVar[int]
     OLD_FIELD_NUMBER: _ClassVar[int]
     NEW_FIELD_NUMBER: _ClassVar[int]
@@ -141,7 +141,7 @@ class PathChange(_message.Message):
     XATTRS_FIELD_NUMBER: _ClassVar[int]
     XATTRS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
     STAYS_FIELD_NUMBER: _ClassVar[int]
-    ONLY_BELOW_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_XATTRS_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     SAME_CONTENT_FIELD_NUMBER: _ClassVar[int]
     REWRITTEN_FIELD_NUMBER: _ClassVar[int]
@@ -154,13 +154,13 @@ class PathChange(_message.Message):
     xattrs: _containers.RepeatedCompositeFieldContainer[Xattr]
     xattrs_left_out: bool
     stays: bool
-    only_below: bool
+    keeps_xattrs: bool
     leaves: bool
     same_content: bool
     rewritten: bool
     moved: int
     old_path: bytes
-    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., xattrs_left_out: _Optional[bool] = ..., stays: _Optional[bool] = ..., only_below: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ..., moved: _Optional[int] = ..., old_path: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, path: _Optional[bytes] = ..., old: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., new: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., target: _Optional[bytes] = ..., xattrs: _Optional[_Iterable[_Union[Xattr, _Mapping]]] = ..., xattrs_left_out: _Optional[bool] = ..., stays: _Optional[bool] = ..., keeps_xattrs: _Optional[bool] = ..., leaves: _Optional[bool] = ..., same_content: _Optional[bool] = ..., rewritten: _Optional[bool] = ..., moved: _Optional[int] = ..., old_path: _Optional[bytes] = ...) -> None: ...
 
 class DiffReply(_message.Message):
     __slots__ = ("changes", "compared", "end", "retained")
