@@ -13,7 +13,6 @@ import argparse
 import json
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -26,7 +25,7 @@ from pathlib import Path
 import yaml
 
 from benches import fs, results
-from benches.programs import BenchError, run
+from benches.programs import BenchError, exit_at_sigterm, run
 from benches.rows import Row, medians
 
 _WANTED = {1: 2.0, 16: 5.0}
@@ -40,7 +39,7 @@ _MOUNT_TIMEOUT_S = 60.0
 def main(arguments: Sequence[str] | None = None) -> int:
     """Exit code 0 when everything was measured and reaches what is wanted."""
     options = _options(arguments)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
+    exit_at_sigterm()
     ours: list[dict[str, Row]] = []
     theirs: list[dict[str, Row]] = []
     problem = ""

@@ -29,6 +29,11 @@ class MissingProgramError(BenchError):
     """A peer is not installed, and cannot be had from a source that we trust."""
 
 
+def exit_at_sigterm() -> None:
+    """Make SIGTERM unwind the main thread, so that the clusters and peers of a benchmark end too."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+
+
 def run(*command: str | Path, folder: Path | None = None, timeout_s: float = 900) -> str:
     """Run a command in `folder`, and return all that it printed. Raises BenchError if it fails."""
     with tempfile.TemporaryFile("w+", errors="replace") as output:  # daemons would keep a pipe open

@@ -10,7 +10,6 @@ peer could not be measured, or a median falls short of what is wanted.
 import argparse
 import json
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -25,7 +24,7 @@ from rich.table import Table
 from benches import fs
 from benches import results as files
 from benches.peers.systems import PEERS, running
-from benches.programs import BenchError
+from benches.programs import BenchError, exit_at_sigterm
 from benches.rows import Row, medians
 
 MICRO = ("codec", "store", "streams", "metadata", "tls")
@@ -53,7 +52,7 @@ class Results:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Exit code 0 when everything was measured and reaches what is wanted."""
     options = _options(arguments)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
+    exit_at_sigterm()
     results = Results()
     for name in MICRO:
         if name in options.only:

@@ -9,7 +9,6 @@ goal: it leaves its user a sixth of the rate or less.
 """
 
 import argparse
-import signal
 import sys
 import tempfile
 import time
@@ -19,7 +18,7 @@ from pathlib import Path
 from benches import results
 from benches.heal.files import check_all, files_of, working_user, write_all
 from benches.heal.patients import OURS, PATIENTS, UNLIMITED, Patient
-from benches.programs import BenchError, run
+from benches.programs import BenchError, exit_at_sigterm, run
 
 WANTED_TIME_SHARE = 0.5
 WANTED_RATE_SHARE = 0.6
@@ -49,7 +48,7 @@ def main() -> int:
     parser.add_argument("--patience", type=float, default=600, help="seconds to wait for healing (600)")
     parser.add_argument("--folder", type=Path, help="where the systems store data (a temporary folder)")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
+    exit_at_sigterm()
     found: dict[str, Figures] = {}
     problems = []
     for system in options.systems:

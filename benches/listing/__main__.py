@@ -7,10 +7,8 @@ milliseconds, so it is repeated far more often than in `make bench-peers`.
 import argparse
 import os
 import shutil
-import signal
 import statistics
 import subprocess
-import sys
 import tempfile
 from collections import defaultdict
 from collections.abc import Iterator
@@ -59,7 +57,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benches.listing", description=__doc__)
     parser.add_argument("--rounds", type=int, default=21, help="(21)")
     rounds = parser.parse_args().rounds
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # the systems end too
+    programs.exit_at_sigterm()
     times_s: dict[str, list[float]] = defaultdict(list)
     with (
         tempfile.TemporaryDirectory(prefix="wormfs-listing-") as name,

@@ -184,6 +184,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=60, help="for which the lag is measured (60)")
     parser.add_argument("--rounds", type=int, default=5, help="of each program that uses the source (5)")
     arguments, figures = parser.parse_args(), Figures()
+    programs.exit_at_sigterm()
     programs.from_debian("rsync", "rsync")
     if "copy" in arguments.only:
         with two_sites() as sites:

@@ -8,7 +8,6 @@ whole machine, so keep it idle.
 import json
 import os
 import shlex
-import signal
 import socket
 import ssl
 import sys
@@ -23,7 +22,7 @@ from benches import fs, results
 from benches.peers import commits, deployed
 from benches.peers.host import Host
 from benches.peers.site import Site
-from benches.programs import run
+from benches.programs import exit_at_sigterm, run
 from benches.scale.figures import MIB, Figures, processor_s
 from benches.teambench import PHOTO_BYTES
 from wormfs.system.durable import fsync_folder
@@ -37,7 +36,7 @@ _CALM_S = 10.0
 
 def main() -> None:
     """Measure, and print a table."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters and peers end too
+    exit_at_sigterm()
     found: dict[str, Figures] = {}
     with tempfile.TemporaryDirectory(prefix="wormfs-costs-") as name:
         folder = Path(name).resolve()

@@ -6,7 +6,6 @@ the other one reads them. Exits 1 if the library is slower.
 
 import json
 import os
-import signal
 import sys
 import tempfile
 import time
@@ -19,7 +18,7 @@ from typing import Any
 import wormfs
 from benches import results
 from benches.peers import deployed
-from benches.programs import BenchError
+from benches.programs import BenchError, exit_at_sigterm
 from benches.teambench import PHOTO_BYTES
 from wormfs.system.durable import fsync_folder
 
@@ -77,7 +76,7 @@ def main() -> int:
     if sys.argv[1:]:
         print(json.dumps(_measure(*map(Path, sys.argv[1:]))))
         return 0
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # the cluster ends too
+    exit_at_sigterm()
     with (
         tempfile.TemporaryDirectory(prefix="wormfs-library-") as name,
         deployed.started("wormfs", Path(name).resolve() / "wormfs") as (site, _),

@@ -8,13 +8,12 @@ import argparse
 import itertools
 import json
 import os
-import signal
 import sys
 import tempfile
 from pathlib import Path
 
 from benches import results
-from benches.programs import BenchError
+from benches.programs import BenchError, exit_at_sigterm
 from benches.s3.load import OPERATIONS, SIZES, Case, Load
 from benches.s3.report import Report
 from benches.s3.systems import SYSTEMS, running
@@ -23,7 +22,7 @@ from benches.s3.systems import SYSTEMS, running
 def main() -> int:
     """Measure, and return the exit code."""
     options = _options()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # the servers end too
+    exit_at_sigterm()
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"  # some peers contain an AWS SDK
     path, report = results.new_path("s3-"), Report()
     for system in options.systems:

@@ -6,7 +6,6 @@ JSON, Markdown tables and a PNG for each axis are saved in bench-results after e
 
 import argparse
 import json
-import signal
 import sys
 import tempfile
 import time
@@ -21,7 +20,7 @@ from benches.scale.figures import Figures
 def main() -> int:
     """Measure, and return the exit code."""
     options = _options()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # clusters end too
+    programs.exit_at_sigterm()
     programs.from_debian("gnuplot", "gnuplot-nox")
     path = options.into or results.new_path("scale-")
     failed = False
