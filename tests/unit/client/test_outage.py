@@ -9,7 +9,7 @@ import trio
 
 from tests.unit.client.masters import masters
 from wormfs.client.master.peers import PeerTable
-from wormfs.core.errors import NoQuorumError
+from wormfs.core.errors import NoQuorumError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
 
 pytestmark = pytest.mark.timeout(60)
@@ -82,3 +82,13 @@ async def test_a_new_mount_waits_for_a_slow_election(tmp_path: Path, monkeypatch
         nursery.start_soon(elect_late)
         async with made.mount("new") as new:
             assert new.fs.session.link.connection.address == made.addresses[1]
+
+
+@pytest.mark.parametrize(("up", "deadline_s", "error"), [(1, 50, NoQuorumError), (2, 6, UnavailableError)])
+async def test_a_new_mount_says_why_there_is_no_master(tmp_path: Path, up, deadline_s, error) -> None:
+    """The search ends before the deadline, which would hide the cause."""
+    async with masters(tmp_path) as made:
+        await made.lose_master(up=up)
+        with pytest.raises(error, match=TEXT if up == 1 else "one is elected within seconds"):
+            async with made.mount("new", deadline_s=deadline_s):
+                pass
