@@ -2,9 +2,10 @@
 
 import os
 import stat
-from contextlib import aclosing, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -73,10 +74,11 @@ async def change(fs, top, random):
             await fs.release(handle)
         elif kind == "move":
             await fs.rename(parent, name, *new, 0)
-        elif kind == "xattr" and await fs.listxattrs(has.inode):
-            await fs.removexattr(has.inode, b"user.a")
         elif kind == "xattr":
-            await fs.setxattr(has.inode, b"user.a", random.randbytes(4))
+            for each in await fs.listxattrs(has.inode):
+                await fs.removexattr(has.inode, each)
+            if each := random.choice((b"user.a", b"user.b", b"")):
+                await fs.setxattr(has.inode, each, random.randbytes(4))
         elif kind == "setattr":  # one mtime for all, so that often only another attribute tells
             values = random.choice([{}, {"uid": 1}, {"uid": 0}, {"gid": 1}, {"mode": 0o2750}])
             await fs.setattr(has.inode, mtime_ns=5, **values)
@@ -165,33 +167,56 @@ async def test_a_file_that_was_half_replaced_is_not_written_in_place(tmp_path):
         assert await described(fs, copy) == await described(fs, source)
 
 
-@pytest.mark.parametrize("changes_directory", [False, True])
-async def test_a_file_that_is_written_in_place_costs_its_directory_no_change(tmp_path, changes_directory):
-    async with space_world(tmp_path) as world:
+@asynccontextmanager
+async def mirrored_file(folder):
+    """`d/file` and its copy, both with an attribute. `send` writes the file, and mirrors all changes."""
+    async with space_world(folder) as world:
         fs, keeper = world.one, SnapshotKeeper(world.node.machine, world.node.master)
         source, copy = [await world.directory(name) for name in (b"source", b"copy")]
-        empty = await keeper.take("empty")
-        folder = (await fs.make_node(source, b"d", FOLDER, 0, 0)).attributes.inode
-        await fs.setxattr(folder, b"user.a", b"1")
+        since = await keeper.take("empty")
+        directory = (await fs.make_node(source, b"d", FOLDER, 0, 0)).attributes.inode
+        file = (await fs.make_node(directory, b"file", stat.S_IFREG | 0o644, 0, 0)).attributes.inode
 
-        async def write_and_send(data, since):
-            _, handle = await fs.create(folder, b"file", 0o644, 0, 0, os.O_WRONLY)
-            await fs.write(handle, 0, data)
+        async def send():
+            nonlocal since
+            handle = await fs.open(file, os.O_WRONLY)
+            await fs.write(handle, 0, since.name.encode())
             await fs.flush(handle)
             await fs.release(handle)
-            head, *records = await records_of(world, since, await keeper.take(data.decode()), source, (0, 0))
+            new = await keeper.take(f"new-{since.number}")
+            head, *records = await records_of(world, since, new, source, (0, 0))
             writer = TreeWriter(fs, copy, number_in(since.number, copy))
             writer.mirror(head.head, AsyncMock())
             writer.may_repeat = False
             await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
+            since = await keeper.take(f"sent-{since.number}")
 
-        await write_and_send(b"one", empty)
-        since = await keeper.take("since")
-        if changes_directory:
-            await fs.removexattr(folder, b"user.a")
-        fs.setattr, fs.listxattrs = AsyncMock(wraps=fs.setattr), AsyncMock(wraps=fs.listxattrs)
-        await write_and_send(b"two", since)
-        copied = (await fs.lookup(copy, b"d")).attributes.inode
-        assert [call.args[0] for call in fs.listxattrs.await_args_list] == [copied] * changes_directory
-        assert {call.args[0] for call in fs.setattr.await_args_list} <= {copy}
+        for each in directory, file:
+            await fs.setxattr(each, b"user.a", b"1")
+        await send()
+        yield SimpleNamespace(fs=fs, source=source, copy=copy, send=send)
         assert await described(fs, copy) == await described(fs, source)
+
+
+@pytest.mark.parametrize("changed", [b"", b"/d", b"/d/file"])
+async def test_a_file_that_is_written_in_place_costs_no_needless_request(tmp_path, changed):
+    async with mirrored_file(tmp_path) as it:
+        fs, copied = it.fs, (await it.fs.resolve(b"/copy" + changed)).attributes.inode
+        if changed:
+            inode = (await fs.resolve(b"/source" + changed)).attributes.inode
+            await fs.removexattr(inode, b"user.a")
+            await fs.setxattr(inode, b"user.b", b"2")
+        fs.setattr, fs.listxattrs = AsyncMock(wraps=fs.setattr), AsyncMock(wraps=fs.listxattrs)
+        await it.send()
+        assert {call.args[0] for call in fs.listxattrs.await_args_list} == {it.copy, copied}
+        assert {call.args[0] for call in fs.setattr.await_args_list} <= {it.copy}
+
+
+async def test_directories_lose_attributes_that_the_source_never_had(tmp_path):
+    """A failback leaves such attributes, because a restore keeps a bucket's configuration."""
+    async with mirrored_file(tmp_path) as it:
+        for path in b"/copy", b"/copy/d":
+            await it.fs.setxattr((await it.fs.resolve(path)).attributes.inode, b"user.left", b"1")
+        await it.fs.setattr((await it.fs.resolve(b"/source/d")).attributes.inode, uid=1)
+        await it.send()
+        assert await it.fs.listxattrs(it.copy) == []

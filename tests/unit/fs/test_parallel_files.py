@@ -169,6 +169,38 @@ async def test_directories_overlap_and_get_their_times_last(tmp_path, refused_co
         assert ([each.size_bytes for each in found[2:]], refusals) == ([5, 5], [])
 
 
+async def test_a_directory_waits_for_the_files_below_it_and_for_no_others(tmp_path):
+    def directory(path, *records):
+        change = {"path": path, "new": {"mode": stat.S_IFDIR | 0o750, "mtime_ns": 777}}
+        return [StreamRecord(begin={"change": change}), *records, StreamRecord(finish=change)]
+
+    async with space_world(tmp_path) as world:
+        fs, is_sibling_done = world.one, trio.Event()
+        create, set_attributes = fs.create, fs.setattr
+
+        async def create_late(*arguments):
+            await is_sibling_done.wait()
+            await trio.sleep(0.05)
+            return await create(*arguments)
+
+        async def set_and_tell(inode, **values):
+            found = await set_attributes(inode, **values)
+            if inode == (await fs.resolve(b"/a/b")).attributes.inode:
+                is_sibling_done.set()
+            return found
+
+        fs.create, fs.setattr = create_late, set_and_tell
+        slow = list(records_of({b"a/b-slow/x": b"bytes"}))[:-2]
+        with trio.fail_after(60):
+            async with parallel_files.parallel_files(TreeWriter(fs, ROOT_INODE, 0)) as files:
+                await fs.make_node(await world.directory(b"a"), b"b", stat.S_IFDIR | 0o750, 0, 0)
+                for record in directory(b"a", *directory(b"a/b-slow", *slow), *directory(b"a/b")):
+                    await files.follow(record)
+                await files.sync()
+        for path in b"/a", b"/a/b", b"/a/b-slow":
+            assert (await fs.resolve(path)).attributes.mtime_ns == 777
+
+
 async def test_directories_are_looked_up_in_parallel_and_once(tmp_path):
     async with space_world(tmp_path) as world:
         fs, above = world.one, await world.directory(b"above")

@@ -1528,7 +1528,7 @@ COMMENTS = {
     'PathChange.xattrs': 'of the new inode',
     'PathChange.xattrs_left_out': '`xattrs` is empty, as they have over 2 MiB: read them from the inode one by one',
     'PathChange.stays': 'with `details`: no change, but the name of a file that has several',
-    'PathChange.keeps_xattrs': 'for a mirror: `old` has no extended attribute that `new` lacks. Of an unchanged',
+    'PathChange.keeps_xattrs': 'for a mirror: the receiver has no extended attribute to remove.',
     'PathChange.leaves': 'the directory is named again: all changes below it came before',
     'PathChange.same_content': 'without `details`: `old` and `new` are files with one size and mtime, and surely',
     'PathChange.rewritten': 'without `details`: the old snapshot has the new file under another name, with the',
