@@ -24,10 +24,12 @@ class Pacer:
         self._extra_rest = extra_rest
         self._machine = machine
         self._rested_s = trio.current_time()
+        self._overslept_s = 0.0  # a busy master wakes a task late, which shortens the next rest
 
     async def rest_if_due(self) -> bool:
         """Call this after each step. True if it rested."""
-        worked_s = trio.current_time() - self._rested_s
+        began_s = trio.current_time()
+        worked_s = began_s - self._rested_s
         if worked_s < WORK_S:
             return False
         requests = self._machine.request_count
@@ -35,7 +37,10 @@ class Pacer:
         if self._extra_rest is not None:
             await self._extra_rest(worked_s)
         if self._machine.request_count != requests:
-            await trio.sleep(min(worked_s, 10 * WORK_S))
+            end_s = began_s + min(worked_s, 10 * WORK_S) - self._overslept_s
+            if end_s > trio.current_time():
+                await trio.sleep_until(end_s)
+            self._overslept_s = min(trio.current_time() - end_s, WORK_S)
         if self._extra_rest is None:
             await self._machine.log.confirm()
         self._rested_s = trio.current_time()

@@ -186,7 +186,9 @@ class MirrorSource:
 
         async def write(records: list[StreamRecord]) -> None:
             nonlocal reading_s
-            await self._rest(new, trio.current_time() - reading_s)
+            worked_s = trio.current_time() - reading_s
+            await trio.lowlevel.checkpoint()
+            await self._rest(new, worked_s)
             message = pb.LinkMessage(records={"records": records})
             await link.pace(message.ByteSize(), site.mirrors.peers[mirror.peer].rate_bytes)
             if connection.has_message:
@@ -216,7 +218,6 @@ class MirrorSource:
 
     async def _rest(self, new: Snapshot, worked_s: float) -> None:
         """After a step of work on the transfer of this snapshot."""
-        await trio.lowlevel.checkpoint()
         if not self._is_urgent(new):
             end_s = trio.current_time() + self._site.pace.rest_s(trio.current_time(), worked_s)
             while trio.current_time() < end_s and not self._is_urgent(new):  # noqa: ASYNC110
