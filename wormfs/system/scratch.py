@@ -36,6 +36,7 @@ class Scratch:
                 self._connection.executescript(
                     f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF;{schema}"
                 )
+                self._connection.execute("BEGIN")  # else each change would be a transaction
             except BaseException:
                 self.close()
                 raise

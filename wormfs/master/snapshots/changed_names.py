@@ -64,6 +64,7 @@ class ChangedNames:
         self.old, self._new = old, new
         self._first, self._last = sorted((old, new))
         self._share = old.share or new.share
+        self._has_moves = False
         self.has_other_moves = False
         """A directory has moved that `old_path` does not know."""
 
@@ -75,11 +76,14 @@ class ChangedNames:
         after = b""
         while page := self._scratch.run(query, (directory, after, PAGE)):
             yield from [name for (name,) in page]
+            if len(page) < PAGE:
+                return
             (after,) = page[-1]
 
     def old_path(self, directory: int) -> bytes:
         """Where a directory was that has moved within the tree of `follow_moves`; else nothing."""
-        found = self._scratch.run("SELECT old_path FROM moved WHERE inode = ?", (directory,))
+        query = "SELECT old_path FROM moved WHERE inode = ?"
+        found = self._has_moves and self._scratch.run(query, (directory,))
         return found[0][0] if found else b""
 
     def moved(self) -> Iterator[tuple[int, bytes]]:
@@ -196,6 +200,7 @@ class ChangedNames:
         old_path = self._path(state, self.old, inode, old_top)
         if old_path and self._path(state, self._new, inode, new_top):
             self._scratch.run("INSERT INTO moved VALUES (?, ?)", (inode, old_path))
+            self._has_moves = True
         else:
             self.has_other_moves = True
 
