@@ -30,6 +30,8 @@ LINK_GOAL, LAG_GOAL_S, RATE_GOAL, MEMORY_GOAL = 0.8, 15.0, 0.9, 1.25
 MIB = 1 << 20
 _FILES_EACH = 1000
 _CHANGES_S = 100
+_WRITERS = 8
+"""A single one would lower the load whenever a write takes over 10 ms."""
 _RSYNC_LIMIT_S = 60
 Figures = dict[str, float]
 
@@ -124,16 +126,33 @@ def _user(
     return {f"{row}, {name}": statistics.median(ratios), f"longest lag, {name}, s": max(lags_s)}
 
 
-def _change(top: Path, files: int, seconds: float) -> int:
+def _change(top: Path, files: int, seconds: float, changes_s: float) -> int:
     """Write files all over the tree, at a steady rate. Returns how many."""
-    random, began_s, count = Random(1), time.monotonic(), 0
-    while time.monotonic() < began_s + seconds:
-        time.sleep(max(began_s + count / _CHANGES_S - time.monotonic(), 0))
-        number = random.randrange(files)
-        path = top / (stopped.DIRECTORY_NAME % (number // _FILES_EACH)) / (stopped.FILE_NAME % number)
-        path.write_bytes(random.randbytes(4096))
-        count += 1
-    return count
+    began_s = time.monotonic()
+
+    def write(writer: int) -> int:
+        random, count = Random(f"{changes_s} {writer}"), 0
+        while time.monotonic() < began_s + seconds:
+            time.sleep(max(began_s + (count * _WRITERS + writer) / changes_s - time.monotonic(), 0))
+            number = random.randrange(files)
+            path = top / (stopped.DIRECTORY_NAME % (number // _FILES_EACH)) / (stopped.FILE_NAME % number)
+            path.write_bytes(os.urandom(4096))
+            count += 1
+        return count
+
+    with ThreadPoolExecutor(_WRITERS) as pool:
+        return sum(pool.map(write, range(_WRITERS)))
+
+
+def _lag(sites: Sites, files: int, seconds: float, changes_s: float) -> Figures:
+    sites.wait_in_sync("many")
+    with _lags(sites, "many", lags_s := list[float]()):
+        count = _change(sites.at_a / "many", files, seconds, changes_s)
+    return {
+        "changes/s": count / seconds,
+        "median lag, s": statistics.median(lags_s),
+        "longest lag, s": max(lags_s),
+    }
 
 
 def _many_files(sites: Sites, files: int, seconds: float) -> Figures:
@@ -145,14 +164,9 @@ def _many_files(sites: Sites, files: int, seconds: float) -> Figures:
         for part, name in ((0.5, "half"), (2, "all")):
             most_mib = max(each[number] for done, each in memory_mib if done < part * files)
             figures[f"memory of the {site} for {name} of them, MiB"] = most_mib
-    sites.wait_in_sync("many")
-    with _lags(sites, "many", lags_s := list[float]()):
-        count = _change(top, files, seconds)
-    figures |= {
-        "changes/s": count / seconds,
-        "median lag, s": statistics.median(lags_s),
-        "longest lag, s": max(lags_s),
-    }
+    figures |= _lag(sites, files, seconds, _CHANGES_S)
+    halved = _lag(sites, files, seconds, _CHANGES_S / 2)
+    figures |= {f"at half the rate: {name}": value for name, value in halved.items()}
     sites.wait_in_sync("many")
     with _rsync_server(sites) as url, suppress(subprocess.TimeoutExpired):
         began_s = time.monotonic()
