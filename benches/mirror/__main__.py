@@ -128,11 +128,11 @@ def _user(
 
 def _change(top: Path, files: int, seconds: float, changes_s: float) -> int:
     """Write files all over the tree, at a steady rate. Returns how many."""
-    began_s = time.monotonic()
+    began_s, stop = time.monotonic(), threading.Event()
 
     def write(writer: int) -> int:
         random, count = Random(f"{changes_s} {writer}"), 0
-        while time.monotonic() < began_s + seconds:
+        while time.monotonic() < began_s + seconds and not stop.is_set():
             time.sleep(max(began_s + (count * _WRITERS + writer) / changes_s - time.monotonic(), 0))
             number = random.randrange(files)
             path = top / (stopped.DIRECTORY_NAME % (number // _FILES_EACH)) / (stopped.FILE_NAME % number)
@@ -141,7 +141,10 @@ def _change(top: Path, files: int, seconds: float, changes_s: float) -> int:
         return count
 
     with ThreadPoolExecutor(_WRITERS) as pool:
-        return sum(pool.map(write, range(_WRITERS)))
+        try:
+            return sum(pool.map(write, range(_WRITERS)))
+        finally:
+            stop.set()
 
 
 def _lag(sites: Sites, files: int, seconds: float, changes_s: float) -> Figures:
