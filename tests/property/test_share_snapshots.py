@@ -33,6 +33,7 @@ class ShareModel(Model):
         self.machine = SimpleNamespace(
             read=lambda question: question(self.state),
             request_count=0,
+            walked_s=0,
             log=SimpleNamespace(confirm=trio.lowlevel.checkpoint),
         )
         for name in ("x", "y"):

@@ -8,6 +8,8 @@ from wormfs.metadata.machine.machine import Machine
 
 WORK_S = 0.005
 """After so much work the master serves others."""
+_STEP_MAX_S = 10 * WORK_S
+"""A longer step has waited for something, and counts only so much."""
 
 
 class Pacer:
@@ -24,24 +26,28 @@ class Pacer:
         self._extra_rest = extra_rest
         self._machine = machine
         self._rested_s = trio.current_time()
-        self._overslept_s = 0.0  # a busy master wakes a task late, which shortens the next rest
+        self._surplus_s = 0.0  # of the last rest, which shortens the next: a busy master wakes a task late
 
     async def rest_if_due(self) -> bool:
         """Call this after each step. True if it rested."""
-        began_s = trio.current_time()
-        worked_s = began_s - self._rested_s
+        machine, worked_s = self._machine, trio.current_time() - self._rested_s
         if worked_s < WORK_S:
             return False
-        requests = self._machine.request_count
+        machine.walked_s += min(worked_s, _STEP_MAX_S)
+        requests, began_s = machine.request_count, self._users_time_s()
         await trio.sleep(WORK_S / 5)
         if self._extra_rest is not None:
             await self._extra_rest(worked_s)
-        if self._machine.request_count != requests:
-            end_s = began_s + min(worked_s, 10 * WORK_S) - self._overslept_s
-            if end_s > trio.current_time():
-                await trio.sleep_until(end_s)
-            self._overslept_s = min(trio.current_time() - end_s, WORK_S)
+        if machine.request_count != requests:
+            rest_s = min(worked_s, _STEP_MAX_S) - self._surplus_s
+            if (left_s := rest_s - max(self._users_time_s() - began_s, 0)) > 0:
+                await trio.sleep(left_s)
+            self._surplus_s = min(max(self._users_time_s() - began_s - rest_s, 0), WORK_S)
         if self._extra_rest is None:
-            await self._machine.log.confirm()
+            await machine.log.confirm()
         self._rested_s = trio.current_time()
         return True
+
+    def _users_time_s(self) -> float:
+        """A clock that stands still while any walk works."""
+        return trio.current_time() - self._machine.walked_s

@@ -86,6 +86,7 @@ class Machine:
         self._fetcher = PageFetcher(keeper.log.guard)
         self._unapplied: tuple[Touch, ...] = ()
         self.request_count = 0
+        self.walked_s = 0.0  # the work of all long walks: see master/pacer.py
         self.check_decision: Callable[[SqliteState, Message, Decision], None] = lambda *_: None
         """Raises if a request's decision does not fit the quotas. Called only while there are some."""
 
