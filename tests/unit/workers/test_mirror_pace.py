@@ -19,7 +19,9 @@ def after_two_seconds(load=0.95, entries_s=1500):
     return pace
 
 
-@pytest.mark.parametrize(("load", "entries_s", "rest_s"), [(0.95, 1500, 4.9), (0.5, 1500, 0), (0.95, 300, 0)])
+@pytest.mark.parametrize(
+    ("load", "entries_s", "rest_s"), [(0.95, 1500, 4.9), (0.85, 350, 4.9), (0.5, 1500, 0), (0.95, 250, 0)]
+)
 def test_a_sender_rests_only_if_changes_saturate_the_master(load, entries_s, rest_s):
     assert after_two_seconds(load, entries_s).rest_s(102, 0.1) == pytest.approx(rest_s)
 
