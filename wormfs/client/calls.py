@@ -8,7 +8,7 @@ from functools import partial
 import trio
 
 from wormfs.client.master.peers import PeerTable
-from wormfs.client.master.search import ELECTION_S, SEARCH_S
+from wormfs.client.master.search import SEARCH_S, election_within
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError, NotMasterError, UnavailableError, WrongClusterError
 from wormfs.rpc import methods
@@ -27,11 +27,6 @@ class Target:
 
     addresses: tuple[str, ...]
     deadline_s: float
-
-
-def election_within(left_s: float) -> float:
-    """How much of ELECTION_S a search can have, if its call has so much time left."""
-    return min(ELECTION_S, max(0.0, left_s - SEARCH_S))
 
 
 def master_map(target: Target) -> cluster_pb2.ClusterMap:
@@ -68,7 +63,7 @@ def call_any_node(target: Target, method: Method[Request, Reply], request: Reque
             raise error
 
     ask = partial(_call_any_node, target, method, request, reached)
-    limit_s = SEARCH_S + election_within(target.deadline_s)
+    limit_s = SEARCH_S + election_within(target.deadline_s, SEARCH_S)
     return trio.run(partial(retry, ask, pause_s=_RETRY_PAUSE_S, limit_s=limit_s, failed=failed))
 
 
@@ -151,7 +146,8 @@ async def _ask_masters(
     peers: PeerTable, method: Method[Request, Reply], request: Request, deadline: float
 ) -> Reply:
     while True:
-        connection = await peers.reach_master(election_s=election_within(deadline - trio.current_time()))
+        election_s = election_within(deadline - trio.current_time(), SEARCH_S)
+        connection = await peers.reach_master(election_s=election_s)
         try:
             # With less time, a timeout would hide the cause of the last failure.
             left_s = max(_RETRY_PAUSE_S, deadline - trio.current_time())

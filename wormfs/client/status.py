@@ -4,15 +4,15 @@ from collections.abc import Sequence
 
 import trio
 
-from wormfs.client.master.search import MasterSearch
+from wormfs.client.master.search import SEARCH_S, MasterSearch
 from wormfs.core.errors import NotMasterError, UnavailableError
 from wormfs.core.placement.free_space import space_of
 from wormfs.core.wording import counted, survived_text
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
 
-ELECTION_S = 5.0
-"""A cluster without a master is asked again for this time. An election takes less."""
+ELECTION_S = SEARCH_S
+"""A cluster without a master is asked again for this time."""
 
 
 async def ask_status(addresses: Sequence[str], limit_s: float) -> cluster_pb2.StatusReply:

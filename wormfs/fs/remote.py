@@ -10,10 +10,10 @@ from typing import Any, NoReturn
 
 import trio
 
-from wormfs.client.calls import election_within, master_of
+from wormfs.client.calls import master_of
 from wormfs.client.content.entries import DirPage, Entry
 from wormfs.client.master.peers import PeerTable
-from wormfs.client.master.search import SEARCH_S
+from wormfs.client.master.search import SEARCH_S, election_within
 from wormfs.client.options import ClientOptions
 from wormfs.client.requests.inline_xattrs import check_stored
 from wormfs.core.auth.acls import under_umask
@@ -53,7 +53,7 @@ class RemoteBackend:
         return self._connection
 
     async def _reach(self) -> StreamConnection:
-        election_s = election_within(self._deadline_s) if self._connection is None else 0.0
+        election_s = election_within(self._deadline_s, SEARCH_S) if self._connection is None else 0.0
         return await self._peers.reach_master(election_s=election_s)
 
     async def call(self, method: Method[Request, Reply], request: Request, timeout_s: float = 0.0) -> Reply:

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from wormfs.client import calls
+from wormfs.client.master import search
 from wormfs.core.errors import NoQuorumError, UnavailableError
 from wormfs.fs import remote
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS
@@ -22,8 +23,8 @@ ATTEMPTS_MAX = 5
 
 async def ask(call, monkeypatch, *, up):
     """Asks a node that is elected only after SEARCH_S, and the dead master. `up` of three members answer."""
-    monkeypatch.setattr(calls, "SEARCH_S", SEARCH_S)
-    monkeypatch.setattr(remote, "SEARCH_S", SEARCH_S)
+    for module in (calls, remote, search):
+        monkeypatch.setattr(module, "SEARCH_S", SEARCH_S)
     asked_s = []
 
     async def get_map(*_):
@@ -71,7 +72,7 @@ async def test_a_command_does_not_wait_longer_without_a_quorum(monkeypatch):
 
 
 async def test_a_dead_address_does_not_hide_what_a_node_has_said(monkeypatch):
-    monkeypatch.setattr(calls, "ELECTION_S", 0)
+    monkeypatch.setattr(search, "ELECTION_S", 0)
     found, _ = await ask(calls.call_any_node, monkeypatch, up=1)
     assert found.message == "no connection to the master"
 

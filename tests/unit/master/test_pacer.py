@@ -50,6 +50,5 @@ async def test_a_walk_and_busy_users_each_get_half_of_the_time(mock_clock, reque
 
 @pytest.mark.parametrize("count", [2, 3])
 async def test_the_work_of_one_walk_is_not_the_rest_of_another(mock_clock, count):
-    assert (
-        await share_of_walks(mock_clock, count, 0.0001) < count / (count + 1) + 0.1
-    )  # trio shuffles the tasks
+    most = count / (count + 1) + 0.1  # the margin is for trio's random order of tasks
+    assert await share_of_walks(mock_clock, count, 0.0001) < most

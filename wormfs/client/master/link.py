@@ -26,7 +26,7 @@ from wormfs.client.master.operations import Operations
 from wormfs.client.master.outage import Outage
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
-from wormfs.client.master.search import ELECTION_S, SEARCH_S
+from wormfs.client.master.search import election_within
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
@@ -280,10 +280,8 @@ class SessionLink:
 
     async def _search_master(self) -> StreamConnection:
         """The first search waits for an election as a command does. Later searches are repeated instead."""
-        if self.attempts:
-            return await self._peers.reach_master()
-        longest_s = min(SEARCH_S + ELECTION_S, self._options.deadline_s / 2)
-        return await self._peers.reach_master(election_s=max(0.0, longest_s - self._options.connect_s))
+        left_s = 0.0 if self.attempts else self._options.deadline_s / 2
+        return await self._peers.reach_master(election_s=election_within(left_s, self._options.connect_s))
 
     def _introduction(self) -> metadata_pb2.OpenSessionRequest:
         """All that the session holds. This ends its reservations."""

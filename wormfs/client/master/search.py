@@ -51,6 +51,11 @@ _SHOWN_MAX = 6
 """Servers named in one line."""
 
 
+def election_within(left_s: float, search_s: float) -> float:
+    """The time that a search of `search_s` may add for an election, if its call has `left_s`."""
+    return max(0.0, min(SEARCH_S + ELECTION_S, left_s) - search_s)
+
+
 class MasterSearch:
     """One search. `map` is the newest map it has met, `connection` leads to the master once it is found."""
 
