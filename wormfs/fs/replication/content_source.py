@@ -152,7 +152,9 @@ def _split_at_zeros(
     block = _ZEROS[:_BLOCK_BYTES]
     for first, end in runs:
         start = first
-        while (hole := data.find(_ZEROS, start, end)) >= 0:
+        # The search is slow, and most runs have no zeros. Any long sequence covers one of these blocks.
+        has_zeros = any(data.startswith(block, at, end) for at in range(first, end, len(_ZEROS) // 2))
+        while has_zeros and (hole := data.find(_ZEROS, start, end)) >= 0:
             hole += -(offset_bytes + hole) % _BLOCK_BYTES
             if start < hole:
                 yield start, hole
