@@ -10,10 +10,12 @@ WORK_S = 0.005
 """After so much work the master serves others."""
 _STEP_MAX_S = 10 * WORK_S
 """A longer step has waited for something, and counts only so much."""
+_SLEEPS_MAX = 8
+"""Other walks may use up a sleep, so it is repeated. Not for ever: their waits count as work, too."""
 
 
 class Pacer:
-    """Lets the master serve users during a long walk: they get half of the time while they need it."""
+    """Lets the master serve users during a long walk. Busy users get as much time as each walk."""
 
     def __init__(
         self, machine: Machine, extra_rest: Callable[[float], Awaitable[None]] | None = None
@@ -40,7 +42,9 @@ class Pacer:
             await self._extra_rest(worked_s)
         if machine.request_count != requests:
             rest_s = min(worked_s, _STEP_MAX_S) - self._surplus_s
-            if (left_s := rest_s - max(self._users_time_s() - began_s, 0)) > 0:
+            for _ in range(_SLEEPS_MAX):
+                if (left_s := rest_s - max(self._users_time_s() - began_s, 0)) <= 0:
+                    break
                 await trio.sleep(left_s)
             self._surplus_s = min(max(self._users_time_s() - began_s - rest_s, 0), WORK_S)
         if self._extra_rest is None:
