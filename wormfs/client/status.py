@@ -12,7 +12,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.v1 import cluster_pb2
 
 ELECTION_S = SEARCH_S
-"""A cluster without a master is asked again for this time."""
+"""A cluster without a master is asked again for this time. The name is part of the released API."""
 
 
 async def ask_status(addresses: Sequence[str], limit_s: float) -> cluster_pb2.StatusReply:

@@ -279,7 +279,7 @@ class SessionLink:
             raise
 
     async def _search_master(self) -> StreamConnection:
-        """The first search waits for an election as a command does. Later searches are repeated instead."""
+        """A new session waits for an election, as a command does. An open one repeats its searches."""
         left_s = 0.0 if self.attempts else self._options.deadline_s / 2
         return await self._peers.reach_master(election_s=election_within(left_s, self._options.connect_s))
 

@@ -12,7 +12,7 @@ BUSY_LOAD = 0.75
 """The part of the time in which a saturated master runs, or waits for a core."""
 BUSY_ENTRIES_S = 300
 """With fewer log entries a second, the senders themselves may be the load. Users saturate a slow processor
-with 350."""
+with 350 a second."""
 BUSY_SHARE = 1 / 50
 """The part of the time that senders may take from busy users."""
 STEP_MAX_S = 0.2
