@@ -249,6 +249,7 @@ class TreeWriter:
             await self._fs.flush(handle)
             yield handle
         finally:
+            handle.state.final_times = None
             await self._fs.release(handle)
 
     async def _begin(self, begin: StreamChange) -> None:
