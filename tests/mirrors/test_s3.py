@@ -123,6 +123,65 @@ def test_object_lock_holds_after_a_promotion(buckets):
     assert ".wormfs-superseded" not in buckets.b.cluster.wormfs("ls", "-a", "/locked")  # no second copy
 
 
+def fail_back(buckets, bucket, change):
+    """The first site loses a change that it makes after the second one was promoted."""
+    buckets.b.cluster.wormfs("mirror promote", bucket)
+    change()
+    wait_until(lambda: status(buckets.a.cluster, bucket).is_writable_twice, "the old source knows")
+    buckets.a.cluster.wormfs("mirror failback", bucket)
+    wait_in_sync(buckets.b.cluster, bucket)
+    assert "both sites are equal" in buckets.b.cluster.wormfs("mirror verify", bucket)
+
+
+def test_the_history_of_a_key_follows_although_its_null_version_is_locked(buckets):
+    a, names = buckets.at_a, {"Bucket": "null", "Key": "k"}
+    a.create_bucket(Bucket="null")
+    a.put_object(**names, Body=b"before versioning")
+    a.put_bucket_versioning(Bucket="null", VersioningConfiguration={"Status": "Enabled"})
+    a.put_object(**names, Body=b"second")
+    a.put_object_lock_configuration(Bucket="null", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+    a.put_object_legal_hold(**names, VersionId="null", LegalHold={"Status": "ON"})
+    buckets.add("null")
+    a.put_object(**names, Body=b"third")
+    buckets.sync("null")
+    assert "both sites are equal" in buckets.a.cluster.wormfs("mirror verify", "null")
+    fail_back(buckets, "null", lambda: a.put_object(**names, Body=b"lost"))
+    assert get(a, "null", "k", VersionId="null") == b"before versioning"
+
+
+def test_a_failback_takes_back_the_configuration_of_a_bucket(buckets):
+    a, names = buckets.at_a, {"Bucket": "late-lock"}
+    a.create_bucket(**names)
+    a.put_bucket_versioning(**names, VersioningConfiguration={"Status": "Enabled"})
+    buckets.add("late-lock")
+
+    def change():
+        a.put_object_lock_configuration(**names, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+        a.put_bucket_tagging(**names, Tagging={"TagSet": [{"Key": "lost", "Value": "yes"}]})
+
+    fail_back(buckets, "late-lock", change)
+    buckets.b.cluster.wormfs("mirror switch", "late-lock")
+    with refused("ObjectLockConfigurationNotFoundError"):
+        a.get_object_lock_configuration(**names)
+    with refused("NoSuchTagSet"):
+        a.get_bucket_tagging(**names)
+
+
+def test_a_failback_takes_back_the_clone_of_a_bucket(buckets):
+    a, cluster = buckets.at_a, buckets.a.cluster
+    for bucket in "model", "cloned":
+        a.create_bucket(Bucket=bucket)
+    a.put_object(Bucket="cloned", Key="d/k", Body=b"kept")
+    buckets.add("cloned")
+
+    def change():
+        a.delete_object(Bucket="cloned", Key="d/k")
+        cluster.wormfs("clone", "/model", "/cloned/d")
+
+    fail_back(buckets, "cloned", change)
+    assert get(a, "cloned", "d/k") == b"kept"
+
+
 def test_users_come_and_go_with_their_keys_and_get_nothing_else(buckets):
     buckets.at_a.create_bucket(Bucket="team")
     buckets.at_b.create_bucket(Bucket="other")

@@ -212,11 +212,8 @@ async def test_a_file_that_is_written_in_place_costs_no_needless_request(tmp_pat
         assert {call.args[0] for call in fs.setattr.await_args_list} <= {it.copy}
 
 
-async def test_directories_lose_attributes_that_the_source_never_had(tmp_path):
-    """A failback leaves such attributes, because a restore keeps a bucket's configuration."""
+async def test_the_top_loses_attributes_that_the_source_never_had(tmp_path):
     async with mirrored_file(tmp_path) as it:
-        for path in b"/copy", b"/copy/d":
-            await it.fs.setxattr((await it.fs.resolve(path)).attributes.inode, b"user.left", b"1")
-        await it.fs.setattr((await it.fs.resolve(b"/source/d")).attributes.inode, uid=1)
+        await it.fs.setxattr(it.copy, b"user.left", b"1")
         await it.send()
         assert await it.fs.listxattrs(it.copy) == []

@@ -5,7 +5,7 @@ from wormfs.core.errors import NotPermittedError
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.objects.records import BUCKET_XATTR, RECORD_XATTR, pack_record, unpack_bucket, unpack_record
 from wormfs.core.retention.rules import is_sealed
-from wormfs.core.shares.membership import is_share_directory
+from wormfs.core.shares.membership import is_share_directory, share_with
 from wormfs.core.state import At, Decision, StateView
 
 
@@ -20,9 +20,11 @@ def with_true_records(view: StateView, at: At, decision: Decision) -> Decision:
                 if row is not None and row.size_bytes != event.size_bytes:
                     return _rewritten(view, at, decision, event.inode)
             case ev.XattrSet() | ev.XattrRemoved() if event.name == BUCKET_XATTR:
-                _check_keeps_lock(view, event.inode, getattr(event, "value", None))
+                if not _is_in_target(view, event.inode):
+                    _check_keeps_lock(view, event.inode, getattr(event, "value", None))
             case ev.XattrSet() | ev.XattrRemoved() if event.name == RECORD_XATTR and decision.result is None:
-                if _has_sealed_null(view, event.inode):  # a restore must not give its id to another file
+                # A restore must not give its id to another file.
+                if _has_sealed_null(view, event.inode) and not _is_in_target(view, event.inode):
                     kept = tuple([each for each in decision.events if each is not event])
                     return decision._replace(events=kept)
     return decision
@@ -38,6 +40,11 @@ def _rewritten(view: StateView, at: At, decision: Decision, inode: int) -> Decis
         events=(*decision.events, ev.XattrSet(inode, RECORD_XATTR, pack_record(record))),
         inode=row._replace(ctime_ns=at.time_ns) if row and row.inode == inode else row,
     )
+
+
+def _is_in_target(view: StateView, inode: int) -> bool:
+    """Only a mirror changes its target, which must get the records that the source has."""
+    return bool(view.mirrors.shown(share_with(view, inode)))
 
 
 def _has_sealed_null(view: StateView, inode: int) -> bool:

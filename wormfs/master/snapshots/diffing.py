@@ -1,7 +1,6 @@
 """Reports what differs between two snapshots: the paths, and the ranges of a file."""
 
 import posixpath
-import stat
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import AsyncExitStack
 from functools import partial
@@ -159,8 +158,8 @@ def _add_xattrs(state: SqliteState, change: pb.PathChange, request: pb.DiffReque
     change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
     for name in () if change.xattrs_left_out else sorted(sizes.keys() - INLINE_FIELDS):
         change.xattrs.add(name=name, value=state.inodes.xattr(change.new.inode, name))
-    # A target's directories may have more: the restore in a failback keeps some of their S3 attributes.
-    if request.for_mirror and stat.S_ISREG(change.old.mode):
+    # Not for the top: a target has made its own, which may have other attributes.
+    if request.for_mirror and change.path and change.HasField("old"):
         change.keeps_xattrs = state.inodes.xattr_sizes(change.old.inode).keys() <= sizes.keys()
 
 

@@ -20,7 +20,7 @@ from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.namespace.changes import directory, existing_child, existing_inode
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
-from wormfs.core.objects.records import RECORD_XATTR, for_mirror
+from wormfs.core.objects.records import CONFIGURATION_XATTRS, RECORD_XATTR, for_mirror
 from wormfs.core.objects.versions import decide_supersede
 from wormfs.core.retention.rules import decide_follow_lock, is_sealed, lock_of
 from wormfs.core.state import Decision, Touch
@@ -46,6 +46,26 @@ _MOVED_MAX = 20_000
 """A transfer remembers the old paths of so many sealed files. Further ones are kept twice."""
 _KEPT_ASIDE_AT_ONCE = 500
 """A round passes so many files that must stay aside. The next round goes on behind them."""
+
+
+def _decide_s3_xattrs(state: SqliteState, *, row: Inode, source: Inode) -> Decision:
+    """Give a directory the S3 attributes of `source`, and no others."""
+    inodes, events = state.inodes, list[ev.Event]()
+    for name in (RECORD_XATTR, *sorted(CONFIGURATION_XATTRS)):
+        has, wanted = inodes.xattr(row.inode, name), inodes.xattr(source.inode, name)
+        if wanted is None and has is not None:
+            events.append(ev.XattrRemoved(row.inode, name))
+        elif wanted is not None and wanted != has:
+            events.append(ev.XattrSet(row.inode, name, wanted))
+    return Decision(tuple(events), touched=(Touch(row.inode),))
+
+
+def _decide_copied_record(state: SqliteState, *, row: Inode, source: Inode) -> Decision:
+    """The S3 record that a restore has copied is for another inode."""
+    if (record := state.inodes.xattr(source.inode, RECORD_XATTR)) is None:
+        return Decision(())
+    event = ev.XattrSet(row.inode, RECORD_XATTR, for_mirror(record, source.change))
+    return Decision((event,), touched=(Touch(row.inode),))
 
 
 class WorkingTree:
@@ -249,18 +269,11 @@ class WorkingTree:
                         raise WormError(f"an unfinished transfer cannot be taken back: {report.problems[0]}")
 
     async def _complete(self, row: Inode, source: Inode, *, is_copy: bool) -> None:
-        """A restore leaves locks as they are, and the S3 record of a copy is for another inode."""
-
-        def decide(state: SqliteState) -> Decision:
-            record = state.inodes.xattr(source.inode, RECORD_XATTR) if is_copy and row.is_file else None
-            events = (
-                ()
-                if record is None
-                else (ev.XattrSet(row.inode, RECORD_XATTR, for_mirror(record, source.change)),)
-            )
-            return Decision(events, touched=(Touch(row.inode),))
-
-        await self._change(decide)
+        """A restore leaves locks and a bucket's configuration as they are."""
+        if row.is_dir:
+            await self._change(partial(_decide_s3_xattrs, row=row, source=source))
+        elif is_copy and row.is_file:
+            await self._change(partial(_decide_copied_record, row=row, source=source))
         await self._set_flags(row.inode, source.flags)
         if row.is_file and (is_sealed(row) or is_sealed(source)):
             await self._set_lock(row.inode, self._machine.read(partial(lock_of, row=source)))
