@@ -60,6 +60,11 @@ def as_receiver() -> Iterator[None]:
         _is_receiving.reset(token)
 
 
+def is_receiver() -> bool:
+    """Whether the task is in a block of `as_receiver`."""
+    return _is_receiving.get()
+
+
 class MirrorGate:
     """One for each mastership."""
 

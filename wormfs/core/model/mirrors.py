@@ -55,6 +55,11 @@ class Mirror(NamedTuple):
     wants_locks: bool = False  # after a failback: snapshots have no locks, so none can be taken back
 
     @property
+    def is_following(self) -> bool:
+        """Whether the working tree must still become as the source is, or was."""
+        return bool(self.receiving if self.role == MirrorRole.PROMOTING else self.shown)
+
+    @property
     def interval_s(self) -> int:
         """`every_s`, or the default."""
         return self.every_s or EVERY_S

@@ -109,6 +109,8 @@ def sealing_rules(view: StateView, row: Inode) -> list[tuple[Rule, int]]:
     """The rules over a file's names, each with the name's directory. The largest is the strictest."""
     if not (view.retention.rules and row.is_file and row.nlink):
         return []
+    if (mirror := view.mirrors.all.get(row.share)) is not None and mirror.is_following:
+        return []  # its locks are the source's, also below a rule of this cluster
     found = [(rule_below(view, home), home) for home in homes_of(view, row)]
     return [(rule, home) for rule, home in found if rule and not _is_exempt(view, home, row.inode)]
 

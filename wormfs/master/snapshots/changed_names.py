@@ -15,6 +15,7 @@ from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in, real_inode
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -215,12 +216,12 @@ class ChangedNames:
         return 0, b""
 
     def _path(self, state: SqliteState, snapshot: Snapshot, inode: int, top: int) -> bytes:
-        """Nothing unless the directory is below `top`."""
+        """Nothing unless the directory is below `top`, and not in the one that mirrors leave out."""
         names = []
         while inode and inode != top:
             inode, name = self._place(state, snapshot, inode)
             names.append(name)
-        return posixpath.join(b"", *reversed(names)) if inode else b""
+        return posixpath.join(b"", *reversed(names)) if inode and names[-1:] != [SUPERSEDED_NAME] else b""
 
     def old_row(self, directory: int) -> Inode:
         """A moved directory in the old snapshot. Raises StaleError if that is deleted."""

@@ -14,11 +14,12 @@ import trio
 
 from wormfs.core.errors import InvalidError, NoSpaceError
 from wormfs.core.events import (
+    FilesWatched,
     MirrorSettingsSet,
 )
 from wormfs.core.model.retention import Rule
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.retention.rules import decide_set_rule, own_rule, ruling_directory
+from wormfs.core.retention.rules import decide_set_rule, own_rule, rule_below, ruling_directory
 from wormfs.core.shares.membership import share_with
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import mode_record, rule_message
@@ -141,6 +142,8 @@ class Settings:
         """A target becomes a source."""
         left_out = self._set_rules(share, received=False)
         top, master = self._site.share(share).inode, self._site.master
+        if self._machine.read(partial(rule_below, directory_inode=top)) is not None:
+            self._site.log(FilesWatched(top, (top,)))  # the quiet periods of an inherited rule begin now
         for quota in self._machine.read(partial(stored_settings, share=share)).quotas:
             await master.figures.dirty_files()  # waits until the totals are counted
             if inode := self._machine.read(partial(directory_at, top=top, path=quota.path)):
