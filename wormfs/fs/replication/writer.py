@@ -26,7 +26,6 @@ from wormfs.core.errors import (
     NotEmptyError,
     NotFoundError,
     NotPermittedError,
-    NoXattrError,
     RetainedError,
     UnavailableError,
     WormError,
@@ -39,7 +38,6 @@ from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.core.namespace.xattrs import inline_values
-from wormfs.core.objects.records import DOCUMENT_XATTRS
 from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replication.directory_path import DirectoryPath
 from wormfs.fs.replication.stream import OWN_XATTR
@@ -338,7 +336,8 @@ class TreeWriter:
         is_new = self._open is not None and not change.HasField("old")
         found = await self._close_and_stat(change)
         if self._overrides is not None and not change.path:
-            await self._clean_top({each.name for each in change.xattrs})
+            with suppress(NotFoundError):
+                await fs.rmdir(self._top, self._holding)
         inode = found.attributes.inode
         if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
             found = await fs.setattr(inode, size_bytes=new.size_bytes)
@@ -364,15 +363,6 @@ class TreeWriter:
         differs = any(getattr(found, name) != wanted[name] for name in wanted)
         if access or differs or found.flags:  # a refusal makes a mirror clear the flags
             await self._fs.setattr(found.inode, **wanted, **access)
-
-    async def _clean_top(self, sent: set[bytes]) -> None:
-        """Listings of extended attributes leave out a bucket's configuration."""
-        with suppress(NotFoundError):
-            await self._fs.rmdir(self._top, self._holding)
-        for name in set(DOCUMENT_XATTRS.values()) - sent:
-            with suppress(NoXattrError):
-                await self._fs.getxattr(self._top, name)
-                await self._fs.removexattr(self._top, name)
 
     async def _set_xattr(self, inode: int, xattr: Xattr) -> None:
         if xattr.name not in (OWN_XATTR, *INLINE_FIELDS):
