@@ -220,6 +220,26 @@ def test_a_restore_leaves_the_configuration_of_a_removed_share(s3, boto, bucket,
 
 
 @pytest.mark.usefixtures("versioned")
+def test_a_restore_brings_back_etags_and_checksums(s3, boto, bucket, root):
+    def heads():
+        found = {key: boto.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED") for key in keys}
+        return {key: (head["ETag"], head.get("ChecksumCRC32")) for key, head in found.items()}
+
+    keys = ["small", "empty", "parts"]
+    for key, body in ("small", b"hello"), ("empty", b""), ("edited", b"by S3"):
+        put(boto, bucket, key, body)
+    Upload(boto, bucket, "parts").send(randbytes(5 << 20), b"end").complete()
+    outdated = boto.head_object(Bucket=bucket, Key="edited")["ETag"]
+    (root / "edited").write_bytes(b"by a mount")
+    before = heads()
+    s3.cluster.wormfs("snapshot create", bucket)
+    for key in *keys, "edited":
+        put(boto, bucket, key, b"encrypted by ransomware")
+    restore(s3, bucket)
+    assert heads() == before
+    assert boto.head_object(Bucket=bucket, Key="edited")["ETag"] != outdated
+
+
 def test_a_locked_null_version_stays_the_only_one_after_a_restore(s3, boto, bucket):
     for body in (b"old", b"pay 100"):
         set_versioning(boto, bucket, "Suspended")

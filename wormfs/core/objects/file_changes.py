@@ -30,6 +30,21 @@ def with_true_records(view: StateView, at: At, decision: Decision) -> Decision:
     return decision
 
 
+def with_cloned_record(view: StateView, at: At, source: int, step: Decision) -> Decision:
+    """Complete a step of a clone: an ETag that is valid for the source stays valid for the copy."""
+
+    def for_copy(event: ev.Event) -> ev.Event:
+        if isinstance(event, ev.XattrSet) and event.name == RECORD_XATTR:
+            row, record = existing_inode(view, source), unpack_record(event.value)
+            if row.is_file and record.change == row.change:
+                return ev.XattrSet(
+                    event.inode, RECORD_XATTR, pack_record(record._replace(change=at.sequence))
+                )
+        return event
+
+    return step._replace(events=tuple(map(for_copy, step.events)))
+
+
 def _rewritten(view: StateView, at: At, decision: Decision, inode: int) -> Decision:
     record = unpack_record(view.inodes.xattr(inode, RECORD_XATTR))
     if record.is_rewritten or not (record.etag or record.is_marker):

@@ -21,6 +21,7 @@ from wormfs.core.content.relocation import decide_merge_packs
 from wormfs.core.events import RangeCopied
 from wormfs.core.model.records import FileStripe
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.objects.file_changes import with_cloned_record
 from wormfs.core.retention.actions import decide_due, decide_file_lock
 from wormfs.core.state import At, Decision
 from wormfs.core.trash.restoring import Asker, decide_finish, decide_restore
@@ -90,6 +91,10 @@ MERGE_STRIPES = Operation(
 
 
 def _clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
+    return with_cloned_record(state, at, request.source, _plain_clone_step(state, at, request))
+
+
+def _plain_clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
     source = request.source
     if request.xattrs_after:
         return decide_clone_attributes(
