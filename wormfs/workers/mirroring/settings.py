@@ -142,8 +142,10 @@ class Settings:
         """A target becomes a source."""
         left_out = self._set_rules(share, received=False)
         top, master = self._site.share(share).inode, self._site.master
-        if self._machine.read(partial(rule_below, directory_inode=top)) is not None:
-            self._site.log(FilesWatched(top, (top,)))  # the quiet periods of an inherited rule begin now
+        # No quiet periods have run while it was a target.
+        for inode in sorted({top, *self._machine.read(partial(self._directories, share=share))}):
+            if self._machine.read(partial(rule_below, directory_inode=inode)) is not None:
+                self._site.log(FilesWatched(inode, (inode,)))
         for quota in self._machine.read(partial(stored_settings, share=share)).quotas:
             await master.figures.dirty_files()  # waits until the totals are counted
             if inode := self._machine.read(partial(directory_at, top=top, path=quota.path)):
