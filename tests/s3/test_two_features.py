@@ -219,7 +219,6 @@ def test_a_restore_leaves_the_configuration_of_a_removed_share(s3, boto, bucket,
     assert boto.get_bucket_versioning(Bucket=bucket)["Status"] == "Enabled"
 
 
-@pytest.mark.usefixtures("versioned")
 def test_a_restore_brings_back_etags_and_checksums(s3, boto, bucket, root):
     def heads():
         found = {key: boto.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED") for key in keys}
@@ -240,6 +239,7 @@ def test_a_restore_brings_back_etags_and_checksums(s3, boto, bucket, root):
     assert boto.head_object(Bucket=bucket, Key="edited")["ETag"] != outdated
 
 
+@pytest.mark.usefixtures("versioned")
 def test_a_locked_null_version_stays_the_only_one_after_a_restore(s3, boto, bucket):
     for body in (b"old", b"pay 100"):
         set_versioning(boto, bucket, "Suspended")

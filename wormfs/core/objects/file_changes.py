@@ -31,7 +31,10 @@ def with_true_records(view: StateView, at: At, decision: Decision) -> Decision:
 
 
 def with_cloned_record(view: StateView, at: At, source: int, step: Decision) -> Decision:
-    """Complete a step of a clone: an ETag that is valid for the source stays valid for the copy."""
+    """Complete the first step of a clone: an ETag that is valid for the source stays valid for the copy.
+
+    Not later steps: a mount may have written to the copy by then.
+    """
 
     def for_copy(event: ev.Event) -> ev.Event:
         if isinstance(event, ev.XattrSet) and event.name == RECORD_XATTR:

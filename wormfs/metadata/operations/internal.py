@@ -91,10 +91,6 @@ MERGE_STRIPES = Operation(
 
 
 def _clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
-    return with_cloned_record(state, at, request.source, _plain_clone_step(state, at, request))
-
-
-def _plain_clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
     source = request.source
     if request.xattrs_after:
         return decide_clone_attributes(
@@ -108,9 +104,10 @@ def _plain_clone_step(state: "SqliteState", at: At, request: snapshots_pb2.Clone
         return decide_clone_more(
             state, at, source=source, inode=request.inode, first_index=request.first_index
         )
-    return decide_clone(
+    made = decide_clone(
         state, at, source=source, parent=request.parent, name=request.name, replace=request.replace
     )
+    return with_cloned_record(state, at, source, made)
 
 
 def _clone_reply(state: "SqliteState", decision: Decision, _: int) -> snapshots_pb2.CloneStepReply:
