@@ -286,7 +286,7 @@ async def test_a_lock_right_that_cannot_go_back_is_no_error(
 ) -> None:
     """The right is returned in a background task of the mount. An error there would end the mount."""
 
-    async def fail() -> NoReturn:
+    async def fail(**_) -> NoReturn:
         raise OtherClusterError("only nodes of another cluster answer")
 
     async with masters(tmp_path) as made, made.mount("one") as one:

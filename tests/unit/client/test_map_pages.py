@@ -169,9 +169,9 @@ async def test_holes_that_were_filled_while_a_mount_was_cut_off_are_no_holes_to_
         peers: Any = one.fs.peers
         reach_master, mended = peers.reach_master, trio.Event()
 
-        async def cut_off() -> Any:
+        async def cut_off(**how) -> Any:
             await mended.wait()
-            return await reach_master()
+            return await reach_master(**how)
 
         peers.reach_master = cut_off
         one.fs.session.link.give_up_connection()
