@@ -95,7 +95,7 @@ class MirrorGate:
 
         `is_answered`: it is a delegated command. Returns whether the request is a user's.
         """
-        if _is_receiving.get() or operation in _MAINTENANCE or session in self.receivers.values():
+        if is_receiver() or operation in _MAINTENANCE or session in self.receivers.values():
             return False
         return self._machine.read(lambda state: self._check(state, operation, request, session, is_answered))
 
@@ -134,7 +134,7 @@ class MirrorGate:
 
     async def wait(self, operation: Operation[Any, Any], request: Any, session: int) -> None:
         """Hold a user's request back while its share changes to another instant."""
-        while self.holding and not (operation.ends_reads or _is_receiving.get()):
+        while self.holding and not (operation.ends_reads or is_receiver()):
             shares = self._machine.read(partial(_shares_of, operation=operation, request=request))
             held = [each for each in shares if each in self.holding and self.is_closed(each, session)]
             if not held:

@@ -55,11 +55,6 @@ class Mirror(NamedTuple):
     wants_locks: bool = False  # after a failback: snapshots have no locks, so none can be taken back
 
     @property
-    def is_following(self) -> bool:
-        """Whether the working tree must still become as the source is, or was."""
-        return bool(self.receiving if self.role == MirrorRole.PROMOTING else self.shown)
-
-    @property
     def interval_s(self) -> int:
         """`every_s`, or the default."""
         return self.every_s or EVERY_S
@@ -126,3 +121,14 @@ class Mirrors(MirrorsView, Protocol):
 
     def delete_peer(self, peer: str) -> None:
         """Remove a peer without mirrors."""
+
+
+def is_following(mirrors: MirrorsView, share: int) -> bool:
+    """Whether a share's working tree must still become as its source is, or was.
+
+    Only the mirror changes it then, and rules that guard it from users must not stand in the way.
+    """
+    mirror = mirrors.all.get(share)
+    if mirror is None:
+        return False
+    return bool(mirror.receiving if mirror.role == MirrorRole.PROMOTING else mirror.shown)

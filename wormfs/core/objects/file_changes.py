@@ -2,8 +2,16 @@
 
 from wormfs.core import events as ev
 from wormfs.core.errors import NotPermittedError
+from wormfs.core.model.mirrors import is_following
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.objects.records import BUCKET_XATTR, RECORD_XATTR, pack_record, unpack_bucket, unpack_record
+from wormfs.core.objects.records import (
+    BUCKET_XATTR,
+    RECORD_XATTR,
+    for_clone,
+    pack_record,
+    unpack_bucket,
+    unpack_record,
+)
 from wormfs.core.retention.rules import is_sealed
 from wormfs.core.shares.membership import is_share_directory, share_with
 from wormfs.core.state import At, Decision, StateView
@@ -35,17 +43,12 @@ def with_cloned_record(view: StateView, at: At, source: int, step: Decision) -> 
 
     Not later steps: a mount may have written to the copy by then.
     """
-
-    def for_copy(event: ev.Event) -> ev.Event:
-        if isinstance(event, ev.XattrSet) and event.name == RECORD_XATTR:
-            row, record = existing_inode(view, source), unpack_record(event.value)
-            if row.is_file and record.change == row.change:
-                return ev.XattrSet(
-                    event.inode, RECORD_XATTR, pack_record(record._replace(change=at.sequence))
-                )
-        return event
-
-    return step._replace(events=tuple(map(for_copy, step.events)))
+    row, events = existing_inode(view, source), list(step.events)
+    for index, event in enumerate(events):
+        if row.is_file and isinstance(event, ev.XattrSet) and event.name == RECORD_XATTR:
+            record = for_clone(event.value, row.change, at.sequence)
+            events[index] = ev.XattrSet(event.inode, RECORD_XATTR, record)
+    return step._replace(events=tuple(events))
 
 
 def _rewritten(view: StateView, at: At, decision: Decision, inode: int) -> Decision:
@@ -61,8 +64,8 @@ def _rewritten(view: StateView, at: At, decision: Decision, inode: int) -> Decis
 
 
 def _is_in_target(view: StateView, inode: int) -> bool:
-    """Only a mirror changes its target, which must get the records that the source has."""
-    return bool(view.mirrors.shown(share_with(view, inode)))
+    """A target must get the records that its source has."""
+    return is_following(view.mirrors, share_with(view, inode))
 
 
 def _has_sealed_null(view: StateView, inode: int) -> bool:

@@ -177,6 +177,12 @@ def for_mirror(packed: bytes, change: int) -> bytes:
     return pack_record(record._replace(change=ANY_CHANGE if record.change in (change, ANY_CHANGE) else 0))
 
 
+def for_clone(packed: bytes, change: int, clone_change: int) -> bytes:
+    """The record of an inode with the number `change`, for its clone with `clone_change`."""
+    record = unpack_record(packed)
+    return pack_record(record._replace(change=clone_change)) if record.change == change else packed
+
+
 def inode_etag(inode: int, change: int) -> str:
     """The ETag of a file that was changed outside S3."""
     return f"{inode:032x}-{change}"

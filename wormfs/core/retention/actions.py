@@ -9,6 +9,7 @@ from wormfs.core.events import SnapshotLockSet
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model import retention as locks
 from wormfs.core.model.inode_flags import SEALED
+from wormfs.core.model.mirrors import is_following
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock, Mode, Rule, StoredLock, seals_by_mode, snapshot_subject
 from wormfs.core.namespace.own_names import PUT_PREFIX, S3_NAME, UPLOAD_PREFIX, has_name_with_prefix
@@ -109,7 +110,7 @@ def sealing_rules(view: StateView, row: Inode) -> list[tuple[Rule, int]]:
     """The rules over a file's names, each with the name's directory. The largest is the strictest."""
     if not (view.retention.rules and row.is_file and row.nlink):
         return []
-    if (mirror := view.mirrors.all.get(row.share)) is not None and mirror.is_following:
+    if is_following(view.mirrors, row.share):
         return []  # its locks are the source's, also below a rule of this cluster
     found = [(rule_below(view, home), home) for home in homes_of(view, row)]
     return [(rule, home) for rule, home in found if rule and not _is_exempt(view, home, row.inode)]
