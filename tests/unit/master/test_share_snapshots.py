@@ -207,6 +207,23 @@ async def test_a_diff_looks_only_at_what_has_changed(tmp_path):
         assert replies[-1].compared == 4
 
 
+@pytest.mark.parametrize("for_mirror", [False, True])
+async def test_only_mirrors_leave_out_the_directory_of_superseded_files(tmp_path, for_mirror):
+    async with shared(tmp_path) as world:
+        album = world.make(world.photos, b"album", FOLDER)
+        aside = world.make(world.photos, b".wormfs-superseded", FOLDER)
+        await take(world, "a", "photos")
+        world.served.machine.execute(
+            fs.RenameRequest(parent=world.photos, name=b"album", new_parent=aside, new_name=b"album")
+        )
+        request = pb.DiffRequest(old="a", share="photos", follow_moves=True, for_mirror=for_mirror)
+        changes = [
+            each async for reply in admin.diff(world.cluster, ADMIN, request) for each in reply.changes
+        ]
+        moves = [(each.old_path, each.path) for each in changes if each.moved == album]
+        assert moves == ([] if for_mirror else [(b"", b"album"), (b"album", b".wormfs-superseded/album")])
+
+
 def test_a_thousand_restores_leave_numbers_for_snapshots():
     next_inode = 2
     for _ in range(1500):

@@ -15,7 +15,6 @@ from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in, real_inode
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -184,22 +183,28 @@ class ChangedNames:
 
     # --- directories that have moved ----------------------------------------------------------
 
-    async def follow_moves(self, old_top: Inode | None, new_top: Inode | None) -> None:
-        """Find the directories that have moved within a tree. Without tops, only set `has_other_moves`."""
+    async def follow_moves(self, old_top: Inode | None, new_top: Inode | None, left_out: bytes = b"") -> None:
+        """Find the directories that have moved within a tree. Without tops, only set `has_other_moves`.
+
+        `left_out`: a name in the top whose directory does not count as part of the tree.
+        """
         tops = [real_inode(row.inode) if row else 0 for row in (old_top, new_top)]
         query, last = "SELECT inode FROM directories WHERE inode > ? ORDER BY inode LIMIT 1", ROOT_INODE
         while found := self._scratch.run(query, (last,)):
             ((last,),) = found
-            self._machine.read(partial(self._add_move, inode=last, old_top=tops[0], new_top=tops[1]))
+            self._machine.read(
+                partial(self._add_move, inode=last, old_top=tops[0], new_top=tops[1], left_out=left_out)
+            )
             await self._pacer.rest_if_due()
 
-    def _add_move(self, state: SqliteState, inode: int, old_top: int, new_top: int) -> None:
+    def _add_move(self, state: SqliteState, inode: int, old_top: int, new_top: int, left_out: bytes) -> None:
         if inode == old_top == new_top or self._place(state, self.old, inode) == self._place(
             state, self._new, inode
         ):
             return
         old_path = self._path(state, self.old, inode, old_top)
-        if old_path and self._path(state, self._new, inode, new_top):
+        paths = old_path, self._path(state, self._new, inode, new_top)
+        if all(path and path.partition(b"/")[0] != left_out for path in paths):
             self._scratch.run("INSERT INTO moved VALUES (?, ?)", (inode, old_path))
             self._has_moves = True
         else:
@@ -216,12 +221,12 @@ class ChangedNames:
         return 0, b""
 
     def _path(self, state: SqliteState, snapshot: Snapshot, inode: int, top: int) -> bytes:
-        """Nothing unless the directory is below `top`, and not in the one that mirrors leave out."""
+        """Nothing unless the directory is below `top`."""
         names = []
         while inode and inode != top:
             inode, name = self._place(state, snapshot, inode)
             names.append(name)
-        return posixpath.join(b"", *reversed(names)) if inode and names[-1:] != [SUPERSEDED_NAME] else b""
+        return posixpath.join(b"", *reversed(names)) if inode else b""
 
     def old_row(self, directory: int) -> Inode:
         """A moved directory in the old snapshot. Raises StaleError if that is deleted."""

@@ -86,7 +86,8 @@ async def _may_skip(
     ):
         return False
     if request.follow_moves or request.details:
-        await changed.follow_moves(*((old, new) if request.follow_moves else (None, None)))
+        tops = (old, new) if request.follow_moves else (None, None)
+        await changed.follow_moves(*tops, left_out=SUPERSEDED_NAME if request.for_mirror else b"")
     return not (request.details and changed.has_other_moves)
 
 
