@@ -3,10 +3,11 @@
 import json
 import os
 import time
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from benches.mirror.wan import Wan
+from benches.mirror.wan import Wan, free_port, wan_to
 from tests.support.clusters.harness import Cluster, run, wait_until
 from wormfs.client.calls import Target, call_master
 from wormfs.rpc import methods
@@ -91,3 +92,11 @@ class Sites:
 
     def verify(self, name):
         assert "both sites are equal" in self.a.wormfs("mirror verify", name)
+
+
+@contextmanager
+def link_to(target, *options):
+    """A link to a cluster, and a token that goes through it."""
+    with wan_to(port := free_port()) as wan:
+        token = target.wormfs("mirror token", "--listen", str(port), "--address", wan.address, *options)
+        yield wan, token.strip()

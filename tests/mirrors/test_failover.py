@@ -4,22 +4,16 @@ import os
 
 import pytest
 
-from benches.mirror.wan import free_port, wan_to
 from tests.cluster.trees import change_tree, describe, make_tree
-from tests.mirrors.sites import MIB, Sites, write
+from tests.mirrors.sites import MIB, Sites, link_to, write
 from tests.support.clusters.harness import wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.unsampled, pytest.mark.timeout(600)]
 
 
 def test_the_next_master_of_the_target_shows_the_same_instant_and_resumes(cluster):
-    a, b, port = (
-        cluster(nodes=1, disks=3, policy="2+1"),
-        cluster(nodes=3, disks=2, engine="etcd"),
-        free_port(),
-    )
-    with wan_to(port) as wan:
-        token = b.wormfs("mirror token", "--listen", str(port), "--address", wan.address).strip()
+    a, b = cluster(nodes=1, disks=3, policy="2+1"), cluster(nodes=3, disks=2, engine="etcd")
+    with link_to(b) as (wan, token):
         sites = Sites(a, b, a.mount(), b.mount("m", "--hard"), wan, token)
         here, there = sites.share("data", "--encrypted")
         make_tree(here / "tree")

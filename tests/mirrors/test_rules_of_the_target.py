@@ -5,9 +5,8 @@ import os
 
 import pytest
 
-from benches.mirror.wan import free_port, wan_to
 from tests.cluster.trees import describe
-from tests.mirrors.sites import MIB, Sites, write
+from tests.mirrors.sites import MIB, Sites, link_to, write
 from tests.support.clusters.harness import wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -17,11 +16,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 def sites(module_cluster):
     a, b = module_cluster(nodes=1, disks=3, policy="2+1"), module_cluster(nodes=1, disks=3, policy="2+1")
     (at_b := b.mount() / "mirrors").mkdir()
-    with wan_to(port := free_port()) as wan:
-        token = b.wormfs(
-            "mirror token", "--listen", str(port), "--address", wan.address, "--path", "/mirrors"
-        )
-        yield Sites(a, b, a.mount(), at_b, wan, token.strip())
+    with link_to(b, "--path", "/mirrors") as (wan, token):
+        yield Sites(a, b, a.mount(), at_b, wan, token)
 
 
 def test_a_quota_does_not_stop_a_promotion(sites):
