@@ -257,7 +257,7 @@ def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_fol
 def test_a_mount_of_the_last_release_fills_the_trash(short_folder: Callable[[], Path]) -> None:
     with cluster_in(short_folder()) as cluster:
         size = ("--nodes", "1", "--disks", "3", "--policy", "2+1", "--no-admin", "--no-s3")
-        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        cluster.note_addresses(NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size))
         NEW.ask(cluster, "trash", "set", "1h")
         keep_trash_on_full_disks(cluster)
         top = OLD.mount(cluster, "old") / "tree"

@@ -153,11 +153,14 @@ class Cluster:
         size += () if self.config.exists() else ("--policy", policy, "--engine", engine, "--no-s3")
         size += () if self.config.exists() or admin else ("--no-admin",)
         size += ("--zones", str(zones)) if zones else ()
-        out = run_well("dev", "up", "--dir", self.folder, *size)
+        self.note_addresses(run_well("dev", "up", "--dir", self.folder, *size))
+        return self
+
+    def note_addresses(self, out):
+        """From the output of `dev up`."""
         self.addresses = next(
             line.removeprefix("cluster: ") for line in out.splitlines() if line.startswith("cluster: ")
         )
-        return self
 
     def wormfs(self, command: str, *arguments: str | Path) -> str:
         """A command against this cluster that must succeed; its output. `command` may have two words."""
