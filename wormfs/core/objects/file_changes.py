@@ -43,9 +43,11 @@ def with_cloned_record(view: StateView, at: At, source: int, step: Decision) -> 
 
     Not later steps: a mount may have written to the copy by then.
     """
-    row, events = existing_inode(view, source), list(step.events)
+    events = list(step.events)
     for index, event in enumerate(events):
-        if row.is_file and isinstance(event, ev.XattrSet) and event.name == RECORD_XATTR:
+        if not (isinstance(event, ev.XattrSet) and event.name == RECORD_XATTR):
+            continue
+        if (row := existing_inode(view, source)).is_file:
             record = for_clone(event.value, row.change, at.sequence)
             events[index] = ev.XattrSet(event.inode, RECORD_XATTR, record)
     return step._replace(events=tuple(events))
