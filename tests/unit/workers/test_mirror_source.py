@@ -16,7 +16,7 @@ from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
-from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
+from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkMessage
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring import source as module
@@ -24,6 +24,15 @@ from wormfs.workers.mirroring.keeper import MirrorKeeper, kept_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
 
 SHARE = 1
+
+
+def mock_connection():
+    return Mock(has_message=False, send=AsyncMock(), send_packed=AsyncMock(), answer=AsyncMock())
+
+
+def records_sent(connection):
+    messages = [LinkMessage.FromString(*call.args) for call in connection.send_packed.call_args_list]
+    return [each for message in messages for each in message.records.records]
 
 
 @asynccontextmanager
@@ -42,13 +51,11 @@ async def mirrored(folder, count=3, encrypted=False, **settings):
         source, link, new = keeper.source, keeper.peers.links["peer"], await site.take(SHARE)
 
         async def send():
-            connection = Mock(has_message=False, send=AsyncMock(return_value=1), answer=AsyncMock())
+            connection = mock_connection()
             await source._send(SHARE, connection, None, new, LinkAnswer())
-            records = [
-                each for call in connection.send.call_args_list for each in call.args[0].records.records
-            ]
+            records = records_sent(connection)
             assert [each.content.data for each in records if each.content.data] == list(world.files.values())
-            return connection.send.call_count - 1
+            return connection.send_packed.call_count
 
         yield SimpleNamespace(world=world, keeper=keeper, site=site, link=link, send=send, nursery=nursery)
         nursery.cancel_scope.cancel()

@@ -1,7 +1,7 @@
 """Makes the content records of a stream: the bytes in which a file differs from its base."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator
-from contextlib import AsyncExitStack, aclosing, suppress
+from contextlib import AsyncExitStack, aclosing
 from itertools import groupby
 from typing import NamedTuple
 
@@ -9,6 +9,7 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import DataLossError
 from wormfs.core.model.records import Span
 from wormfs.core.pacing import BatchLimit, batches
+from wormfs.fs.replication.base_file import BLOCK_BYTES, BaseFile, Runs
 from wormfs.fs.replication.snapshot_file import ShortFile, SnapshotFile
 from wormfs.fs.replication.stream import DATA_BYTES
 from wormfs.rpc.v1 import snapshots_pb2 as pb
@@ -18,7 +19,6 @@ WHOLE_BYTES = 128 << 10
 """Shorter files are sent whole: that costs less than the question what changed in them."""
 _MIRRORED_BYTES = 1 << 20
 """A mirror's records are shorter, so that its bandwidth limit holds from second to second."""
-_BLOCK_BYTES = 4096
 _ZEROS = bytes(64 << 10)
 """So many zeros over old bytes are sent as a hole. To punch one takes as long as they need at 100 Mbit/s."""
 _SCATTERED_BYTES = 1 << 20
@@ -52,18 +52,13 @@ class ContentSource:
         """From `place` on. `base`: the inode whose bytes the receiver has; 0 if there is none."""
         async with AsyncExitStack() as stack:
             new = SnapshotFile(self._fs, stack, change.new.inode, self._short_file)
-            old = (
-                SnapshotFile(self._fs, stack, base, self._short_file) if base and self._is_mirrored else None
-            )
+            old = BaseFile(SnapshotFile(self._fs, stack, base, self._short_file))
             steps = await stack.enter_async_context(aclosing(self._steps(change, place.offset_bytes, base)))
             async for pieces in steps:
-                found, compared = await _read_all(new, change.path, pieces), {}
-                with suppress(DataLossError):  # the new bytes may replace lost ones
-                    if old is not None:
-                        compared = await _read(old, [each for each in pieces if not each.is_written])
+                found = await _read_all(new, change.path, pieces)
+                compared = await _compare(old, pieces, found) if base and self._is_mirrored else {}
                 for span, data in found.items():
-                    before = compared.get(span)
-                    runs = [(0, len(data))] if before is None else _differing(before, data)
+                    runs = compared.get(span, [(0, len(data))])
                     for start, end in _split_at_zeros(data, span.offset_bytes, runs) if base else runs:
                         yield _content_record(change.path, place, span.offset_bytes + start, data[start:end])
 
@@ -97,9 +92,19 @@ def _pieces(page: pb.DiffFileReply, start_bytes: int, step_bytes: int, long_byte
             yield _Piece(Span(offset, min(step_bytes, end - offset)), each.is_written, until)
 
 
+async def _compare(old: BaseFile, pieces: list[_Piece], found: dict[Span, bytes]) -> dict[Span, Runs]:
+    """The result lacks the pieces that are sent whole."""
+    span, is_written, until_bytes = pieces[0]
+    if until_bytes and not is_written:
+        return {span: await old.compare_next(span, found[span], until_bytes)}
+    return await old.compare_scattered(
+        {each.span: found[each.span] for each in pieces if not each.is_written}
+    )
+
+
 async def _read(file: SnapshotFile, pieces: list[_Piece]) -> dict[Span, bytes]:
     spans = [each.span for each in pieces]
-    if pieces and pieces[0].read_until_bytes:
+    if pieces[0].read_until_bytes:
         return {spans[0]: await file.read(spans[0], pieces[0].read_until_bytes)}
     return dict(zip(spans, await file.read_scattered(spans), strict=True))
 
@@ -129,38 +134,22 @@ def _content_record(path: bytes, place: StreamPlace, offset_bytes: int, data: by
     return record
 
 
-def _differing(old: bytes, new: bytes) -> Iterator[tuple[int, int]]:
-    """The runs of blocks in which `new` differs. Beyond its end `old` counts as zeros.
-
-    Stripes tell too little: compaction and packing store equal bytes anew, and programs rewrite whole files.
-    """
-    old, start = old.ljust(len(new), b"\0"), None
-    for at in range(0, len(new), _BLOCK_BYTES) if old != new else ():
-        if old[at : at + _BLOCK_BYTES] != new[at : at + _BLOCK_BYTES]:
-            start = at if start is None else start
-        elif start is not None:
-            yield start, at
-            start = None
-    if start is not None:
-        yield start, len(new)
-
-
 def _split_at_zeros(
     data: bytes, offset_bytes: int, runs: Iterable[tuple[int, int]]
 ) -> Iterator[tuple[int, int]]:
     """The same bytes, with the whole blocks of each long sequence of zeros as a run of their own."""
-    block = _ZEROS[:_BLOCK_BYTES]
+    block = _ZEROS[:BLOCK_BYTES]
     for first, end in runs:
         start = first
         # The search is slow, and most runs have no zeros. Any long sequence covers one of these blocks.
         has_zeros = any(data.startswith(block, at, end) for at in range(first, end, len(_ZEROS) // 2))
         while has_zeros and (hole := data.find(_ZEROS, start, end)) >= 0:
-            hole += -(offset_bytes + hole) % _BLOCK_BYTES
+            hole += -(offset_bytes + hole) % BLOCK_BYTES
             if start < hole:
                 yield start, hole
             start = hole
             while data.startswith(block, start, end):
-                start += _BLOCK_BYTES
+                start += BLOCK_BYTES
             yield hole, start
         if start < end:
             yield start, end

@@ -38,6 +38,7 @@ from wormfs.system.scratch import Scratch
 
 _AT_ONCE = BatchLimit(items=32, length_bytes=32 * WHOLE_BYTES)
 """So many short files are read at a time: each may need a seek of a disk."""
+_FRAMING_BYTES = 32
 _SCHEMA = """
 CREATE TABLE bases (inode INTEGER PRIMARY KEY, path BLOB, shown INTEGER, stripe_size_bytes INTEGER);
 CREATE TABLE first_names (inode INTEGER PRIMARY KEY, path BLOB);
@@ -215,7 +216,7 @@ class StreamSource:
         async def add(record: StreamRecord) -> None:
             nonlocal waiting, waiting_bytes
             waiting.append(record)
-            waiting_bytes += record.ByteSize()
+            waiting_bytes += _length_of(record)
             if record.end or waiting_bytes >= WHOLE_BYTES:
                 await write(waiting)
                 waiting, waiting_bytes = [], 0
@@ -305,6 +306,14 @@ class StreamSource:
             if order_of(after) > order_of(place):
                 xattr = pb.Xattr(name=name, value=await self._fs.getxattr(inode, name))
                 yield StreamRecord(after=after, xattr=StreamXattr(path=change.path, xattr=xattr))
+
+
+def _length_of(record: StreamRecord) -> int:
+    """Roughly. ByteSize would serialize a record, and so copy its data."""
+    if record.HasField("content") and not record.content.zero_bytes:
+        data_bytes = record.after.offset_bytes - record.content.offset_bytes
+        return _FRAMING_BYTES + len(record.content.path) + data_bytes
+    return record.ByteSize()
 
 
 def _stays_in_place(change: pb.PathChange, base: _Base) -> bool:

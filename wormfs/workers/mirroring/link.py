@@ -111,13 +111,15 @@ class LinkConnection:
         self._failure = "the connection to the other site has ended"
         self.is_closed = False
 
-    async def send(self, message: Message) -> int:
-        """Returns its length."""
-        packed = message.SerializeToString()
+    async def send(self, message: Message) -> None:
+        """Send one message."""
+        await self.send_packed(message.SerializeToString())
+
+    async def send_packed(self, packed: bytes) -> None:
+        """Send one serialized message."""
         with _translated():
             async with self._sending:
                 await self._stream.send_all(len(packed).to_bytes(_LENGTH_BYTES) + packed)
-        return len(packed)
 
     async def read(self, kind: type[M], limit_bytes: int = _GREETING_MAX_BYTES) -> M:
         """The next message. Only before `run`."""

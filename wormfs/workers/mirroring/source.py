@@ -189,11 +189,12 @@ class MirrorSource:
             worked_s = trio.current_time() - reading_s
             await trio.lowlevel.checkpoint()
             await self._rest(new, worked_s)
-            message = pb.LinkMessage(records={"records": records})
-            await link.pace(message.ByteSize(), site.mirrors.peers[mirror.peer].rate_bytes)
+            packed = pb.LinkMessage(records={"records": records}).SerializeToString()
+            await link.pace(len(packed), site.mirrors.peers[mirror.peer].rate_bytes)
             if connection.has_message:
                 await connection.answer()  # before the end it can only be an error
-            progress.link_bytes += await connection.send(message)
+            await connection.send_packed(packed)
+            progress.link_bytes += len(packed)
             progress.changes_done = max(progress.changes_done, *[each.after.change for each in records])
             reading_s = trio.current_time()
 
