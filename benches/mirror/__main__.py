@@ -211,7 +211,8 @@ def main() -> int:
         with two_sites(target_in_memory=True) as sites:
             for work in users.large_file, users.database, users.rewritten_files, users.new_files:
                 figures |= _user(sites, work, arguments.rounds)
-            figures |= _user(sites, users.new_files, arguments.rounds, rests=False)
+            for work in users.large_file, users.new_files:
+                figures |= _user(sites, work, arguments.rounds, rests=False)
     if "lag" in arguments.only:
         with two_sites() as sites:
             figures |= _many_files(sites, arguments.files, arguments.seconds)

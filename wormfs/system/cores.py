@@ -2,7 +2,6 @@
 
 import math
 import os
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -35,10 +34,10 @@ def usable_memory_bytes(root: Path = Path("/")) -> int:
     return most_bytes
 
 
-def runnable_s() -> float:
-    """For how long this thread has run, or waited for a core. Some kernels only count the former."""
+def core_wait_s(root: Path = Path("/")) -> float:
+    """For how long this thread has waited for a core. 0 on kernels that do not count that."""
     try:
-        _, waited_ns, _ = Path("/proc/thread-self/schedstat").read_bytes().split()
+        _, waited_ns, _ = (root / "proc/thread-self/schedstat").read_bytes().split()
     except (OSError, ValueError):
-        return time.thread_time()
-    return time.thread_time() + int(waited_ns) / 1e9
+        return 0.0
+    return int(waited_ns) / 1e9

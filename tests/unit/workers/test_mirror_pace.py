@@ -1,21 +1,20 @@
 """Senders rest while users saturate the master, but not at the price of an alert."""
 
-import time
-
 import pytest
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
-from wormfs.system.cores import runnable_s
-from wormfs.workers.mirroring.pace import Pace, is_behind, may_rest
+from wormfs.system.cores import core_wait_s
+from wormfs.workers.mirroring.pace import Pace, Totals, is_behind, may_rest
 
 SOURCE = Mirror(1, "id", "peer", MirrorRole.SOURCE)
 
 
-def after_two_seconds(load=0.95, entries_s=1500):
+def after_two_seconds(load=0.95, entries_s=1500, wait=0.0, mib_s=0):
     pace = Pace()
-    pace.sample(100, 70, 90_000)
+    pace.sample(100, Totals(70, 40, 90_000, 1 << 40))
     assert pace.rest_s(100, 0.1) == 0
-    pace.sample(102, 70 + 2 * load, 90_000 + 2 * entries_s)
+    written_bytes = (1 << 40) + (2 * mib_s << 20)
+    pace.sample(102, Totals(70 + 2 * load, 40 + 2 * wait, 90_000 + 2 * entries_s, written_bytes))
     return pace
 
 
@@ -24,6 +23,15 @@ def after_two_seconds(load=0.95, entries_s=1500):
 )
 def test_a_sender_rests_only_if_changes_saturate_the_master(load, entries_s, rest_s):
     assert after_two_seconds(load, entries_s).rest_s(102, 0.1) == pytest.approx(rest_s)
+
+
+def test_a_master_that_waits_for_a_core_is_as_busy_as_one_that_runs():
+    assert after_two_seconds(load=0.5, wait=0.4).rest_s(102, 0.1) == pytest.approx(4.9)
+
+
+@pytest.mark.parametrize(("wait", "mib_s", "rest_s"), [(0.3, 40, 4.9), (0.1, 900, 0), (0.6, 25, 0)])
+def test_a_sender_rests_for_large_writes_only_if_no_core_is_spare(wait, mib_s, rest_s):
+    assert after_two_seconds(0.25, 40, wait, mib_s).rest_s(102, 0.1) == pytest.approx(rest_s)
 
 
 def test_senders_share_their_part_of_the_time():
@@ -38,7 +46,7 @@ def test_a_wait_for_a_slow_disk_is_no_work():
 def test_the_rests_end_with_the_burst():
     pace = after_two_seconds()
     pace.rest_s(103.9, 0.2)
-    pace.sample(104, 74, 93_000)
+    pace.sample(104, Totals(74, 40, 93_000, 1 << 40))
     assert pace.rest_s(104, 0.1) == 0
 
 
@@ -59,8 +67,8 @@ def test_a_mirror_is_behind_a_minute_after_its_interval():
     assert not is_behind(SOURCE._replace(every_s=600), 660)
 
 
-def test_a_thread_that_works_is_runnable():
-    before_s, until_s = runnable_s(), time.thread_time() + 0.02
-    while time.thread_time() < until_s:
-        pass
-    assert runnable_s() - before_s >= 0.02
+def test_the_wait_for_a_core_is_zero_if_the_kernel_does_not_count_it(tmp_path):
+    assert core_wait_s(tmp_path) == 0
+    (thread := tmp_path / "proc/thread-self").mkdir(parents=True)
+    (thread / "schedstat").write_text("7000000000 1500000000 420\n")
+    assert core_wait_s(tmp_path) == 1.5

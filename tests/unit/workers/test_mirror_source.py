@@ -92,7 +92,7 @@ async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path
         it.site.update(SHARE, keep_bytes=factor * size_bytes)
         it.site.log(MirrorSet(Mirror(SHARE + 1, "b", "peer", MirrorRole.TARGET)))  # it takes no part of that
         it.world.node.nodes.available_bytes = Mock(return_value=0)
-        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
+        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE], may_discard=True)
         assert (len(it.site.instants(SHARE)), progress.kept_bytes) == ((1, size_bytes) if stays else (0, 0))
 
 
@@ -134,6 +134,45 @@ async def test_a_switch_ends_a_rest(tmp_path):
         with trio.fail_after(60):
             await it.send()
         it.site.pace.rest_s.assert_called_once()
+
+
+@pytest.mark.parametrize(("part_of_limit", "ends"), [(0.4, False), (0.6, True), (2, True)])
+async def test_a_rest_ends_before_old_data_would_be_discarded(tmp_path, part_of_limit, ends):
+    async def send():
+        await it.send()
+        sent.set()
+
+    async with mirrored(tmp_path) as it:
+        progress, sent = it.site.progress[SHARE], trio.Event()
+        size_bytes = len(it.world.files[inode := next(iter(it.world.files))])
+        await it.world.write(inode, 0, it.world.files[inode])
+        await it.world.closed()
+        it.site.update(SHARE, keep_bytes=int(size_bytes / part_of_limit), synced_ns=it.site.machine.now_ns())
+        it.site.pace.rest_s.return_value, progress.is_running = 3600, True
+        it.keeper.peers.follow, it.keeper._look_at_peer = AsyncMock(), Mock()
+        it.site.nursery = it.nursery
+        it.nursery.start_soon(send)
+        with trio.fail_after(60):
+            while not progress.kept_bytes:
+                await it.keeper._look()
+                await trio.sleep(0.01)
+            assert (progress.kept_bytes, len(it.site.instants(SHARE))) == (size_bytes, 1)
+            assert it.keeper.source._is_urgent(*it.site.instants(SHARE).values()) == ends
+            if ends:
+                await sent.wait()
+
+
+async def test_the_pace_gets_the_bytes_of_large_writes_only(tmp_path):
+    async with mirrored(tmp_path) as it:
+        it.site.pace.sample, it.site.progress[SHARE].is_running = Mock(), True
+        it.keeper.peers.follow, it.keeper._look_at_peer = AsyncMock(), Mock()
+        it.site.nursery = it.nursery
+        inode = await it.world.make(os.urandom(3 * STRIPE_BYTES))
+        await it.world.closed()
+        await it.world.write(inode, 4096, os.urandom(30_000))
+        await it.world.closed()
+        await it.keeper._look()
+        assert it.site.pace.sample.call_args.args[1].written_bytes == 3 * STRIPE_BYTES
 
 
 async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkeypatch):

@@ -157,6 +157,11 @@ class Machine:
         """The last entry applied."""
         return self.keeper.state.head.applied
 
+    @property
+    def written_bytes(self) -> int:
+        """Of the stripes written to files in this mastership. Small files and patches do not count."""
+        return self._sequencer.written_bytes
+
     def next_place(self) -> At:
         """Place and time of the next entry."""
         return self._sequencer.next_place()

@@ -18,7 +18,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.events import Event
+from wormfs.core.events import Event, FileWritten
 from wormfs.core.leases.ordering import is_independent, is_maintenance
 from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
@@ -51,6 +51,8 @@ class Sequencer:
         """See Machine.gate_events."""
         self.awaits_kept_entries: Callable[[], bool] = lambda: False
         """See Machine.protect_replay."""
+        self.written_bytes = 0
+        """See Machine.written_bytes."""
         self._first_served = (
             0  # the first entry of this mastership that is not independent (core.leases.ordering)
         )
@@ -105,6 +107,9 @@ class Sequencer:
         self._log.append(entry.sequence, pack_entry(entry), session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence
+        for event in decision.events:
+            if isinstance(event, FileWritten) and not event.patches:
+                self.written_bytes += sum(each.length_bytes for each in event.stripes)
         state = self._keeper.state
         try:
             apply_entry(state, entry, decision.change)

@@ -3,6 +3,7 @@
 import logging
 import math
 import secrets
+import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -28,9 +29,9 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
-from wormfs.system.cores import runnable_s
+from wormfs.system.cores import core_wait_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import is_behind
+from wormfs.workers.mirroring.pace import URGENT_S, Totals, is_behind
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -110,24 +111,25 @@ class MirrorKeeper:
         written = self.source.written_shares() if site.mirrors.all else set()
         if samples := now_s >= self._sampled_s + PAST_STEP_S:
             self._sampled_s = max(self._sampled_s + PAST_STEP_S, now_s - PAST_STEP_S)
-            site.pace.sample(now_s, runnable_s(), site.machine.sequence)
+            times_s = time.thread_time(), core_wait_s()
+            site.pace.sample(now_s, Totals(*times_s, site.machine.sequence, site.machine.written_bytes))
         for share, mirror in list(site.mirrors.all.items()):
             progress = site.progress[share]
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
             if mirror.role == MirrorRole.SOURCE and is_equal:
-                progress.equal_ns = site.machine.now_ns()
+                progress.equal_ns, progress.kept_bytes = site.machine.now_ns(), 0
             if not progress.is_running and now_s >= self._due_s(mirror, progress, is_equal=is_equal):
                 progress.is_running, progress.began_s = True, now_s
                 self._start(f"the mirror of {site.share(share).name}", partial(self._round, share, progress))
             lag_s = site.lag_s(mirror)
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
-            keeps_data = not is_equal and (progress.problem or is_behind(mirror, lag_s))
+            may_discard = bool(progress.problem) or is_behind(mirror, lag_s)
+            keeps_data = not is_equal and (may_discard or progress.has_rested)
             if mirror.role == MirrorRole.SOURCE and keeps_data and now_s >= progress.count_s:
-                progress.count_s = math.inf
-                self._start(
-                    f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
-                )
+                progress.count_s, progress.has_rested = math.inf, False
+                limit = partial(self._limit_kept, share, progress, may_discard=may_discard)
+                self._start(f"the space of {site.share(share).name}", limit)
 
     def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
         if mirror.role == MirrorRole.TARGET or progress.lock.locked():
@@ -221,7 +223,7 @@ class MirrorKeeper:
         policy = self.site.machine.cluster.policy
         return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
 
-    async def _limit_kept(self, share: int, progress: MirrorProgress) -> None:
+    async def _limit_kept(self, share: int, progress: MirrorProgress, *, may_discard: bool) -> None:
         site, began_s = self.site, trio.current_time()
         try:
             numbers = [each.number for each in site.instants(share).values()]
@@ -230,7 +232,10 @@ class MirrorKeeper:
             limit_bytes = kept_limit_bytes(
                 self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), sources
             )
-            if progress.kept_bytes > limit_bytes and site.mirror(share).role == MirrorRole.SOURCE:
+            if progress.kept_bytes > limit_bytes // 2:  # rests must not lead to a resend, or fill the cluster
+                progress.urgent_until_s = trio.current_time() + URGENT_S
+            is_source = site.mirror(share).role == MirrorRole.SOURCE
+            if may_discard and is_source and progress.kept_bytes > limit_bytes:
                 kept, name = human_bytes(progress.kept_bytes), site.share(share).name
                 log.warning(
                     "the mirror of %s discards the %s of old data that it has kept for its target", name, kept

@@ -1,10 +1,12 @@
 """How fast a source sends, and when it is behind. Pure arithmetic.
 
-The master's thread serves users and sends the rounds. While users need all of it, the senders rest for most
-of the time. That ends before the lag reaches its limit: then the second copy matters more than speed.
+The master's thread serves users and sends the rounds. While users need all of it, or all cores of its server,
+the senders rest for most of the time. That ends before the lag reaches its limit: then the second copy
+matters more than speed.
 """
 
 import math
+from typing import NamedTuple
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
 
@@ -13,13 +15,17 @@ BUSY_LOAD = 0.75
 BUSY_ENTRIES_S = 300
 """With fewer log entries a second, the senders themselves may be the load. Users saturate a slow processor
 with 350 a second."""
+BUSY_WAIT = 0.2
+"""The part of the time in which the master waits for a core, on a server that has none to spare."""
+BUSY_BYTES_S = 32 << 20
+"""Large writes need few log entries, but the servers' cores. Below this rate, something else is the load."""
 BUSY_SHARE = 1 / 50
 """The part of the time that senders may take from busy users."""
 STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0
 URGENT_S = 600.0
-"""After a switch was refused for its lag, the mirror does not rest for so long."""
+"""A mirror does not rest for so long after a switch was refused for its lag, or it kept much old data."""
 
 
 def is_behind(mirror: Mirror, lag_s: float | None) -> bool:
@@ -33,22 +39,31 @@ def may_rest(mirror: Mirror, lag_s: float) -> bool:
     return mirror.role == MirrorRole.SOURCE and lag_s < most_s
 
 
+class Totals(NamedTuple):
+    """Of a master, since any time in the past."""
+
+    ran_s: float = 0.0  # its thread
+    waited_s: float = 0.0  # its thread, for a core
+    entries: float = 0  # of its log
+    written_bytes: float = 0
+
+
 class Pace:
     """One for all senders of a master."""
 
     def __init__(self) -> None:
-        self._sampled_s, self._runnable_s, self._sequence = -math.inf, 0.0, 0
+        self._sampled_s, self._totals = -math.inf, Totals()
         self._is_saturated = False
         self._free_s = -math.inf
 
-    def sample(self, now_s: float, runnable_s: float, sequence: int) -> None:
-        """`runnable_s`: the total of the master's thread. `sequence`: of the last log entry."""
+    def sample(self, now_s: float, totals: Totals) -> None:
+        """Decide by the time since the last call whether senders rest."""
         passed_s = now_s - self._sampled_s
-        self._is_saturated = (
-            runnable_s - self._runnable_s > BUSY_LOAD * passed_s
-            and sequence - self._sequence > BUSY_ENTRIES_S * passed_s
-        )
-        self._sampled_s, self._runnable_s, self._sequence = now_s, runnable_s, sequence
+        rates = Totals(*((new - old) / passed_s for new, old in zip(totals, self._totals, strict=True)))
+        needs_master = rates.ran_s + rates.waited_s > BUSY_LOAD and rates.entries > BUSY_ENTRIES_S
+        needs_cores = rates.waited_s > BUSY_WAIT and rates.written_bytes > BUSY_BYTES_S
+        self._is_saturated = needs_master or needs_cores
+        self._sampled_s, self._totals = now_s, totals
 
     def rest_s(self, now_s: float, worked_s: float) -> float:
         """For how long a sender rests after a step of its work."""
