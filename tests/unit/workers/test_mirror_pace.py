@@ -34,6 +34,13 @@ def test_a_sender_rests_for_large_writes_only_if_no_core_is_spare(wait, mib_s, r
     assert after_two_seconds(0.25, 40, wait, mib_s).rest_s(102, 0.1) == pytest.approx(rest_s)
 
 
+def test_a_moment_is_too_short_for_a_rate():
+    pace = after_two_seconds(load=0.1)
+    for now_s in 102, 102.1:
+        pace.sample(now_s, Totals(70.2, 40.05, 93_001, (1 << 40) + (8 << 20)))
+    assert pace.rest_s(102.1, 0.1) == 0
+
+
 def test_senders_share_their_part_of_the_time():
     pace = after_two_seconds()
     assert [pace.rest_s(now_s, 0.1) for now_s in (102, 102.1, 120)] == pytest.approx([4.9, 9.7, 4.9])

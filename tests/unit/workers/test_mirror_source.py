@@ -11,7 +11,7 @@ import trio.testing
 
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError, NoSpaceError, NotMasterError
-from wormfs.core.events import MirrorSet, PeerSet
+from wormfs.core.events import FileWritten, MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.master.snapshots.keeper import SnapshotKeeper
@@ -61,6 +61,13 @@ async def mirrored(folder, count=3, encrypted=False, **settings):
         nursery.cancel_scope.cancel()
 
 
+async def look(it):
+    """One step of the keeper, which starts no round."""
+    it.keeper.peers.follow, it.keeper._look_at_peer = AsyncMock(), Mock()
+    it.site.nursery, it.site.progress[SHARE].is_running = it.nursery, True
+    await it.keeper._look()
+
+
 async def test_a_transfer_rests_while_it_compares_and_before_each_message(tmp_path, monkeypatch):
     monkeypatch.setattr("wormfs.master.pacer.WORK_S", 0)
     async with mirrored(tmp_path, 20) as it:
@@ -92,7 +99,7 @@ async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path
         it.site.update(SHARE, keep_bytes=factor * size_bytes)
         it.site.log(MirrorSet(Mirror(SHARE + 1, "b", "peer", MirrorRole.TARGET)))  # it takes no part of that
         it.world.node.nodes.available_bytes = Mock(return_value=0)
-        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE], may_discard=True)
+        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
         assert (len(it.site.instants(SHARE)), progress.kept_bytes) == ((1, size_bytes) if stays else (0, 0))
 
 
@@ -137,7 +144,8 @@ async def test_a_switch_ends_a_rest(tmp_path):
 
 
 @pytest.mark.parametrize(("part_of_limit", "ends"), [(0.4, False), (0.6, True), (2, True)])
-async def test_a_rest_ends_before_old_data_would_be_discarded(tmp_path, part_of_limit, ends):
+@pytest.mark.parametrize("lag_s", [0, 70])
+async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_limit, ends, lag_s):
     async def send():
         await it.send()
         sent.set()
@@ -145,16 +153,17 @@ async def test_a_rest_ends_before_old_data_would_be_discarded(tmp_path, part_of_
     async with mirrored(tmp_path) as it:
         progress, sent = it.site.progress[SHARE], trio.Event()
         size_bytes = len(it.world.files[inode := next(iter(it.world.files))])
-        await it.world.write(inode, 0, it.world.files[inode])
-        await it.world.closed()
-        it.site.update(SHARE, keep_bytes=int(size_bytes / part_of_limit), synced_ns=it.site.machine.now_ns())
-        it.site.pace.rest_s.return_value, progress.is_running = 3600, True
-        it.keeper.peers.follow, it.keeper._look_at_peer = AsyncMock(), Mock()
-        it.site.nursery = it.nursery
+        synced_ns = it.site.machine.now_ns() - lag_s * 10**9
+        it.site.update(SHARE, keep_bytes=int(size_bytes / part_of_limit), synced_ns=synced_ns)
+        it.site.pace.rest_s.return_value = 3600
         it.nursery.start_soon(send)
         with trio.fail_after(60):
+            while progress.rested_s < 0:  # noqa: ASYNC110
+                await trio.sleep(0.01)
+            await it.world.write(inode, 0, it.world.files[inode])
+            await it.world.closed()
             while not progress.kept_bytes:
-                await it.keeper._look()
+                await look(it)
                 await trio.sleep(0.01)
             assert (progress.kept_bytes, len(it.site.instants(SHARE))) == (size_bytes, 1)
             assert it.keeper.source._is_urgent(*it.site.instants(SHARE).values()) == ends
@@ -162,17 +171,48 @@ async def test_a_rest_ends_before_old_data_would_be_discarded(tmp_path, part_of_
                 await sent.wait()
 
 
+@pytest.mark.parametrize(
+    ("rested_ago_s", "problem", "stays"), [(290, "", True), (310, "", False), (1, "no link", False)]
+)
+async def test_a_mirror_may_catch_up_after_its_rests(tmp_path, rested_ago_s, problem, stays):
+    async with mirrored(tmp_path) as it:
+        await it.world.truncate(next(iter(it.world.files)), 0)
+        await it.world.closed()
+        it.site.update(SHARE, keep_bytes=1000)
+        progress = it.site.progress[SHARE]
+        progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, problem
+        await it.keeper._limit_kept(SHARE, progress)
+        assert len(it.site.instants(SHARE)) == stays
+
+
+async def test_old_data_that_is_freed_during_its_count_causes_no_resend(tmp_path, monkeypatch):
+    async def count(*_):
+        await it.site.keep_only(SHARE, await it.site.take(SHARE))
+        return 1 << 60
+
+    monkeypatch.setattr("wormfs.workers.mirroring.keeper.freed_bytes", count)
+    async with mirrored(tmp_path) as it:
+        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
+        assert (len(it.site.instants(SHARE)), progress.kept_bytes, progress.dropped) == (1, 0, "")
+
+
 async def test_the_pace_gets_the_bytes_of_large_writes_only(tmp_path):
     async with mirrored(tmp_path) as it:
-        it.site.pace.sample, it.site.progress[SHARE].is_running = Mock(), True
-        it.keeper.peers.follow, it.keeper._look_at_peer = AsyncMock(), Mock()
-        it.site.nursery = it.nursery
+        it.site.pace.sample = Mock()
         inode = await it.world.make(os.urandom(3 * STRIPE_BYTES))
         await it.world.closed()
-        await it.world.write(inode, 4096, os.urandom(30_000))
-        await it.world.closed()
-        await it.keeper._look()
+        pack = it.site.machine.read(lambda state: state.content.stripe(inode, 0))
+        it.site.machine._sequencer._count_written([FileWritten(inode, (pack,), (), 1, 0, patches=(Mock(),))])
+        await look(it)
         assert it.site.pace.sample.call_args.args[1].written_bytes == 3 * STRIPE_BYTES
+
+
+async def test_what_a_target_receives_is_not_written_by_users(tmp_path, monkeypatch):
+    monkeypatch.setattr("wormfs.metadata.machine.sequencer.is_following", lambda _, share: share == SHARE)
+    async with mirrored(tmp_path) as it:
+        await it.world.write(next(iter(it.world.files)), 0, os.urandom(3 * STRIPE_BYTES))
+        await it.world.closed()
+        assert it.site.machine.written_bytes == 0
 
 
 async def test_a_short_file_is_opened_if_its_map_is_out_of_date(tmp_path, monkeypatch):

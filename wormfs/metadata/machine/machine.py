@@ -159,7 +159,7 @@ class Machine:
 
     @property
     def written_bytes(self) -> int:
-        """Of the stripes written to files in this mastership. Small files and patches do not count."""
+        """Of the stripes that users have written in this mastership, without small files and patches."""
         return self._sequencer.written_bytes
 
     def next_place(self) -> At:

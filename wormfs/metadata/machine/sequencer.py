@@ -20,6 +20,8 @@ from wormfs.core.errors import (
 )
 from wormfs.core.events import Event, FileWritten
 from wormfs.core.leases.ordering import is_independent, is_maintenance
+from wormfs.core.model.mirrors import is_following
+from wormfs.core.shares.membership import share_with
 from wormfs.core.state import At, Decision
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.port import MAINTENANCE, EventLog
@@ -104,12 +106,10 @@ class Sequencer:
         if not session:
             for gate in self.gates:
                 gate(decision.events)
+        self._count_written(decision.events)  # it reads the state, which may fail: not after the append
         self._log.append(entry.sequence, pack_entry(entry), session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence
-        for event in decision.events:
-            if isinstance(event, FileWritten) and not event.patches:
-                self.written_bytes += sum(each.length_bytes for each in event.stripes)
         state = self._keeper.state
         try:
             apply_entry(state, entry, decision.change)
@@ -119,6 +119,13 @@ class Sequencer:
         except Exception as error:
             self._replace_half_applied(f"log entry {entry.sequence} was applied in part: {error!r}")
         self._commit_if_due()
+
+    def _count_written(self, events: Sequence[Event]) -> None:
+        for event in events:
+            if isinstance(event, FileWritten) and event.stripes and not event.patches:
+                state = self._keeper.state
+                if not is_following(state.mirrors, share_with(state, event.inode)):
+                    self.written_bytes += sum(each.length_bytes for each in event.stripes)
 
     def _replace_half_applied(self, problem: str) -> None:
         try:

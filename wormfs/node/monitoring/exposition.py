@@ -84,9 +84,7 @@ def _add_mirrors(page: MetricsPage, status: StatusReply) -> None:
         page.counter(
             "mirror_link_bytes_total", "Bytes of streams at this master.", each.link_bytes, share=share
         )
-        page.gauge(
-            "mirror_kept_bytes", "Old data that is kept for a late target.", each.kept_bytes, share=share
-        )
+        page.gauge("mirror_kept_bytes", "Old data that is kept for the target.", each.kept_bytes, share=share)
 
 
 def _add_webhooks(page: MetricsPage, status: StatusReply) -> None:

@@ -31,7 +31,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import core_wait_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import URGENT_S, Totals, is_behind
+from wormfs.workers.mirroring.pace import CATCH_UP_S, URGENT_S, Totals, is_behind
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -124,12 +124,13 @@ class MirrorKeeper:
             lag_s = site.lag_s(mirror)
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
-            may_discard = bool(progress.problem) or is_behind(mirror, lag_s)
-            keeps_data = not is_equal and (may_discard or progress.has_rested)
+            is_resting = now_s < progress.rested_s + LOOK_S
+            keeps_data = not is_equal and (progress.problem or is_behind(mirror, lag_s) or is_resting)
             if mirror.role == MirrorRole.SOURCE and keeps_data and now_s >= progress.count_s:
-                progress.count_s, progress.has_rested = math.inf, False
-                limit = partial(self._limit_kept, share, progress, may_discard=may_discard)
-                self._start(f"the space of {site.share(share).name}", limit)
+                progress.count_s = math.inf
+                self._start(
+                    f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
+                )
 
     def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
         if mirror.role == MirrorRole.TARGET or progress.lock.locked():
@@ -223,20 +224,22 @@ class MirrorKeeper:
         policy = self.site.machine.cluster.policy
         return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
 
-    async def _limit_kept(self, share: int, progress: MirrorProgress, *, may_discard: bool) -> None:
+    async def _limit_kept(self, share: int, progress: MirrorProgress) -> None:
         site, began_s = self.site, trio.current_time()
         try:
             numbers = [each.number for each in site.instants(share).values()]
-            progress.kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
+            kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
+            if numbers and numbers[0] not in site.machine.keeper.identity.snapshots.by_number:
+                return  # a transfer has ended meanwhile, and freed what was counted
+            progress.kept_bytes = kept_bytes
             sources = sum(each.role == MirrorRole.SOURCE for each in site.mirrors.all.values())
             limit_bytes = kept_limit_bytes(
                 self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), sources
             )
-            if progress.kept_bytes > limit_bytes // 2:  # rests must not lead to a resend, or fill the cluster
+            if kept_bytes > limit_bytes // 2:  # more rests could fill the cluster, or lead to a resend
                 progress.urgent_until_s = trio.current_time() + URGENT_S
-            is_source = site.mirror(share).role == MirrorRole.SOURCE
-            if may_discard and is_source and progress.kept_bytes > limit_bytes:
-                kept, name = human_bytes(progress.kept_bytes), site.share(share).name
+            if kept_bytes > limit_bytes and self._may_discard(site.mirror(share), progress):
+                kept, name = human_bytes(kept_bytes), site.share(share).name
                 log.warning(
                     "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
                 )
@@ -244,6 +247,12 @@ class MirrorKeeper:
                 progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
         finally:
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
+
+    def _may_discard(self, mirror: Mirror, progress: MirrorProgress) -> bool:
+        """Only if the target or the link holds the mirror up."""
+        has_rested = trio.current_time() < progress.rested_s + CATCH_UP_S
+        is_slow = is_behind(mirror, self.site.lag_s(mirror)) and not has_rested
+        return mirror.role == MirrorRole.SOURCE and (is_slow or bool(progress.problem))
 
     async def resend(self, share: int) -> None:
         """Delete the snapshots of a source, so that its next stream has all of the share."""

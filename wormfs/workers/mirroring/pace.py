@@ -21,9 +21,13 @@ BUSY_BYTES_S = 32 << 20
 """Large writes need few log entries, but the servers' cores. Below this rate, something else is the load."""
 BUSY_SHARE = 1 / 50
 """The part of the time that senders may take from busy users."""
+SAMPLE_MIN_S = 1.0
+"""In a shorter time, a single commit would look like a high rate."""
 STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0
+CATCH_UP_S = 300.0
+"""For so long after a rest, a lag may be due to rests and not to the target."""
 URGENT_S = 600.0
 """A mirror does not rest for so long after a switch was refused for its lag, or it kept much old data."""
 
@@ -57,8 +61,9 @@ class Pace:
         self._free_s = -math.inf
 
     def sample(self, now_s: float, totals: Totals) -> None:
-        """Decide by the time since the last call whether senders rest."""
-        passed_s = now_s - self._sampled_s
+        """Decide by the time since the last sample whether senders rest."""
+        if (passed_s := now_s - self._sampled_s) < SAMPLE_MIN_S:
+            return
         rates = Totals(*((new - old) / passed_s for new, old in zip(totals, self._totals, strict=True)))
         needs_master = rates.ran_s + rates.waited_s > BUSY_LOAD and rates.entries > BUSY_ENTRIES_S
         needs_cores = rates.waited_s > BUSY_WAIT and rates.written_bytes > BUSY_BYTES_S

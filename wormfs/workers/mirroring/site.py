@@ -49,7 +49,7 @@ class MirrorProgress:
     began_s: float = -math.inf  # the last round
     contact_s: float = -math.inf
     urgent_until_s: float = -math.inf  # its sender does not rest
-    has_rested: bool = False  # since `kept_bytes` was last counted
+    rested_s: float = -math.inf  # when its sender was last resting
     equal_ns: int = 0  # as Mirror.synced_ns, but not logged
     watched: tuple[object, int] | None = None  # undo records that have seen all changes since this snapshot
     acknowledged: int = 0  # the number of the snapshot that the target shows

@@ -219,9 +219,10 @@ class MirrorSource:
 
     async def _rest(self, new: Snapshot, worked_s: float) -> None:
         """After a step of work on the transfer of this snapshot."""
-        if not self._is_urgent(new) and (rest_s := self._site.pace.rest_s(trio.current_time(), worked_s)):
-            self._site.progress[new.share].has_rested, end_s = True, trio.current_time() + rest_s
-            while trio.current_time() < end_s and not self._is_urgent(new):  # noqa: ASYNC110
+        if not self._is_urgent(new):
+            end_s = trio.current_time() + self._site.pace.rest_s(trio.current_time(), worked_s)
+            while trio.current_time() < end_s and not self._is_urgent(new):
+                self._site.progress[new.share].rested_s = trio.current_time()
                 await trio.sleep_until(min(end_s, trio.current_time() + _RECHECK_S))
 
     def _is_urgent(self, new: Snapshot) -> bool:
