@@ -172,15 +172,18 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
 
 
 @pytest.mark.parametrize(
-    ("rested_ago_s", "problem", "stays"), [(290, "", True), (310, "", False), (1, "no link", False)]
+    ("rested_ago_s", "free_bytes", "stays"), [(290, 10**9, True), (310, 10**9, False), (1, 1000, False)]
 )
-async def test_a_mirror_may_catch_up_after_its_rests(tmp_path, rested_ago_s, problem, stays):
+async def test_a_mirror_may_catch_up_after_its_rests_until_the_cluster_is_nearly_full(
+    tmp_path, rested_ago_s, free_bytes, stays
+):
     async with mirrored(tmp_path) as it:
-        await it.world.truncate(next(iter(it.world.files)), 0)
+        await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
         await it.world.closed()
-        it.site.update(SHARE, keep_bytes=1000)
+        it.site.update(SHARE, keep_bytes=10_000)
+        it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
         progress = it.site.progress[SHARE]
-        progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, problem
+        progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, "the link was lost"
         await it.keeper._limit_kept(SHARE, progress)
         assert len(it.site.instants(SHARE)) == stays
 

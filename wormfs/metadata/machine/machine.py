@@ -159,7 +159,7 @@ class Machine:
 
     @property
     def written_bytes(self) -> int:
-        """Of the stripes that users have written in this mastership, without small files and patches."""
+        """Of the stripes that users have written while there were mirrors. Packs and patches do not count."""
         return self._sequencer.written_bytes
 
     def next_place(self) -> At:

@@ -124,7 +124,7 @@ class Sequencer:
         for event in events:
             if isinstance(event, FileWritten) and event.stripes and not event.patches:
                 state = self._keeper.state
-                if not is_following(state.mirrors, share_with(state, event.inode)):
+                if state.mirrors.all and not is_following(state.mirrors, share_with(state, event.inode)):
                     self.written_bytes += sum(each.length_bytes for each in event.stripes)
 
     def _replace_half_applied(self, problem: str) -> None:

@@ -31,7 +31,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import core_wait_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import CATCH_UP_S, URGENT_S, Totals, is_behind
+from wormfs.workers.mirroring.pace import CATCH_UP_FACTOR, CATCH_UP_S, URGENT_S, Totals, is_behind
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -125,8 +125,7 @@ class MirrorKeeper:
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
             is_resting = now_s < progress.rested_s + LOOK_S
-            keeps_data = not is_equal and (progress.problem or is_behind(mirror, lag_s) or is_resting)
-            if mirror.role == MirrorRole.SOURCE and keeps_data and now_s >= progress.count_s:
+            if not is_equal and now_s >= progress.count_s and (is_resting or self._is_held_up(mirror)):
                 progress.count_s = math.inf
                 self._start(
                     f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
@@ -231,14 +230,11 @@ class MirrorKeeper:
             kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
             if numbers and numbers[0] not in site.machine.keeper.identity.snapshots.by_number:
                 return  # a transfer has ended meanwhile, and freed what was counted
-            progress.kept_bytes = kept_bytes
-            sources = sum(each.role == MirrorRole.SOURCE for each in site.mirrors.all.values())
-            limit_bytes = kept_limit_bytes(
-                self.keep_bytes(site.mirror(share)), self._nodes.available_bytes(), sources
-            )
-            if kept_bytes > limit_bytes // 2:  # more rests could fill the cluster, or lead to a resend
-                progress.urgent_until_s = trio.current_time() + URGENT_S
-            if kept_bytes > limit_bytes and self._may_discard(site.mirror(share), progress):
+            progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
+            if kept_bytes > self._limit_bytes(mirror) // 2:  # more rests could lead to a resend
+                progress.urgent_until_s = now_s + URGENT_S
+            factor = CATCH_UP_FACTOR if now_s < progress.rested_s + CATCH_UP_S else 1
+            if self._is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
                 kept, name = human_bytes(kept_bytes), site.share(share).name
                 log.warning(
                     "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
@@ -248,11 +244,15 @@ class MirrorKeeper:
         finally:
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
 
-    def _may_discard(self, mirror: Mirror, progress: MirrorProgress) -> bool:
-        """Only if the target or the link holds the mirror up."""
-        has_rested = trio.current_time() < progress.rested_s + CATCH_UP_S
-        is_slow = is_behind(mirror, self.site.lag_s(mirror)) and not has_rested
-        return mirror.role == MirrorRole.SOURCE and (is_slow or bool(progress.problem))
+    def _limit_bytes(self, mirror: Mirror, factor: int = 1) -> int:
+        sources = sum(each.role == MirrorRole.SOURCE for each in self.site.mirrors.all.values())
+        keep_bytes, free_bytes = self.keep_bytes(mirror), self._nodes.available_bytes()
+        return kept_limit_bytes(factor * keep_bytes, factor * free_bytes, sources)
+
+    def _is_held_up(self, mirror: Mirror) -> bool:
+        """Whether it is a source that fails or is behind."""
+        problem, lag_s = self.site.progress[mirror.share].problem, self.site.lag_s(mirror)
+        return mirror.role == MirrorRole.SOURCE and (bool(problem) or is_behind(mirror, lag_s))
 
     async def resend(self, share: int) -> None:
         """Delete the snapshots of a source, so that its next stream has all of the share."""
