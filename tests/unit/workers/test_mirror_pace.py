@@ -4,17 +4,17 @@ import pytest
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
 from wormfs.system.cores import core_wait_s
-from wormfs.workers.mirroring.pace import Pace, Totals, is_behind, may_rest
+from wormfs.workers.mirroring.pace import LoadTotals, Pace, is_behind, may_rest
 
 SOURCE = Mirror(1, "id", "peer", MirrorRole.SOURCE)
 
 
 def after_two_seconds(load=0.95, entries_s=1500, wait=0.0, mib_s=0):
     pace = Pace()
-    pace.sample(100, Totals(70, 40, 90_000, 1 << 40))
+    pace.sample(100, LoadTotals(70, 40, 90_000, 1 << 40))
     assert pace.rest_s(100, 0.1) == 0
     written_bytes = (1 << 40) + (2 * mib_s << 20)
-    pace.sample(102, Totals(70 + 2 * load, 40 + 2 * wait, 90_000 + 2 * entries_s, written_bytes))
+    pace.sample(102, LoadTotals(70 + 2 * load, 40 + 2 * wait, 90_000 + 2 * entries_s, written_bytes))
     return pace
 
 
@@ -37,7 +37,7 @@ def test_a_sender_rests_for_large_writes_only_if_no_core_is_spare(wait, mib_s, r
 def test_a_moment_is_too_short_for_a_rate():
     pace = after_two_seconds(load=0.1)
     for now_s in 102, 102.1:
-        pace.sample(now_s, Totals(70.2, 40.05, 93_001, (1 << 40) + (8 << 20)))
+        pace.sample(now_s, LoadTotals(70.2, 40.05, 93_001, (1 << 40) + (8 << 20)))
     assert pace.rest_s(102.1, 0.1) == 0
 
 
@@ -53,7 +53,7 @@ def test_a_wait_for_a_slow_disk_is_no_work():
 def test_the_rests_end_with_the_burst():
     pace = after_two_seconds()
     pace.rest_s(103.9, 0.2)
-    pace.sample(104, Totals(74, 40, 93_000, 1 << 40))
+    pace.sample(104, LoadTotals(74, 40, 93_000, 1 << 40))
     assert pace.rest_s(104, 0.1) == 0
 
 

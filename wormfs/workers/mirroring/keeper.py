@@ -31,7 +31,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import core_wait_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import CATCH_UP_FACTOR, CATCH_UP_S, URGENT_S, Totals, is_behind
+from wormfs.workers.mirroring.pace import CATCH_UP_FACTOR, CATCH_UP_S, URGENT_S, LoadTotals, is_behind
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
@@ -112,7 +112,7 @@ class MirrorKeeper:
         if samples := now_s >= self._sampled_s + PAST_STEP_S:
             self._sampled_s = max(self._sampled_s + PAST_STEP_S, now_s - PAST_STEP_S)
             times_s = time.thread_time(), core_wait_s()
-            site.pace.sample(now_s, Totals(*times_s, site.machine.sequence, site.machine.written_bytes))
+            site.pace.sample(now_s, LoadTotals(*times_s, site.machine.sequence, site.machine.written_bytes))
         for share, mirror in list(site.mirrors.all.items()):
             progress = site.progress[share]
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)

@@ -43,7 +43,7 @@ def may_rest(mirror: Mirror, lag_s: float) -> bool:
     return mirror.role == MirrorRole.SOURCE and lag_s < most_s
 
 
-class Totals(NamedTuple):
+class LoadTotals(NamedTuple):
     """Of a master, since any time in the past."""
 
     ran_s: float = 0.0  # its thread
@@ -56,15 +56,15 @@ class Pace:
     """One for all senders of a master."""
 
     def __init__(self) -> None:
-        self._sampled_s, self._totals = -math.inf, Totals()
+        self._sampled_s, self._totals = -math.inf, LoadTotals()
         self._is_saturated = False
         self._free_s = -math.inf
 
-    def sample(self, now_s: float, totals: Totals) -> None:
+    def sample(self, now_s: float, totals: LoadTotals) -> None:
         """Decide by the time since the last sample whether senders rest."""
         if (passed_s := now_s - self._sampled_s) < SAMPLE_MIN_S:
             return
-        rates = Totals(*((new - old) / passed_s for new, old in zip(totals, self._totals, strict=True)))
+        rates = LoadTotals(*((new - old) / passed_s for new, old in zip(totals, self._totals, strict=True)))
         needs_master = rates.ran_s + rates.waited_s > BUSY_LOAD and rates.entries > BUSY_ENTRIES_S
         needs_cores = rates.waited_s > BUSY_WAIT and rates.written_bytes > BUSY_BYTES_S
         self._is_saturated = needs_master or needs_cores
