@@ -20,7 +20,8 @@ from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkMessage
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring import source as module
-from wormfs.workers.mirroring.keeper import MirrorKeeper, kept_limit_bytes
+from wormfs.workers.mirroring.keeper import MirrorKeeper
+from wormfs.workers.mirroring.old_data import kept_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
 
 SHARE = 1
@@ -99,7 +100,7 @@ async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path
         it.site.update(SHARE, keep_bytes=factor * size_bytes)
         it.site.log(MirrorSet(Mirror(SHARE + 1, "b", "peer", MirrorRole.TARGET)))  # it takes no part of that
         it.world.node.nodes.available_bytes = Mock(return_value=0)
-        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
+        await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
         assert (len(it.site.instants(SHARE)), progress.kept_bytes) == ((1, size_bytes) if stays else (0, 0))
 
 
@@ -184,7 +185,7 @@ async def test_a_mirror_may_catch_up_after_its_rests_until_the_cluster_is_nearly
         it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
         progress = it.site.progress[SHARE]
         progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, "the link was lost"
-        await it.keeper._limit_kept(SHARE, progress)
+        await it.keeper.old_data.enforce(SHARE, progress)
         assert len(it.site.instants(SHARE)) == stays
 
 
@@ -193,9 +194,9 @@ async def test_old_data_that_is_freed_during_its_count_causes_no_resend(tmp_path
         await it.site.keep_only(SHARE, await it.site.take(SHARE))
         return 1 << 60
 
-    monkeypatch.setattr("wormfs.workers.mirroring.keeper.freed_bytes", count)
+    monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
     async with mirrored(tmp_path) as it:
-        await it.keeper._limit_kept(SHARE, progress := it.site.progress[SHARE])
+        await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
         assert (len(it.site.instants(SHARE)), progress.kept_bytes, progress.dropped) == (1, 0, "")
 
 

@@ -295,7 +295,7 @@ async def change(cluster: Cluster, principal: Principal, request: pb.SetMirrorRe
     peer = peer._replace(rate_bytes=rate_bytes, addresses=_addresses(request.addresses) or peer.addresses)
     keeper.site.log(PeerSet(peer), MirrorSet(_with_limits(mirror, request.limits)))
     if request.resend:
-        await keeper.resend(mirror.share)
+        await keeper.old_data.resend(mirror.share)
     keeper.hurry(mirror.share)
     return await _changed(keeper, principal)
 

@@ -1,6 +1,5 @@
 """Runs all mirrors of one mastership: starts the rounds that are due, and says how each mirror stands."""
 
-import logging
 import math
 import secrets
 import time
@@ -18,27 +17,23 @@ from wormfs.core.model.mirrors import MIRRORS_MAX, Mirror, MirrorPeer, MirrorRol
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import RETIRED_PREFIX
-from wormfs.core.wording import human_bytes
 from wormfs.master.admission import MIRROR_LABEL
 from wormfs.master.nodes import Nodes
-from wormfs.master.pacer import Pacer
 from wormfs.master.service import MasterService
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.master.snapshots.space import freed_bytes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.system.cores import core_wait_s
 from wormfs.workers.mirroring import roles
-from wormfs.workers.mirroring.pace import CATCH_UP_FACTOR, CATCH_UP_S, URGENT_S, LoadTotals, is_behind
+from wormfs.workers.mirroring.old_data import OldDataLimit
+from wormfs.workers.mirroring.pace import LoadTotals
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
 from wormfs.workers.mirroring.source import MirrorSource
 from wormfs.workers.mirroring.target import MirrorTarget
-
-log = logging.getLogger(__name__)
 
 LOOK_S = 0.5
 CONTACT_S = 10.0
@@ -59,11 +54,6 @@ _ROLES = {
 }
 
 
-def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
-    """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
-    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // max(1, source_count)))
-
-
 class MirrorKeeper:
     """The state knows where each mirror stands, so a change of master loses at most some seconds of work."""
 
@@ -77,12 +67,12 @@ class MirrorKeeper:
         own_host: str,
     ) -> None:
         """`seeds`: where a client finds this cluster. `own_host`: on which the master's node listens."""
-        self._nodes = nodes
         connect = partial(open_filesystem, seeds, label=MIRROR_LABEL, options=_OPTIONS)
         self.site = site = Site(machine, master, snapshots, connect)
         self.settings = Settings(site)
         self.peers = Peers(site, MirrorTarget(site, self.settings).serve, own_host)
         self.source = MirrorSource(site, self.peers, self.settings)
+        self.old_data = OldDataLimit(site, nodes)
         self._listed_s: dict[str, float] = {}  # by peer
         self._sampled_s = -math.inf
         self.is_ready = trio.Event()
@@ -125,10 +115,14 @@ class MirrorKeeper:
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
             is_resting = now_s < progress.rested_s + LOOK_S
-            if not is_equal and now_s >= progress.count_s and (is_resting or self._is_held_up(mirror)):
+            if (
+                not is_equal
+                and now_s >= progress.count_s
+                and (is_resting or self.old_data.is_held_up(mirror))
+            ):
                 progress.count_s = math.inf
                 self._start(
-                    f"the space of {site.share(share).name}", partial(self._limit_kept, share, progress)
+                    f"the space of {site.share(share).name}", partial(self.old_data.enforce, share, progress)
                 )
 
     def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
@@ -216,50 +210,6 @@ class MirrorKeeper:
         finally:
             self._listed_s[peer] = trio.current_time() + CONTACT_S
 
-    # --- the space that a source keeps --------------------------------------------------------
-
-    def keep_bytes(self, mirror: Mirror) -> int:
-        """The limit of the old data that a source keeps for its target."""
-        policy = self.site.machine.cluster.policy
-        return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
-
-    async def _limit_kept(self, share: int, progress: MirrorProgress) -> None:
-        site, began_s = self.site, trio.current_time()
-        try:
-            numbers = [each.number for each in site.instants(share).values()]
-            kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
-            if numbers and numbers[0] not in site.machine.keeper.identity.snapshots.by_number:
-                return  # a transfer has ended meanwhile, and freed what was counted
-            progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
-            if kept_bytes > self._limit_bytes(mirror) // 2:  # more rests could lead to a resend
-                progress.urgent_until_s = now_s + URGENT_S
-            factor = CATCH_UP_FACTOR if now_s < progress.rested_s + CATCH_UP_S else 1
-            if self._is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
-                kept, name = human_bytes(kept_bytes), site.share(share).name
-                log.warning(
-                    "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
-                )
-                await self.resend(share)
-                progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
-        finally:
-            progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
-
-    def _limit_bytes(self, mirror: Mirror, factor: int = 1) -> int:
-        sources = sum(each.role == MirrorRole.SOURCE for each in self.site.mirrors.all.values())
-        keep_bytes, free_bytes = self.keep_bytes(mirror), self._nodes.available_bytes()
-        return kept_limit_bytes(factor * keep_bytes, factor * free_bytes, sources)
-
-    def _is_held_up(self, mirror: Mirror) -> bool:
-        """Whether it is a source that fails or is behind."""
-        problem, lag_s = self.site.progress[mirror.share].problem, self.site.lag_s(mirror)
-        return mirror.role == MirrorRole.SOURCE and (bool(problem) or is_behind(mirror, lag_s))
-
-    async def resend(self, share: int) -> None:
-        """Delete the snapshots of a source, so that its next stream has all of the share."""
-        async with self.site.alone(share) as progress:
-            await self.site.keep_only(share, keeps_pinned=False)
-            progress.kept_bytes = 0
-
     # --- status -------------------------------------------------------------------------------
 
     def statuses(
@@ -315,7 +265,7 @@ class MirrorKeeper:
                 rate_bytes=peer.rate_bytes,
                 every_s=mirror.interval_s,
                 lag_limit_s=limit_s,
-                keep_bytes=self.keep_bytes(mirror),
+                keep_bytes=self.old_data.keep_bytes(mirror),
                 users=mirror.with_users,
             ),
             warning=progress.warning,

@@ -1,0 +1,71 @@
+"""Limits the overwritten and deleted data that a source keeps for a target that is behind."""
+
+import logging
+
+import trio
+
+from wormfs.core.model.mirrors import Mirror, MirrorRole
+from wormfs.core.wording import human_bytes
+from wormfs.master.nodes import Nodes
+from wormfs.master.pacer import Pacer
+from wormfs.master.snapshots.space import freed_bytes
+from wormfs.workers.mirroring.pace import CATCH_UP_FACTOR, CATCH_UP_S, URGENT_S, is_behind
+from wormfs.workers.mirroring.site import MirrorProgress, Site
+
+log = logging.getLogger(__name__)
+
+
+def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
+    """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
+    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // max(1, source_count)))
+
+
+class OldDataLimit:
+    """Counts what the snapshots of a source hold, and deletes them if that is too much."""
+
+    def __init__(self, site: Site, nodes: Nodes) -> None:
+        self._site = site
+        self._nodes = nodes
+
+    def keep_bytes(self, mirror: Mirror) -> int:
+        """The limit of the old data that a source keeps for its target."""
+        policy = self._site.machine.cluster.policy
+        return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
+
+    async def enforce(self, share: int, progress: MirrorProgress) -> None:
+        """Count the old data of a share. End its rests, or discard that data, if it is too much."""
+        site, began_s = self._site, trio.current_time()
+        try:
+            numbers = [each.number for each in site.instants(share).values()]
+            kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
+            if numbers and numbers[0] not in site.machine.keeper.identity.snapshots.by_number:
+                return  # a transfer has ended meanwhile, and freed what was counted
+            progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
+            if kept_bytes > self._limit_bytes(mirror) // 2:  # more rests could lead to a resend
+                progress.urgent_until_s = now_s + URGENT_S
+            factor = CATCH_UP_FACTOR if now_s < progress.rested_s + CATCH_UP_S else 1
+            if self.is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
+                kept, name = human_bytes(kept_bytes), site.share(share).name
+                log.warning(
+                    "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
+                )
+                await self.resend(share)
+                progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
+        finally:
+            progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
+
+    def _limit_bytes(self, mirror: Mirror, factor: int = 1) -> int:
+        sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())
+        keep_bytes, free_bytes = self.keep_bytes(mirror), self._nodes.available_bytes()
+        return kept_limit_bytes(factor * keep_bytes, factor * free_bytes, sources)
+
+    def is_held_up(self, mirror: Mirror) -> bool:
+        """Whether it is a source that fails or is behind."""
+        problem, lag_s = self._site.progress[mirror.share].problem, self._site.lag_s(mirror)
+        return mirror.role == MirrorRole.SOURCE and (bool(problem) or is_behind(mirror, lag_s))
+
+    async def resend(self, share: int) -> None:
+        """Delete the snapshots of a source, so that its next stream has all of the share."""
+        async with self._site.alone(share) as progress:
+            await self._site.keep_only(share, keeps_pinned=False)
+            progress.kept_bytes = 0
