@@ -1,5 +1,6 @@
 """A transfer of a real share, up to the link: when it rests, and how it reads."""
 
+import math
 import os
 from contextlib import asynccontextmanager, nullcontext
 from types import SimpleNamespace
@@ -173,15 +174,22 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
 
 
 @pytest.mark.parametrize(
-    ("rested_ago_s", "free_bytes", "stays"), [(290, 10**9, True), (310, 10**9, False), (1, 1000, False)]
+    ("rested_ago_s", "max_lag_s", "free_bytes", "stays"),
+    [
+        (290, 5, 10**9, True),
+        (310, 5, 10**9, False),
+        (3500, 3600, 10**9, True),
+        (3700, 3600, 10**9, False),
+        (1, 5, 5000, False),
+    ],
 )
 async def test_a_mirror_may_catch_up_after_its_rests_until_the_cluster_is_nearly_full(
-    tmp_path, rested_ago_s, free_bytes, stays
+    tmp_path, rested_ago_s, max_lag_s, free_bytes, stays
 ):
     async with mirrored(tmp_path) as it:
         await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
         await it.world.closed()
-        it.site.update(SHARE, keep_bytes=10_000)
+        it.site.update(SHARE, keep_bytes=10_000, lag_limit_s=max_lag_s)
         it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
         progress = it.site.progress[SHARE]
         progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, "the link was lost"
@@ -189,13 +197,36 @@ async def test_a_mirror_may_catch_up_after_its_rests_until_the_cluster_is_nearly
         assert len(it.site.instants(SHARE)) == stays
 
 
-async def test_old_data_that_is_freed_during_its_count_causes_no_resend(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("free_gib", "limit_gib"), [(0, 0.5), (2, 2), (4, 4), (6, 20), (100, 50)])
+def test_a_mirror_that_catches_up_leaves_a_reserve(free_gib, limit_gib):
+    assert kept_limit_bytes(5 << 30, free_gib << 30, 1, 10) == limit_gib * 2**30
+
+
+async def test_old_data_is_counted_early_if_the_free_space_has_halved(tmp_path):
+    async with mirrored(tmp_path) as it:
+        limit, progress = it.keeper.old_data, it.site.progress[SHARE]
+        it.world.node.nodes.available_bytes = free = Mock(return_value=1000)
+        await limit.enforce(SHARE, progress)
+        later_s = trio.current_time() + 3600
+        for count_s, free_bytes, is_due in (
+            (later_s, 501, False),
+            (later_s, 499, True),
+            (math.inf, 499, False),
+            (0, 1000, True),
+        ):
+            progress.count_s, free.return_value = count_s, free_bytes
+            assert limit.is_due(it.site.mirror(SHARE), is_resting=False) == is_due
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+async def test_old_data_that_is_freed_during_its_count_causes_no_resend(tmp_path, monkeypatch, kept):
     async def count(*_):
-        await it.site.keep_only(SHARE, await it.site.take(SHARE))
+        await it.site.keep_only(SHARE, list(it.site.instants(SHARE).values())[kept])
         return 1 << 60
 
     monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
     async with mirrored(tmp_path) as it:
+        await it.site.take(SHARE)
         await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
         assert (len(it.site.instants(SHARE)), progress.kept_bytes, progress.dropped) == (1, 0, "")
 

@@ -115,11 +115,7 @@ class MirrorKeeper:
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
             is_resting = now_s < progress.rested_s + LOOK_S
-            if (
-                not is_equal
-                and now_s >= progress.count_s
-                and (is_resting or self.old_data.is_held_up(mirror))
-            ):
+            if not is_equal and self.old_data.is_due(mirror, is_resting=is_resting):
                 progress.count_s = math.inf
                 self._start(
                     f"the space of {site.share(share).name}", partial(self.old_data.enforce, share, progress)

@@ -1,6 +1,7 @@
 """Limits the overwritten and deleted data that a source keeps for a target that is behind."""
 
 import logging
+import math
 
 import trio
 
@@ -9,15 +10,21 @@ from wormfs.core.wording import human_bytes
 from wormfs.master.nodes import Nodes
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.space import freed_bytes
-from wormfs.workers.mirroring.pace import CATCH_UP_FACTOR, CATCH_UP_S, URGENT_S, is_behind
+from wormfs.workers.mirroring.pace import URGENT_S, is_behind
 from wormfs.workers.mirroring.site import MirrorProgress, Site
 
 log = logging.getLogger(__name__)
 
+CATCH_UP_S, CATCH_UP_FACTOR = 300.0, 10
+"""For at least so long after a rest, a source may keep so many times its limit: the rests caused the lag."""
+RESERVE_BYTES = 4 << 30
+"""The factor does not apply to this part of the free space, which users may fill between two counts."""
 
-def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
+
+def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int, factor: int = 1) -> int:
     """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
-    return min(keep_bytes, max(free_bytes, min(keep_bytes // 10, 1 << 30) // max(1, source_count)))
+    least_bytes = min(keep_bytes // 10, 1 << 30) // max(1, source_count)
+    return min(factor * keep_bytes, max(least_bytes, free_bytes, factor * (free_bytes - RESERVE_BYTES)))
 
 
 class OldDataLimit:
@@ -32,19 +39,31 @@ class OldDataLimit:
         policy = self._site.machine.cluster.policy
         return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
 
+    def is_due(self, mirror: Mirror, *, is_resting: bool) -> bool:
+        """Whether to count now. Slow counts are far apart, unless the free space has halved meanwhile."""
+        progress = self._site.progress[mirror.share]
+        if progress.count_s == math.inf or not (is_resting or self._is_held_up(mirror)):
+            return False
+        return (
+            trio.current_time() >= progress.count_s
+            or self._nodes.available_bytes() < progress.free_at_count_bytes // 2
+        )
+
     async def enforce(self, share: int, progress: MirrorProgress) -> None:
         """Count the old data of a share. End its rests, or discard that data, if it is too much."""
         site, began_s = self._site, trio.current_time()
         try:
+            progress.free_at_count_bytes = self._nodes.available_bytes()
             numbers = [each.number for each in site.instants(share).values()]
             kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
-            if numbers and numbers[0] not in site.machine.keeper.identity.snapshots.by_number:
+            if any(each not in site.machine.keeper.identity.snapshots.by_number for each in numbers):
                 return  # a transfer has ended meanwhile, and freed what was counted
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
             if kept_bytes > self._limit_bytes(mirror) // 2:  # more rests could lead to a resend
                 progress.urgent_until_s = now_s + URGENT_S
-            factor = CATCH_UP_FACTOR if now_s < progress.rested_s + CATCH_UP_S else 1
-            if self.is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
+            catch_up_s = max(CATCH_UP_S, mirror.max_lag_s)  # a higher limit allows longer rests
+            factor = CATCH_UP_FACTOR if now_s < progress.rested_s + catch_up_s else 1
+            if self._is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
                 kept, name = human_bytes(kept_bytes), site.share(share).name
                 log.warning(
                     "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
@@ -56,10 +75,9 @@ class OldDataLimit:
 
     def _limit_bytes(self, mirror: Mirror, factor: int = 1) -> int:
         sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())
-        keep_bytes, free_bytes = self.keep_bytes(mirror), self._nodes.available_bytes()
-        return kept_limit_bytes(factor * keep_bytes, factor * free_bytes, sources)
+        return kept_limit_bytes(self.keep_bytes(mirror), self._nodes.available_bytes(), sources, factor)
 
-    def is_held_up(self, mirror: Mirror) -> bool:
+    def _is_held_up(self, mirror: Mirror) -> bool:
         """Whether it is a source that fails or is behind."""
         problem, lag_s = self._site.progress[mirror.share].problem, self._site.lag_s(mirror)
         return mirror.role == MirrorRole.SOURCE and (bool(problem) or is_behind(mirror, lag_s))

@@ -26,8 +26,6 @@ SAMPLE_MIN_S = 1.0
 STEP_MAX_S = 0.2
 """A step that takes longer has waited for a disk or a node, which costs the master nothing."""
 BEHIND_S = 60.0
-CATCH_UP_S, CATCH_UP_FACTOR = 300.0, 10
-"""For so long after a rest, a source may keep so many times its limit of old data: the lag may be its own."""
 URGENT_S = 600.0
 """A mirror does not rest for so long after a switch was refused for its lag, or it kept much old data."""
 

@@ -67,7 +67,8 @@ class MirrorProgress:
     changes_done: int = 0
     changes: int = 0
     kept_bytes: int = 0
-    count_s: float = 0.0  # when `kept_bytes` is counted next
+    count_s: float = 0.0  # when `kept_bytes` is counted next; inf during a count
+    free_at_count_bytes: int = 0  # the cluster's free space when the last count began
     dropped: str = ""  # why the next stream has all of the share
     is_writable_twice: bool = False
     may_give_way: bool = False  # a failback asks the other site; ends with `alone`
