@@ -162,6 +162,7 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
         with trio.fail_after(60):
             while progress.rested_s < 0:  # noqa: ASYNC110
                 await trio.sleep(0.01)
+            assert lag_s < progress.rested_lag_s < lag_s + 60
             await it.world.write(inode, 0, it.world.files[inode])
             await it.world.closed()
             while not progress.kept_bytes:
@@ -174,25 +175,26 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
 
 
 @pytest.mark.parametrize(
-    ("rested_ago_s", "max_lag_s", "free_bytes", "stays"),
+    ("rested_ago_s", "lag_s", "free_bytes", "stays"),
     [
         (290, 5, 10**9, True),
         (310, 5, 10**9, False),
-        (3500, 3600, 10**9, True),
-        (3700, 3600, 10**9, False),
+        (3500, 1800, 10**9, True),
+        (3700, 1800, 10**9, False),
         (1, 5, 5000, False),
     ],
 )
 async def test_a_mirror_may_catch_up_after_its_rests_until_the_cluster_is_nearly_full(
-    tmp_path, rested_ago_s, max_lag_s, free_bytes, stays
+    tmp_path, rested_ago_s, lag_s, free_bytes, stays
 ):
     async with mirrored(tmp_path) as it:
         await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
         await it.world.closed()
-        it.site.update(SHARE, keep_bytes=10_000, lag_limit_s=max_lag_s)
+        it.site.update(SHARE, keep_bytes=10_000)
         it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
         progress = it.site.progress[SHARE]
         progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, "the link was lost"
+        progress.rested_lag_s = lag_s
         await it.keeper.old_data.enforce(SHARE, progress)
         assert len(it.site.instants(SHARE)) == stays
 
@@ -218,17 +220,34 @@ async def test_old_data_is_counted_early_if_the_free_space_has_halved(tmp_path):
             assert limit.is_due(it.site.mirror(SHARE), is_resting=False) == is_due
 
 
-@pytest.mark.parametrize("kept", [0, 1])
-async def test_old_data_that_is_freed_during_its_count_causes_no_resend(tmp_path, monkeypatch, kept):
-    async def count(*_):
-        await it.site.keep_only(SHARE, list(it.site.instants(SHARE).values())[kept])
+@pytest.mark.parametrize(("survivor", "kept_bytes"), [(0, 7), (1, 0)])
+async def test_old_data_that_is_freed_during_its_count_causes_no_resend(
+    tmp_path, monkeypatch, survivor, kept_bytes
+):
+    async def count(_machine, _pacer, *numbers):
+        if len(numbers) == 1:
+            return 7
+        await it.site.keep_only(SHARE, list(it.site.instants(SHARE).values())[survivor])
         return 1 << 60
 
     monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
     async with mirrored(tmp_path) as it:
         await it.site.take(SHARE)
+        it.site.update(SHARE, keep_bytes=1000)
         await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
-        assert (len(it.site.instants(SHARE)), progress.kept_bytes, progress.dropped) == (1, 0, "")
+        assert (len(it.site.instants(SHARE)), progress.kept_bytes, progress.dropped) == (1, kept_bytes, "")
+
+
+@pytest.mark.parametrize(("offline_s", "stays"), [(290, True), (310, False)])
+async def test_the_free_space_during_a_reboot_causes_no_resend(tmp_path, offline_s, stays):
+    async with mirrored(tmp_path) as it:
+        await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
+        await it.world.closed()
+        nodes = it.world.node.nodes
+        nodes.available_bytes = Mock(return_value=0)
+        nodes.offline = lambda for_s=0: {1: 0} if offline_s >= for_s else {}
+        await it.keeper.old_data.enforce(SHARE, it.site.progress[SHARE])
+        assert len(it.site.instants(SHARE)) == stays
 
 
 async def test_the_pace_gets_the_bytes_of_large_writes_only(tmp_path):

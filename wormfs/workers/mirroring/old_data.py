@@ -19,6 +19,8 @@ CATCH_UP_S, CATCH_UP_FACTOR = 300.0, 10
 """For at least so long after a rest, a source may keep so many times its limit: the rests caused the lag."""
 RESERVE_BYTES = 4 << 30
 """The factor does not apply to this part of the free space, which users may fill between two counts."""
+OUTAGE_S = 300.0
+"""Nothing is discarded for so long after a disk went offline: the limit counts only online disks."""
 
 
 def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int, factor: int = 1) -> int:
@@ -54,14 +56,14 @@ class OldDataLimit:
         site, began_s = self._site, trio.current_time()
         try:
             progress.free_at_count_bytes = self._nodes.available_bytes()
-            numbers = [each.number for each in site.instants(share).values()]
-            kept_bytes = await freed_bytes(site.machine, Pacer(site.machine), *numbers)
-            if any(each not in site.machine.keeper.identity.snapshots.by_number for each in numbers):
-                return  # a transfer has ended meanwhile, and freed what was counted
+            if (kept_bytes := await self._count(share)) is None:
+                return
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
             if kept_bytes > self._limit_bytes(mirror) // 2:  # more rests could lead to a resend
                 progress.urgent_until_s = now_s + URGENT_S
-            catch_up_s = max(CATCH_UP_S, mirror.max_lag_s)  # a higher limit allows longer rests
+            if len(self._nodes.offline()) > len(self._nodes.offline(OUTAGE_S)):
+                return
+            catch_up_s = max(CATCH_UP_S, 2 * progress.rested_lag_s)
             factor = CATCH_UP_FACTOR if now_s < progress.rested_s + catch_up_s else 1
             if self._is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
                 kept, name = human_bytes(kept_bytes), site.share(share).name
@@ -72,6 +74,18 @@ class OldDataLimit:
                 progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
         finally:
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
+
+    async def _count(self, share: int) -> int | None:
+        """None if a transfer has ended meanwhile, and freed what was counted."""
+        machine, numbers = self._site.machine, [each.number for each in self._site.instants(share).values()]
+        while True:
+            kept_bytes = await freed_bytes(machine, Pacer(machine), *numbers)
+            left = [each for each in numbers if each in machine.keeper.identity.snapshots.by_number]
+            if left == numbers:
+                return kept_bytes
+            if left[:1] != numbers[:1]:
+                return None
+            numbers = left  # a failed transfer was given up, and the target's snapshot still holds old data
 
     def _limit_bytes(self, mirror: Mirror, factor: int = 1) -> int:
         sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())

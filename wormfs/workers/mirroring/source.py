@@ -222,16 +222,20 @@ class MirrorSource:
         if not self._is_urgent(new):
             end_s = trio.current_time() + self._site.pace.rest_s(trio.current_time(), worked_s)
             while trio.current_time() < end_s and not self._is_urgent(new):
-                self._site.progress[new.share].rested_s = trio.current_time()
+                progress = self._site.progress[new.share]
+                progress.rested_s, progress.rested_lag_s = trio.current_time(), self._lag_s(new)
                 await trio.sleep_until(min(end_s, trio.current_time() + _RECHECK_S))
 
     def _is_urgent(self, new: Snapshot) -> bool:
         site, mirror, now_s = self._site, self._site.mirror(new.share), trio.current_time()
         if now_s < site.progress[new.share].urgent_until_s or self._peers.links[mirror.peer].has_waiters:
             return True
-        if (lag_s := site.lag_s(mirror)) is None:  # a first copy must end, too
-            lag_s = (self._machine.now_ns() - new.taken_ns) / 1e9
-        return not may_rest(mirror, lag_s)
+        return not may_rest(mirror, self._lag_s(new))
+
+    def _lag_s(self, new: Snapshot) -> float:
+        """For a first copy, which must end too, the age of its snapshot."""
+        lag_s = self._site.lag_s(self._site.mirror(new.share))
+        return (self._machine.now_ns() - new.taken_ns) / 1e9 if lag_s is None else lag_s
 
     async def _short_file(self, filesystem: FileSystem, inode: int) -> bytes | None:
         def map_of(state: SqliteState) -> FileMapReply | None:
