@@ -62,7 +62,7 @@ def mirrors_text(reply: pb.ListMirrorsReply) -> str:
         lines += [f"{each.share}: {escaped(text)}" for text in (each.problem, each.warning) if text]
         if each.kept_bytes and each.problem:
             kept, most = human_bytes(each.kept_bytes), human_bytes(each.limits.keep_bytes)
-            lines.append(f"{each.share}: keeps {kept} of old data, of at most {most}")
+            lines.append(f"{each.share}: keeps {kept} of old data; the limit for an absent target is {most}")
     if reply.peers:
         lines += ["", table(["ID", "PEER", "THIS SITE", "STATE"], list(map(_peer_row, reply.peers)))]
     return "\n".join(lines)

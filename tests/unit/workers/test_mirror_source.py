@@ -22,7 +22,7 @@ from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper
-from wormfs.workers.mirroring.old_data import kept_limit_bytes
+from wormfs.workers.mirroring.old_data import space_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
 
 SHARE = 1
@@ -106,7 +106,7 @@ async def test_a_full_source_does_not_resend_its_share_to_free_a_little(tmp_path
 
 
 def test_all_mirrors_of_a_full_source_together_keep_at_most_one_gibibyte():
-    assert 100 * kept_limit_bytes(1 << 40, 0, 100) <= 1 << 30 == kept_limit_bytes(1 << 40, 0, 1)
+    assert 100 * space_limit_bytes(1 << 40, 0, 100) <= 1 << 30 == space_limit_bytes(1 << 40, 0, 1)
 
 
 @pytest.mark.parametrize("reason", ["an old first copy", "a refused switch", "a request waits"])
@@ -162,7 +162,6 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
         with trio.fail_after(60):
             while progress.rested_s < 0:  # noqa: ASYNC110
                 await trio.sleep(0.01)
-            assert lag_s < progress.rested_lag_s < lag_s + 60
             await it.world.write(inode, 0, it.world.files[inode])
             await it.world.closed()
             while not progress.kept_bytes:
@@ -175,33 +174,43 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
 
 
 @pytest.mark.parametrize(
-    ("rested_ago_s", "lag_s", "free_bytes", "stays"),
+    ("failing_s", "max_lag_s", "free_bytes", "stays"),
     [
-        (290, 5, 10**9, True),
-        (310, 5, 10**9, False),
-        (3500, 1800, 10**9, True),
-        (3700, 1800, 10**9, False),
-        (1, 5, 5000, False),
+        (-math.inf, 60, 10**9, True),  # it is only behind, as after a failover
+        (50, 60, 10**9, True),
+        (70, 60, 10**9, False),
+        (290, 3600, 10**9, True),
+        (310, 3600, 10**9, False),
+        (-math.inf, 60, 5000, False),
     ],
 )
-async def test_a_mirror_may_catch_up_after_its_rests_until_the_cluster_is_nearly_full(
-    tmp_path, rested_ago_s, lag_s, free_bytes, stays
+async def test_old_data_beyond_keep_stays_unless_the_target_is_absent_or_space_is_short(
+    tmp_path, failing_s, max_lag_s, free_bytes, stays
 ):
     async with mirrored(tmp_path) as it:
         await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
         await it.world.closed()
-        it.site.update(SHARE, keep_bytes=10_000)
+        it.site.update(SHARE, keep_bytes=10_000, lag_limit_s=max_lag_s)
         it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
         progress = it.site.progress[SHARE]
-        progress.rested_s, progress.problem = trio.current_time() - rested_ago_s, "the link was lost"
-        progress.rested_lag_s = lag_s
+        progress.failing_s = trio.current_time() - failing_s
         await it.keeper.old_data.enforce(SHARE, progress)
         assert len(it.site.instants(SHARE)) == stays
 
 
-@pytest.mark.parametrize(("free_gib", "limit_gib"), [(0, 0.5), (2, 2), (4, 4), (6, 20), (100, 50)])
-def test_a_mirror_that_catches_up_leaves_a_reserve(free_gib, limit_gib):
-    assert kept_limit_bytes(5 << 30, free_gib << 30, 1, 10) == limit_gib * 2**30
+@pytest.mark.parametrize(("recovered_s", "outcome"), [(3600, ("no link", 5)), (0, ("", math.inf))])
+async def test_a_long_transfer_ends_the_failures_before_it(tmp_path, monkeypatch, recovered_s, outcome):
+    monkeypatch.setattr(module, "RECOVERED_S", recovered_s)
+    async with mirrored(tmp_path) as it:
+        progress = it.site.progress[SHARE]
+        progress.problem, progress.failing_s = "no link", 5
+        await it.send()
+        assert (progress.problem, progress.failing_s) == outcome
+
+
+@pytest.mark.parametrize(("free_gib", "limit_gib"), [(0, 0.5), (2, 2), (4, 4), (6, 20), (104, 1000)])
+def test_old_data_leaves_a_reserve_of_free_space(free_gib, limit_gib):
+    assert space_limit_bytes(5 << 30, free_gib << 30, 1) == limit_gib * 2**30
 
 
 async def test_old_data_is_counted_early_if_the_free_space_has_halved(tmp_path):

@@ -829,7 +829,7 @@ COMMENTS = {
     'MirrorLimits.rate_bytes': 'a second, for all mirrors to the peer together; default: no limit',
     'MirrorLimits.every_s': 'from one snapshot to the next; default: 5',
     'MirrorLimits.lag_limit_s': 'the alert fires beyond this lag; default: 300',
-    'MirrorLimits.keep_bytes': 'the most old data that the source keeps for the target; default: a tenth of the cluster',
+    'MirrorLimits.keep_bytes': 'the most old data that the source keeps for an absent target; default: a tenth of the cluster',
     'MirrorLimits.users': 'send the users who have grants for the share',
     'AddMirrorRequest': 'Asks for a mirror of a share, or of all.',
     'AddMirrorRequest.share': 'its name',

@@ -15,18 +15,18 @@ from wormfs.workers.mirroring.site import MirrorProgress, Site
 
 log = logging.getLogger(__name__)
 
-CATCH_UP_S, CATCH_UP_FACTOR = 300.0, 10
-"""For at least so long after a rest, a source may keep so many times its limit: the rests caused the lag."""
+ABSENT_S = 300.0
+"""A target is absent when its mirror has failed for so long, or for its limit of the lag if that is less."""
 RESERVE_BYTES = 4 << 30
-"""The factor does not apply to this part of the free space, which users may fill between two counts."""
+"""The free space that users may fill between two counts."""
 OUTAGE_S = 300.0
-"""Nothing is discarded for so long after a disk went offline: the limit counts only online disks."""
+"""Nothing is discarded for so long after a disk went offline: the limits count only online disks."""
 
 
-def kept_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int, factor: int = 1) -> int:
-    """The old data that a source may keep now. To free only a little is not worth a resend of the share."""
+def space_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
+    """With more old data, a source is short of space. To free only a little is not worth a resend."""
     least_bytes = min(keep_bytes // 10, 1 << 30) // max(1, source_count)
-    return min(factor * keep_bytes, max(least_bytes, free_bytes, factor * (free_bytes - RESERVE_BYTES)))
+    return max(least_bytes, free_bytes, 10 * (free_bytes - RESERVE_BYTES))
 
 
 class OldDataLimit:
@@ -37,7 +37,7 @@ class OldDataLimit:
         self._nodes = nodes
 
     def keep_bytes(self, mirror: Mirror) -> int:
-        """The limit of the old data that a source keeps for its target."""
+        """The limit of the old data that a source keeps for an absent target."""
         policy = self._site.machine.cluster.policy
         return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
 
@@ -59,13 +59,9 @@ class OldDataLimit:
             if (kept_bytes := await self._count(share)) is None:
                 return
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
-            if kept_bytes > self._limit_bytes(mirror) // 2:  # more rests could lead to a resend
-                progress.urgent_until_s = now_s + URGENT_S
-            if len(self._nodes.offline()) > len(self._nodes.offline(OUTAGE_S)):
-                return
-            catch_up_s = max(CATCH_UP_S, 2 * progress.rested_lag_s)
-            factor = CATCH_UP_FACTOR if now_s < progress.rested_s + catch_up_s else 1
-            if self._is_held_up(mirror) and kept_bytes > self._limit_bytes(mirror, factor):
+            if 2 * kept_bytes > min(self.keep_bytes(mirror), self._nodes.available_bytes()):
+                progress.urgent_until_s = now_s + URGENT_S  # more rests could lead to a resend
+            if self._must_discard(mirror, progress):
                 kept, name = human_bytes(kept_bytes), site.share(share).name
                 log.warning(
                     "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
@@ -87,9 +83,16 @@ class OldDataLimit:
                 return None
             numbers = left  # a failed transfer was given up, and the target's snapshot still holds old data
 
-    def _limit_bytes(self, mirror: Mirror, factor: int = 1) -> int:
+    def _must_discard(self, mirror: Mirror, progress: MirrorProgress) -> bool:
+        """A transfer that advances may exceed `keep_bytes`: a resend would take longer, and keep more."""
+        nodes, keep_bytes = self._nodes, self.keep_bytes(mirror)
+        if not self._is_held_up(mirror) or len(nodes.offline()) > len(nodes.offline(OUTAGE_S)):
+            return False
+        is_absent = trio.current_time() - progress.failing_s > min(ABSENT_S, mirror.max_lag_s)
+        if is_absent and progress.kept_bytes > keep_bytes:
+            return True
         sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())
-        return kept_limit_bytes(self.keep_bytes(mirror), self._nodes.available_bytes(), sources, factor)
+        return progress.kept_bytes > space_limit_bytes(keep_bytes, nodes.available_bytes(), sources)
 
     def _is_held_up(self, mirror: Mirror) -> bool:
         """Whether it is a source that fails or is behind."""

@@ -1,5 +1,6 @@
 """The rounds of a source: it asks the target where that stands, and sends what is missing."""
 
+import math
 from contextlib import aclosing, suppress
 from functools import partial
 
@@ -34,6 +35,8 @@ from wormfs.workers.space_work import read_by_map
 
 TRIES_MIN = 3
 """A transfer begins anew only after so many failures that were not the link's."""
+RECOVERED_S = 30.0
+"""When a transfer has sent for so long, the failures before it are over."""
 _RECHECK_S = 0.1
 """A resting sender notices so soon that its transfer has become urgent."""
 
@@ -182,7 +185,7 @@ class MirrorSource:
         if since is not None:
             head.since.taken_ns = since.taken_ns
         progress.is_transferring, progress.changes, progress.changes_done = True, 0, head.start.change
-        reading_s = 0.0  # since when the next records are being read
+        began_s = reading_s = 0.0  # since when it sends, and since when the next records are being read
 
         async def write(records: list[StreamRecord]) -> None:
             nonlocal reading_s
@@ -197,6 +200,8 @@ class MirrorSource:
             progress.link_bytes += len(packed)
             progress.changes_done = max(progress.changes_done, *[each.after.change for each in records])
             reading_s = trio.current_time()
+            if reading_s > began_s + RECOVERED_S:
+                progress.problem, progress.failing_s = "", math.inf
 
         async def ranges_of(request: DiffFileRequest) -> DiffFileReply:
             await trio.lowlevel.checkpoint()
@@ -212,7 +217,8 @@ class MirrorSource:
                 )
             )
             async with site.client() as filesystem:
-                short_file, reading_s = partial(self._short_file, filesystem), trio.current_time()
+                short_file = partial(self._short_file, filesystem)
+                began_s = reading_s = trio.current_time()
                 await StreamSource(filesystem, changes, ranges_of, short_file).send(write)
         await connection.answer()
         progress.contact_s, progress.is_transferring = trio.current_time(), False
@@ -222,20 +228,16 @@ class MirrorSource:
         if not self._is_urgent(new):
             end_s = trio.current_time() + self._site.pace.rest_s(trio.current_time(), worked_s)
             while trio.current_time() < end_s and not self._is_urgent(new):
-                progress = self._site.progress[new.share]
-                progress.rested_s, progress.rested_lag_s = trio.current_time(), self._lag_s(new)
+                self._site.progress[new.share].rested_s = trio.current_time()
                 await trio.sleep_until(min(end_s, trio.current_time() + _RECHECK_S))
 
     def _is_urgent(self, new: Snapshot) -> bool:
         site, mirror, now_s = self._site, self._site.mirror(new.share), trio.current_time()
         if now_s < site.progress[new.share].urgent_until_s or self._peers.links[mirror.peer].has_waiters:
             return True
-        return not may_rest(mirror, self._lag_s(new))
-
-    def _lag_s(self, new: Snapshot) -> float:
-        """For a first copy, which must end too, the age of its snapshot."""
-        lag_s = self._site.lag_s(self._site.mirror(new.share))
-        return (self._machine.now_ns() - new.taken_ns) / 1e9 if lag_s is None else lag_s
+        if (lag_s := site.lag_s(mirror)) is None:  # a first copy must end, too
+            lag_s = (self._machine.now_ns() - new.taken_ns) / 1e9
+        return not may_rest(mirror, lag_s)
 
     async def _short_file(self, filesystem: FileSystem, inode: int) -> bytes | None:
         def map_of(state: SqliteState) -> FileMapReply | None:
