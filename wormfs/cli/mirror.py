@@ -341,7 +341,7 @@ def _set(arguments: argparse.Namespace) -> int:
     bandwidth = f"{human_bytes(has.rate_bytes)}/s" if has.rate_bytes else "no limit"
     text = (
         f"{status.share}: every {has.every_s} s, bandwidth {bandwidth}, alert after {has.lag_limit_s} s, "
-        f"keeps up to {human_bytes(has.keep_bytes)}"
+        f"keeps up to {human_bytes(has.keep_bytes)} for an absent target"
     )
     if status.role == "source":
         text += f", {'with' if has.users else 'without'} users"

@@ -172,6 +172,8 @@ class Nodes:
         self._offline_since_s = {
             disk: self._offline_since_s.get(disk, now_s) for disk in self._node_of if not self.is_online(disk)
         }
+        if not by_host:
+            self._spaces.clear()
         for listeners in self._listeners:
             listeners[by_host]()
 

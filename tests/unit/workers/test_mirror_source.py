@@ -193,19 +193,32 @@ async def test_old_data_beyond_keep_stays_unless_the_target_is_absent_or_space_i
         it.site.update(SHARE, keep_bytes=10_000, lag_limit_s=max_lag_s)
         it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
         progress = it.site.progress[SHARE]
-        progress.failing_s = trio.current_time() - failing_s
+        progress.absent_s, progress.is_transferring = trio.current_time() - failing_s, True
+        await it.keeper.old_data.enforce(SHARE, progress)
+        assert len(it.site.instants(SHARE)) == (free_bytes > 5000)
+        progress.is_transferring = False
         await it.keeper.old_data.enforce(SHARE, progress)
         assert len(it.site.instants(SHARE)) == stays
 
 
-@pytest.mark.parametrize(("recovered_s", "outcome"), [(3600, ("no link", 5)), (0, ("", math.inf))])
-async def test_a_long_transfer_ends_the_failures_before_it(tmp_path, monkeypatch, recovered_s, outcome):
+@pytest.mark.parametrize(("recovered_s", "is_absent"), [(3600, True), (0, False)])
+async def test_a_long_transfer_ends_an_absence_but_no_alert(tmp_path, monkeypatch, recovered_s, is_absent):
     monkeypatch.setattr(module, "RECOVERED_S", recovered_s)
     async with mirrored(tmp_path) as it:
-        progress = it.site.progress[SHARE]
-        progress.problem, progress.failing_s = "no link", 5
+        with pytest.raises(BusyError), it.site.noting(SHARE):
+            raise BusyError("no link")
         await it.send()
-        assert (progress.problem, progress.failing_s) == outcome
+        progress = it.site.progress[SHARE]
+        assert (progress.absent_s < math.inf, progress.failing_s < math.inf) == (is_absent, True)
+
+
+async def test_the_free_space_is_computed_again_when_disks_come_or_go(tmp_path, monkeypatch):
+    async with mirrored(tmp_path) as it:
+        nodes = it.world.node.nodes
+        nodes.available_bytes()
+        monkeypatch.setattr("wormfs.master.nodes.available_bytes", Mock(return_value=77))
+        nodes.touch()
+        assert nodes.available_bytes() == 77
 
 
 @pytest.mark.parametrize(("free_gib", "limit_gib"), [(0, 0.5), (2, 2), (4, 4), (6, 20), (104, 1000)])
@@ -255,8 +268,11 @@ async def test_the_free_space_during_a_reboot_causes_no_resend(tmp_path, offline
         nodes = it.world.node.nodes
         nodes.available_bytes = Mock(return_value=0)
         nodes.offline = lambda for_s=0: {1: 0} if offline_s >= for_s else {}
-        await it.keeper.old_data.enforce(SHARE, it.site.progress[SHARE])
+        await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
         assert len(it.site.instants(SHARE)) == stays
+        progress.too_much_s -= 310  # the disk has come and gone all the while
+        await it.keeper.old_data.enforce(SHARE, progress)
+        assert not it.site.instants(SHARE)
 
 
 async def test_the_pace_gets_the_bytes_of_large_writes_only(tmp_path):

@@ -20,7 +20,7 @@ ABSENT_S = 300.0
 RESERVE_BYTES = 4 << 30
 """The free space that users may fill between two counts."""
 OUTAGE_S = 300.0
-"""Nothing is discarded for so long after a disk went offline: the limits count only online disks."""
+"""A discard waits up to so long for a disk that has gone offline: the limits count only online disks."""
 
 
 def space_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
@@ -84,11 +84,18 @@ class OldDataLimit:
             numbers = left  # a failed transfer was given up, and the target's snapshot still holds old data
 
     def _must_discard(self, mirror: Mirror, progress: MirrorProgress) -> bool:
+        if not (self._is_held_up(mirror) and self._is_too_much(mirror, progress)):
+            progress.too_much_s = math.inf
+            return False
+        progress.too_much_s = min(progress.too_much_s, now_s := trio.current_time())
+        has_outage = len(self._nodes.offline()) > len(self._nodes.offline(OUTAGE_S))
+        return not has_outage or now_s > progress.too_much_s + OUTAGE_S  # a server may crash in a loop
+
+    def _is_too_much(self, mirror: Mirror, progress: MirrorProgress) -> bool:
         """A transfer that advances may exceed `keep_bytes`: a resend would take longer, and keep more."""
         nodes, keep_bytes = self._nodes, self.keep_bytes(mirror)
-        if not self._is_held_up(mirror) or len(nodes.offline()) > len(nodes.offline(OUTAGE_S)):
-            return False
-        is_absent = trio.current_time() - progress.failing_s > min(ABSENT_S, mirror.max_lag_s)
+        absent_s = 0 if progress.is_transferring else trio.current_time() - progress.absent_s
+        is_absent = absent_s > min(ABSENT_S, mirror.max_lag_s)
         if is_absent and progress.kept_bytes > keep_bytes:
             return True
         sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())
@@ -103,4 +110,4 @@ class OldDataLimit:
         """Delete the snapshots of a source, so that its next stream has all of the share."""
         async with self._site.alone(share) as progress:
             await self._site.keep_only(share, keeps_pinned=False)
-            progress.kept_bytes = 0
+            progress.kept_bytes, progress.too_much_s = 0, math.inf

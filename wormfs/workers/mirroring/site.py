@@ -56,6 +56,7 @@ class MirrorProgress:
     problem: str = ""
     may_name_files: bool = False  # the problem
     failing_s: float = math.inf  # since when
+    absent_s: float = math.inf  # the same, but a long transfer ends it too
     failures: int = 0
     place: tuple[int, ...] = ()  # the number of the snapshot that is sent, and where it last resumed
     advanced_ns: int = 0  # since when it is there
@@ -68,6 +69,7 @@ class MirrorProgress:
     changes: int = 0
     kept_bytes: int = 0
     count_s: float = 0.0  # when `kept_bytes` is counted next; inf during a count
+    too_much_s: float = math.inf  # since when `kept_bytes` exceeds a limit
     free_at_count_bytes: int = 0  # the cluster's free space when the last count began
     dropped: str = ""  # why the next stream has all of the share
     is_writable_twice: bool = False
@@ -79,6 +81,7 @@ class MirrorProgress:
     def succeed(self) -> None:
         """Nothing is wrong any more."""
         self.problem, self.failing_s, self.failures = "", math.inf, 0
+        self.absent_s = self.too_much_s = math.inf
         self.dropped, self.is_writable_twice = "", False
 
 
@@ -225,6 +228,7 @@ class Site:
             progress.problem = printable(text, 2 * TEXT_MAX)
             progress.may_name_files = not isinstance(error, UnavailableError | BusyError)
             progress.failing_s = min(progress.failing_s, trio.current_time())
+            progress.absent_s = min(progress.absent_s, trio.current_time())
             progress.failures += 1
             raise
         if ends_problem:

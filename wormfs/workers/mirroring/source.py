@@ -36,7 +36,7 @@ from wormfs.workers.space_work import read_by_map
 TRIES_MIN = 3
 """A transfer begins anew only after so many failures that were not the link's."""
 RECOVERED_S = 30.0
-"""When a transfer has sent for so long, the failures before it are over."""
+"""When a transfer has sent for so long, earlier failures no longer make its target count as absent."""
 _RECHECK_S = 0.1
 """A resting sender notices so soon that its transfer has become urgent."""
 
@@ -201,7 +201,7 @@ class MirrorSource:
             progress.changes_done = max(progress.changes_done, *[each.after.change for each in records])
             reading_s = trio.current_time()
             if reading_s > began_s + RECOVERED_S:
-                progress.problem, progress.failing_s = "", math.inf
+                progress.absent_s = math.inf
 
         async def ranges_of(request: DiffFileRequest) -> DiffFileReply:
             await trio.lowlevel.checkpoint()
