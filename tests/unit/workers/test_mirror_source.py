@@ -24,6 +24,7 @@ from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper
 from wormfs.workers.mirroring.old_data import space_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
+from wormfs.workers.mirroring.site import MirrorProgress
 
 SHARE = 1
 
@@ -184,8 +185,9 @@ async def test_much_old_data_ends_a_rest_and_is_not_discarded(tmp_path, part_of_
         (-math.inf, 60, 5000, False),
     ],
 )
+@pytest.mark.parametrize("is_refused", [False, True])
 async def test_old_data_beyond_keep_stays_unless_the_target_is_absent_or_space_is_short(
-    tmp_path, failing_s, max_lag_s, free_bytes, stays
+    tmp_path, failing_s, max_lag_s, free_bytes, stays, is_refused
 ):
     async with mirrored(tmp_path) as it:
         await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
@@ -196,20 +198,46 @@ async def test_old_data_beyond_keep_stays_unless_the_target_is_absent_or_space_i
         progress.absent_s, progress.is_transferring = trio.current_time() - failing_s, True
         await it.keeper.old_data.enforce(SHARE, progress)
         assert len(it.site.instants(SHARE)) == (free_bytes > 5000)
-        progress.is_transferring = False
+        progress.is_transferring, progress.refusals = is_refused, int(is_refused)
         await it.keeper.old_data.enforce(SHARE, progress)
         assert len(it.site.instants(SHARE)) == stays
 
 
-@pytest.mark.parametrize(("recovered_s", "is_absent"), [(3600, True), (0, False)])
-async def test_a_long_transfer_ends_an_absence_but_no_alert(tmp_path, monkeypatch, recovered_s, is_absent):
-    monkeypatch.setattr(module, "RECOVERED_S", recovered_s)
+@pytest.mark.parametrize(
+    ("sent_s", "is_absent", "is_failing"), [(20, True, True), (200, False, True), (400, False, False)]
+)
+async def test_a_long_transfer_ends_an_absence_and_later_the_alert(
+    tmp_path, monkeypatch, sent_s, is_absent, is_failing
+):
+    async def pace(*_):
+        later = Mock(wraps=trio, current_time=lambda: trio.current_time() + sent_s)
+        monkeypatch.setattr(module, "trio", later)
+
     async with mirrored(tmp_path) as it:
         with pytest.raises(BusyError), it.site.noting(SHARE):
             raise BusyError("no link")
+        it.link.pace = pace
         await it.send()
         progress = it.site.progress[SHARE]
-        assert (progress.absent_s < math.inf, progress.failing_s < math.inf) == (is_absent, True)
+        assert (progress.absent_s < math.inf) == is_absent
+        assert (progress.failing_s < math.inf) == bool(progress.problem) == is_failing
+
+
+def test_a_round_that_succeeds_ends_the_absence():
+    progress = MirrorProgress(absent_s=1, too_much_s=1, refusals=1)
+    progress.succeed()
+    assert (progress.absent_s, progress.too_much_s, progress.refusals) == (math.inf, math.inf, 0)
+
+
+async def test_each_server_of_a_rolling_reboot_gets_its_own_time(tmp_path):
+    async with mirrored(tmp_path) as it:
+        it.site.update(SHARE, keep_bytes=1000)
+        progress = it.site.progress[SHARE]
+        progress.kept_bytes, progress.too_much_s = 500, 1
+        for free_bytes, too_much_s in (0, 1), (10**9, math.inf):
+            it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
+            it.keeper.old_data.is_due(it.site.mirror(SHARE), is_resting=False)
+            assert progress.too_much_s == too_much_s
 
 
 async def test_the_free_space_is_computed_again_when_disks_come_or_go(tmp_path, monkeypatch):

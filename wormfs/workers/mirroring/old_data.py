@@ -44,6 +44,8 @@ class OldDataLimit:
     def is_due(self, mirror: Mirror, *, is_resting: bool) -> bool:
         """Whether to count now. Slow counts are far apart, unless the free space has halved meanwhile."""
         progress = self._site.progress[mirror.share]
+        if progress.too_much_s < math.inf and not self._is_too_much(mirror, progress):
+            progress.too_much_s = math.inf  # a count may miss the gap between two reboots
         if progress.count_s == math.inf or not (is_resting or self._is_held_up(mirror)):
             return False
         return (
@@ -94,7 +96,8 @@ class OldDataLimit:
     def _is_too_much(self, mirror: Mirror, progress: MirrorProgress) -> bool:
         """A transfer that advances may exceed `keep_bytes`: a resend would take longer, and keep more."""
         nodes, keep_bytes = self._nodes, self.keep_bytes(mirror)
-        absent_s = 0 if progress.is_transferring else trio.current_time() - progress.absent_s
+        may_advance = progress.is_transferring and not progress.refusals
+        absent_s = 0 if may_advance else trio.current_time() - progress.absent_s
         is_absent = absent_s > min(ABSENT_S, mirror.max_lag_s)
         if is_absent and progress.kept_bytes > keep_bytes:
             return True

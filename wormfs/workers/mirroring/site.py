@@ -82,7 +82,7 @@ class MirrorProgress:
         """Nothing is wrong any more."""
         self.problem, self.failing_s, self.failures = "", math.inf, 0
         self.absent_s = self.too_much_s = math.inf
-        self.dropped, self.is_writable_twice = "", False
+        self.dropped, self.is_writable_twice, self.refusals = "", False, 0
 
 
 @dataclass(slots=True)
