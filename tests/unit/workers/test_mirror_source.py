@@ -236,7 +236,7 @@ async def test_each_server_of_a_rolling_reboot_gets_its_own_time(tmp_path):
         progress.kept_bytes, progress.too_much_s = 500, 1
         for free_bytes, too_much_s in (0, 1), (10**9, math.inf):
             it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
-            it.keeper.old_data.is_due(it.site.mirror(SHARE), is_resting=False)
+            it.keeper.old_data.claim_count(it.site.mirror(SHARE), is_resting=False)
             assert progress.too_much_s == too_much_s
 
 
@@ -267,7 +267,8 @@ async def test_old_data_is_counted_early_if_the_free_space_has_halved(tmp_path):
             (0, 1000, True),
         ):
             progress.count_s, free.return_value = count_s, free_bytes
-            assert limit.is_due(it.site.mirror(SHARE), is_resting=False) == is_due
+            assert limit.claim_count(it.site.mirror(SHARE), is_resting=False) == is_due
+        assert not limit.claim_count(it.site.mirror(SHARE), is_resting=False)  # the last one still runs
 
 
 @pytest.mark.parametrize(("survivor", "kept_bytes"), [(0, 7), (1, 0)])

@@ -115,8 +115,7 @@ class MirrorKeeper:
             if samples and lag_s is not None:
                 progress.past_lags_s.append(lag_s)
             is_resting = now_s < progress.rested_s + LOOK_S
-            if not is_equal and self.old_data.is_due(mirror, is_resting=is_resting):
-                progress.count_s = math.inf
+            if not is_equal and self.old_data.claim_count(mirror, is_resting=is_resting):
                 self._start(
                     f"the space of {site.share(share).name}", partial(self.old_data.enforce, share, progress)
                 )

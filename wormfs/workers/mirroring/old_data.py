@@ -41,17 +41,21 @@ class OldDataLimit:
         policy = self._site.machine.cluster.policy
         return mirror.keep_bytes or self._nodes.space_bytes()[0] * policy.k // (policy.k + policy.m) // 10
 
-    def is_due(self, mirror: Mirror, *, is_resting: bool) -> bool:
-        """Whether to count now. Slow counts are far apart, unless the free space has halved meanwhile."""
+    def claim_count(self, mirror: Mirror, *, is_resting: bool) -> bool:
+        """Whether the caller must run `enforce` now. No other count is due until that has ended.
+
+        Slow counts are far apart, unless the free space has halved meanwhile.
+        """
         progress = self._site.progress[mirror.share]
         if progress.too_much_s < math.inf and not self._is_too_much(mirror, progress):
             progress.too_much_s = math.inf  # a count may miss the gap between two reboots
         if progress.count_s == math.inf or not (is_resting or self._is_held_up(mirror)):
             return False
-        return (
-            trio.current_time() >= progress.count_s
-            or self._nodes.available_bytes() < progress.free_at_count_bytes // 2
-        )
+        is_early = trio.current_time() < progress.count_s
+        if is_early and self._nodes.available_bytes() >= progress.free_at_count_bytes // 2:
+            return False
+        progress.count_s = math.inf
+        return True
 
     async def enforce(self, share: int, progress: MirrorProgress) -> None:
         """Count the old data of a share. End its rests, or discard that data, if it is too much."""
@@ -83,7 +87,7 @@ class OldDataLimit:
                 return kept_bytes
             if left[:1] != numbers[:1]:
                 return None
-            numbers = left  # a failed transfer was given up, and the target's snapshot still holds old data
+            numbers = left  # a failed transfer was aborted, and the target's snapshot still holds old data
 
     def _must_discard(self, mirror: Mirror, progress: MirrorProgress) -> bool:
         if not (self._is_held_up(mirror) and self._is_too_much(mirror, progress)):

@@ -56,7 +56,7 @@ class MirrorProgress:
     problem: str = ""
     may_name_files: bool = False  # the problem
     failing_s: float = math.inf  # since when
-    absent_s: float = math.inf  # the same, but a long transfer ends it too
+    absent_s: float = math.inf  # the same for the limit of old data: a transfer that sends ends it sooner
     failures: int = 0
     place: tuple[int, ...] = ()  # the number of the snapshot that is sent, and where it last resumed
     advanced_ns: int = 0  # since when it is there
@@ -78,9 +78,13 @@ class MirrorProgress:
     old_paths: dict[bytes, bytes] = field(default_factory=dict)  # of sealed files that the transfer has moved
     past_lags_s: deque[float] = field(default_factory=lambda: deque(maxlen=PAST_STEPS))
 
+    def end_problem(self) -> None:
+        """Forget the earlier failures, and with them their alert."""
+        self.problem, self.failing_s, self.failures = "", math.inf, 0
+
     def succeed(self) -> None:
         """Nothing is wrong any more."""
-        self.problem, self.failing_s, self.failures = "", math.inf, 0
+        self.end_problem()
         self.absent_s = self.too_much_s = math.inf
         self.dropped, self.is_writable_twice, self.refusals = "", False, 0
 

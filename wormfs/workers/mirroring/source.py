@@ -203,7 +203,7 @@ class MirrorSource:
             if reading_s > began_s + RECOVERED_S:
                 progress.absent_s = math.inf
             if reading_s > began_s + max(RECOVERED_S, mirror.max_lag_s):  # else a first copy alerts for days
-                progress.problem, progress.failing_s, progress.failures = "", math.inf, 0
+                progress.end_problem()
 
         async def ranges_of(request: DiffFileRequest) -> DiffFileReply:
             await trio.lowlevel.checkpoint()
