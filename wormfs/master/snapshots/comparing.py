@@ -1,10 +1,10 @@
 """Compares trees and files of two snapshots. Snapshots never change, so the pages of a walk fit together."""
 
 import posixpath
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from heapq import merge
-from itertools import groupby
+from itertools import groupby, islice
 from typing import NamedTuple
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
@@ -19,6 +19,8 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 PAGE = 200
+_NAMES_AT_ONCE = 16
+"""Each name is a query of its own, and the master serves nobody meanwhile."""
 PIECES_MAX = 8192
 """A page of changed ranges ends with the stripe at which so many patches differ."""
 
@@ -97,16 +99,19 @@ def _pairs_below(machine: Machine, changed: ChangedNames | None, directory: Path
 _Entries = Iterator[tuple[bytes, Inode | None, Inode | None]]
 
 
-def _named_entries(machine: Machine, old: Inode, new: Inode, names: Iterable[bytes]) -> _Entries:
-    def entry(state: SqliteState, directory: Inode, name: bytes) -> Inode | None:
-        found = state.names.get(existing_inode(state, directory.inode).inode, name)
-        return None if found is None else state.inodes.get(found)
+def _named_entries(machine: Machine, old: Inode, new: Inode, names: Iterator[bytes]) -> _Entries:
+    def rows(state: SqliteState, directory: Inode, page: list[bytes]) -> list[Inode | None]:
+        # Also without names: those of a snapshot that was deleted early may be missing.
+        existing_inode(state, directory.inode)
+        found = [state.names.get(directory.inode, name) for name in page]
+        return [None if inode is None else state.inodes.get(inode) for inode in found]
 
-    for name in names:
-        before, now = [machine.read(partial(entry, directory=each, name=name)) for each in (old, new)]
-        yield name, before, now
-    for each in (old, new):  # the names of a snapshot that was deleted early may be missing
-        machine.read(partial(existing_inode, inode=each.inode))
+    while True:
+        page = list(islice(names, _NAMES_AT_ONCE))
+        sides = [machine.read(partial(rows, directory=each, page=page)) for each in (old, new)]
+        yield from zip(page, *sides, strict=True)
+        if len(page) < _NAMES_AT_ONCE:
+            return
 
 
 def _all_entries(machine: Machine, old: Inode | None, new: Inode | None) -> _Entries:
