@@ -1,11 +1,15 @@
 """Remembers the directories above a stream's present path, so that its files share their lookups."""
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 import trio
 
-from wormfs.client.filesystem import FileSystem
 from wormfs.core.namespace.changes import check_name
+from wormfs.rpc.v1.types_pb2 import Attributes
+
+LookUp = Callable[[int, bytes], Awaitable[Attributes]]
+"""Finds a name in a directory. Raises WormError."""
 
 
 @dataclass(slots=True)
@@ -36,13 +40,13 @@ class DirectoryPath:
             return self
         return DirectoryPath(self.top, (*self._directories[:common], *map(_Directory, names[common:])))
 
-    async def inode(self, filesystem: FileSystem) -> int:
+    async def inode(self, look_up: LookUp) -> int:
         """Of the last directory. Raises WormError."""
         above = self.top
         for each in self._directories:
             if not each.inode:
                 check_name(each.name)
                 async with each.lock:
-                    each.inode = each.inode or (await filesystem.lookup(above, each.name)).attributes.inode
+                    each.inode = each.inode or (await look_up(above, each.name)).inode
             above = each.inode
         return above

@@ -15,7 +15,6 @@ from typing import Any, Protocol
 
 import trio
 
-from wormfs.client.content.entries import Entry
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import (
     BusyError,
@@ -39,7 +38,7 @@ from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.core.namespace.xattrs import inline_values
 from wormfs.fs.namespace import DirectoryReader
-from wormfs.fs.replication.directory_path import DirectoryPath
+from wormfs.fs.replication.directory_path import DirectoryPath, LookUp
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
@@ -96,6 +95,8 @@ class TreeWriter:
         self._removed: bytes | None = None  # the path of the last record, if that removed it
         self._has_departures = False
         self._has_few_bytes = False
+        self.look_up: LookUp = self._look_up_by_client
+        """For the lookups that each changed path needs. A mirror's master has a cheaper way."""
         self.may_repeat = True
         """False: no earlier receive has followed these records, so new paths are free."""
 
@@ -109,6 +110,7 @@ class TreeWriter:
         self._directory = self._directory.to(path.rpartition(b"/")[0])
         made = TreeWriter(self._fs, self._top, self._base)
         made._directory, made.may_repeat, made._has_few_bytes = self._directory, self.may_repeat, True
+        made.look_up = self.look_up
         return made
 
     async def repeat(self, records: Iterable[StreamRecord]) -> None:
@@ -220,6 +222,9 @@ class TreeWriter:
                 raise
             await trio.to_thread.run_sync(self._set_aside, path)
 
+    async def _look_up_by_client(self, parent: int, name: bytes) -> Attributes:
+        return (await self._fs.lookup(parent, name)).attributes
+
     async def _find(self, top: int, path: bytes) -> int:
         for name in path.split(b"/") if path else ():
             check_name(name)
@@ -230,7 +235,7 @@ class TreeWriter:
         above, _, name = path.rpartition(b"/")
         check_name(name)
         self._directory = self._directory.to(above)
-        return await self._directory.inode(self._fs), name
+        return await self._directory.inode(self.look_up), name
 
     async def close(self) -> None:
         """Flush and release the file that is being written."""
@@ -268,7 +273,7 @@ class TreeWriter:
                 await fs.make_node(parent, name, new.mode, new.uid, new.gid)
             return
         if begin.in_place and await self._has_base(parent, name, begin.base):
-            self._open = change.path, await fs.open(await self._find(parent, name), os.O_WRONLY)
+            self._open = change.path, await fs.open((await self.look_up(parent, name)).inode, os.O_WRONLY)
             return
         if change.HasField("old") or self.may_repeat:
             with suppress(NotFoundError):
@@ -322,14 +327,16 @@ class TreeWriter:
             written = await self._fs.write(handle, offset, data)
             offset, data = offset + written, data[written:]
 
-    async def _close_and_stat(self, change: PathChange) -> Entry:
+    async def _close_and_stat(self, change: PathChange) -> Attributes:
         path, new = change.path, change.new
         if self._open is None or self._open[0] != path:
             await self.close()
-            return await (self._fs.lookup(*await self._place(path)) if path else self._fs.getattr(self._top))
+            if path:
+                return await self.look_up(*await self._place(path))
+            return (await self._fs.getattr(self._top)).attributes
         self._open[1].state.final_times = FileTimes(atime_ns=new.atime_ns, mtime_ns=new.mtime_ns)
         async with self._closing() as handle:  # not by its name, which a user may have given to another file
-            return await self._fs.getattr(handle.inode)  # costs no request while the file is open
+            return (await self._fs.getattr(handle.inode)).attributes  # no request while the file is open
 
     async def _finish(self, change: PathChange) -> None:
         new, fs = change.new, self._fs
@@ -338,16 +345,16 @@ class TreeWriter:
         if self._overrides is not None and not change.path:
             with suppress(NotFoundError):
                 await fs.rmdir(self._top, self._holding)
-        inode = found.attributes.inode
-        if stat.S_ISREG(new.mode) and found.attributes.size_bytes != new.size_bytes:
-            found = await fs.setattr(inode, size_bytes=new.size_bytes)
+        inode = found.inode
+        if stat.S_ISREG(new.mode) and found.size_bytes != new.size_bytes:
+            found = (await fs.setattr(inode, size_bytes=new.size_bytes)).attributes
         if not is_new and not change.keeps_xattrs:
             kept = {OWN_XATTR, *INLINE_FIELDS, *(each.name for each in change.xattrs)}
             for name in {*await fs.listxattrs(inode)} - kept:
                 await fs.removexattr(inode, name)
         for each in change.xattrs:
             await self._set_xattr(inode, each)
-        await self._set_attributes(found.attributes, change)
+        await self._set_attributes(found, change)
 
     async def _set_attributes(self, found: Attributes, change: PathChange) -> None:
         """The owner, the mode, the ACLs and the times, if one of them differs."""

@@ -271,7 +271,7 @@ class MirrorTarget:
         async with site.client() as filesystem:
             writer = TreeWriter(filesystem, site.share(share).inode, base)
             writer.mirror(head, tree)
-            writer.may_repeat = may_repeat
+            writer.look_up, writer.may_repeat = tree.look_up, may_repeat
             site.master.mirrors.receivers[share] = filesystem.session.link.session_id
             try:
                 await follow_stream(writer, records.read, start, note, partial(tree.protect, filesystem))

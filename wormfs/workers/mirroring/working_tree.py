@@ -35,6 +35,7 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
+from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.workers.mirroring.kept_locks import add_lock, keep_before_resend, lacking
 from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy, have_same_bytes
 from wormfs.workers.mirroring.settings import directory_at
@@ -114,6 +115,12 @@ class WorkingTree:
         )
 
     # --- for the stream -----------------------------------------------------------------------
+
+    async def look_up(self, parent: int, name: bytes) -> Attributes:
+        """Without the round trip through the receiver's client, which runs on the master's thread, too."""
+        with as_receiver():
+            reply = await self._site.master.perform(names.LOOKUP, fs.LookupRequest(parent=parent, name=name))
+        return reply.attributes
 
     async def free(self, parent: int, name: bytes, *, replaces: bool) -> None:
         """See the protocol."""
