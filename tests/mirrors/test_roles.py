@@ -3,6 +3,7 @@
 import errno
 import json
 import os
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -141,8 +142,16 @@ def test_a_failback_locks_its_snapshot_as_the_files_that_only_this_site_has_lock
         write(here / name, b"only here")
         sites.a.wormfs("retention set", f"/kept/{name}", "--for", period, *GOVERNANCE)
     until = json.loads(sites.a.wormfs("retention show", "/kept/long", "--json"))["lock"]["until_ns"]
+    sites.a.wormfs("quota set", "/kept", "--bytes", "7MiB")
+    sites.a.wormfs("retention set", "/kept", "--for", "1h", *GOVERNANCE)
     assert "is locked" in sites.a.wormfs("mirror failback", "kept")
     wait_in_sync(sites.b, "kept")
+    logged = "\n".join(sites.a.log_tails(10_000))
+    named = dict(re.findall(r'other site of kept .*lacks? the (.*?): (.*)"', logged))
+    locks = ["lock of common", "lock of long", "lock of short"]
+    assert list(named) == [*locks, "quota of .", "retention rule of ."]
+    assert named["lock of common"].endswith("UTC, legal hold")
+    assert named["quota of ."].startswith(f"{7 * MIB} bytes")
     assert sorted(os.listdir(here)) == ["both", "common"]
 
     (name,) = snapshots_of(sites.a, "kept")

@@ -441,7 +441,10 @@ def _fail_back(arguments: argparse.Namespace) -> int:
             request = pb.MirrorRequest(share=share)
             kept = gateway.call(m.MIRRORS_FAIL_BACK_MIRROR, request, timeout_s=REPLY_TIMEOUT_S)
         lock = ", and is locked because it has files with a hold or a governance lock" * kept.is_locked
-        return f"{share} follows the other site now; its snapshot {kept.snapshot} keeps what it held{lock}"
+        return (
+            f"{share} follows the other site now; its snapshot {kept.snapshot} keeps what it held{lock}. "
+            "The master logs each lock, quota and retention rule that only this site had"
+        )
 
     return _for_shares(arguments, lambda each: each.is_writable_twice, fail_back)
 

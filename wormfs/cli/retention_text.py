@@ -1,7 +1,9 @@
 """Retention rules and locks in words."""
 
-from wormfs.core.model.retention import Mode, date_text
+from wormfs.core.model import retention
+from wormfs.core.model.retention import Mode
 from wormfs.core.values.amounts import DAY_S
+from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import retention_pb2 as pb
 
 
@@ -17,8 +19,7 @@ def period_text(period_s: int) -> str:
 
 def lock_text(lock: pb.RetentionLock) -> str:
     """Such as `governance until 2040-01-01 00:00:00 UTC, legal hold`."""
-    dated = f"{Mode(lock.mode).name.lower()} until {date_text(lock.until_ns)}" if lock.mode else ""
-    return ", ".join(filter(None, (dated, "legal hold" if lock.legal_hold else ""))) or "no lock"
+    return retention.lock_text(lock_record(lock))
 
 
 def rule_text(rule: pb.RetentionRule) -> str:

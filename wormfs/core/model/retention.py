@@ -97,6 +97,12 @@ def holds(stored: StoredLock, tick: Tick, wall_ns: int) -> bool:
     return stored.lock.legal_hold or left_ns(stored, tick, wall_ns) > 0
 
 
+def lock_text(lock: Lock) -> str:
+    """Such as `governance until 2040-01-01 00:00:00 UTC, legal hold`."""
+    dated = f"{Mode(lock.mode).name.lower()} until {date_text(lock.until_ns)}" if lock.mode else ""
+    return ", ".join(filter(None, (dated, "legal hold" if lock.legal_hold else ""))) or "no lock"
+
+
 def refusal(what: int | str, lock: Lock) -> RetainedError:
     """The error for removing what a lock keeps: a file by its inode, or a snapshot in words."""
     return RetainedError.about(what, "is under a legal hold" if lock.legal_hold else _retained(lock))

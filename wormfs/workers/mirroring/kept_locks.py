@@ -9,17 +9,21 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from wormfs.core.model.records import Snapshot
-from wormfs.core.model.retention import NO_LOCK, Lock, Mode
+from wormfs.core.model.retention import NO_LOCK, Lock, Mode, lock_text
 from wormfs.core.namespace.retained import snapshot_lock
 from wormfs.core.retention.actions import changes_to_adopt, decide_snapshot_lock
 from wormfs.core.retention.rules import is_sealed, lock_of
 from wormfs.core.state import StateView
+from wormfs.core.wording import escaped, name_text
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.changed_names import changed_names
 from wormfs.master.snapshots.comparing import PathPair, pairs
 from wormfs.workers.mirroring.site import Site
 
 log = logging.getLogger(__name__)
+
+NAMED_MAX = 1000
+"""The log names so many files of one snapshot."""
 
 
 def lacking(own: Lock, other: Lock) -> Lock:
@@ -68,13 +72,24 @@ async def _inherit(
 ) -> None:
     """The new side of each pair is in `kept`. `other_lock`: what the other site has for that file."""
     machine, found, pacer = site.machine, NO_LOCK, Pacer(site.machine)
+    name, count = site.share(kept.share).name, 0
     for pair in paths:
         if pair.new is not None and is_sealed(pair.new):
             own = machine.read(partial(lock_of, row=pair.new))
-            lost = lacking(own, machine.read(partial(other_lock, pair)))
+            lost = lacking(own, other := machine.read(partial(other_lock, pair)))
             found = max(found, lost)._replace(legal_hold=found.legal_hold or lost.legal_hold)
+            if (lost != NO_LOCK or own.until_ns > other.until_ns) and (count := count + 1) <= NAMED_MAX:
+                log_own_lock(name, pair.path, own)
         await pacer.rest_if_due()
+    if count > NAMED_MAX:
+        log.warning("the other site of %s may lack the locks of %d more files", name, count - NAMED_MAX)
     add_lock(site, kept, found)
+
+
+def log_own_lock(share_name: str, path: bytes, lock: Lock) -> None:
+    """Snapshots do not keep the locks of files, so the admin has no other record of one that is replaced."""
+    shown = escaped(name_text(path))
+    log.warning("the other site of %s may lack the lock of %s: %s", share_name, shown, lock_text(lock))
 
 
 def add_lock(site: Site, kept: Snapshot, lock: Lock) -> None:

@@ -17,10 +17,11 @@ from wormfs.core.events import (
     FilesWatched,
     MirrorSettingsSet,
 )
-from wormfs.core.model.retention import Rule
+from wormfs.core.model.retention import Mode, Rule
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.retention.rules import decide_set_rule, own_rule, rule_below, ruling_directory
 from wormfs.core.shares.membership import share_with
+from wormfs.core.wording import escaped, name_text
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import mode_record, rule_message
 from wormfs.rpc.v1.mirror_link_pb2 import ShareSettings
@@ -111,9 +112,28 @@ class Settings:
         if sent.has_users or self._machine.read(partial(stored_settings, share=share)).has_users:
             user_left_out = await MirroredUsers(self._site, share).follow(sent.users)
         if packed != self._machine.read(lambda state: state.mirrors.settings(share)):
+            if self._site.mirror(share).wants_locks:  # after a failback, the stored ones are this site's own
+                self._log_replaced(share, sent)
             self._site.log(MirrorSettingsSet(share, packed))
         left_out = "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
         return user_left_out or left_out
+
+    def _log_replaced(self, share: int, sent: ShareSettings) -> None:
+        own, name = self._machine.read(partial(stored_settings, share=share)), self._site.share(share).name
+        theirs = {each.SerializeToString() for each in (*sent.quotas, *sent.rules)}
+        replaced = [
+            ("quota", each.path, f"{each.bytes_max} bytes, {each.files_max} files (0: no limit)")
+            for each in own.quotas
+            if each.SerializeToString() not in theirs
+        ]
+        replaced += [
+            ("retention rule", each.path, f"{Mode(each.rule.mode).name.lower()} for {each.rule.period_s} s")
+            for each in own.rules
+            if each.SerializeToString() not in theirs
+        ]
+        for kind, path, value in replaced:
+            shown = escaped(name_text(path or b"."))
+            log.warning("the other site of %s lacks the %s of %s: %s", name, kind, shown, value)
 
     def _set_rules(self, share: int, *, received: bool) -> str:
         """Returns what was left out: a rule must not stand in the way of a promotion."""

@@ -36,7 +36,7 @@ from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
 from wormfs.rpc.v1.types_pb2 import Attributes
-from wormfs.workers.mirroring.kept_locks import add_lock, keep_before_resend, lacking
+from wormfs.workers.mirroring.kept_locks import add_lock, keep_before_resend, lacking, log_own_lock
 from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy, have_same_bytes
 from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
@@ -181,6 +181,7 @@ class WorkingTree:
             lost = lacking(self._machine.read(lambda state: state.retention.lock(old).lock), lock)
             if lost != NO_LOCK and not self._site.mirror(self._share).since:  # the new lock replaces it
                 add_lock(self._site, await keep_before_resend(self._site, shown), lost)
+                log_own_lock(self._site.share(self._share).name, path, lost)
             now_ns = self._machine.now_ns()
             await self._change(
                 partial(decide_put_back, top=self._top, old=old, parent=parent, name=name, now_ns=now_ns)
