@@ -10,8 +10,9 @@ import pytest
 
 from benches.mirror.wan import free_port
 from tests.cluster.trees import describe
-from tests.mirrors.sites import MIB, refusal, status, wait_in_sync, write
+from tests.mirrors.sites import MIB, link_to, refusal, status, wait_in_sync, write
 from tests.support.clusters.harness import run, wait_until
+from tests.support.clusters.small_disks import cluster_on_small_disks, take_bytes
 from wormfs.workers.mirroring.tokens import parse_token, token_text
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -102,6 +103,27 @@ def test_an_absent_target_raises_an_alert_and_fills_nothing(sites):
     sites.sync("absent")
     assert describe(there) == describe(here)
     assert ("MirrorBehind", "mirror of absent") not in alerts()
+
+
+@pytest.mark.unsampled
+def test_a_writer_that_outruns_the_discard_of_old_data_waits_for_it(short_folder, cluster):
+    target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(MIB)
+    small = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
+    with small as source, link_to(target) as (wan, token):
+        (top := source.up().mount() / "full").mkdir()
+        source.wormfs("share create", "/full")
+        write(top / "file", os.urandom(300 * MIB))
+        source.wormfs("mirror add", "full", "--to", token, "--every", "1s")
+        wait_in_sync(source, "full", 120)
+        for number in (1, 2, 3):
+            take_bytes(source.disk(1, number), leave_bytes=150 * MIB)
+        wan.cut()
+        with (top / "file").open("r+b", buffering=0) as file:
+            for _ in range(300):
+                file.write(data)
+            os.fsync(file)
+        assert "discarded" in status(source, "full").problem
+        assert (source.remount(top.parent) / "full" / "file").read_bytes() == data * 300
 
 
 def test_the_target_can_open_the_connection_and_get_all_shares(sites, cluster):

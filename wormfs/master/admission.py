@@ -37,7 +37,7 @@ MIRROR_LABEL = "mirrors"
 
 
 class SpaceWaits:
-    """The trash gives way long before that, so only a writer that outruns it gets here."""
+    """The trash and mirrors give way before space runs out, so only a writer that outruns them gets here."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -45,6 +45,8 @@ class SpaceWaits:
         self._until_s: dict[tuple[int, int], float] = {}  # by session and operation
         self.hurry: Callable[[], bool] = lambda: False
         """Has the trash give way at once. True if space is on its way."""
+        self.expects_old_data_freed: Callable[[], bool] = lambda: False
+        """True if a mirror is about to free space on the disks."""
 
     async def for_disks(self, attempt: Callable[[], Awaitable[T]], caller: Caller) -> T:
         """Repeat an attempt after NoSpaceError, while space is on its way."""
@@ -54,7 +56,7 @@ class SpaceWaits:
                 return await attempt()
             except NoSpaceError:
                 until_s = until_s or self._deadline_s(caller)
-                if trio.current_time() >= until_s or not self.hurry():
+                if trio.current_time() >= until_s or not (self.hurry() or self.expects_old_data_freed()):
                     raise
             await trio.sleep(_PAUSE_S)
 

@@ -21,6 +21,8 @@ RESERVE_BYTES = 4 << 30
 """The free space that users may fill between two counts."""
 OUTAGE_S = 300.0
 """A discard waits up to so long for a disk that has gone offline: the limits count only online disks."""
+FREEING_S = 30.0
+"""For so long after a count has found much old data, writers wait for space instead of failing at once."""
 
 
 def space_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
@@ -35,6 +37,8 @@ class OldDataLimit:
     def __init__(self, site: Site, nodes: Nodes) -> None:
         self._site = site
         self._nodes = nodes
+        self._freeing_until_s = -math.inf
+        site.master.space_waits.expects_old_data_freed = lambda: trio.current_time() < self._freeing_until_s
 
     def keep_bytes(self, mirror: Mirror) -> int:
         """The limit of the old data that a source keeps for an absent target."""
@@ -49,7 +53,9 @@ class OldDataLimit:
         progress = self._site.progress[mirror.share]
         if progress.too_much_s < math.inf and not self._is_too_much(mirror, progress):
             progress.too_much_s = math.inf  # a count may miss the gap between two reboots
-        if progress.count_s == math.inf or not (is_resting or self._is_held_up(mirror)):
+        if progress.count_s == math.inf or mirror.role != MirrorRole.SOURCE:
+            return False
+        if not (is_resting or self._is_held_up(mirror) or self._nodes.available_bytes() < RESERVE_BYTES):
             return False
         is_early = trio.current_time() < progress.count_s
         if is_early and self._nodes.available_bytes() >= progress.free_at_count_bytes // 2:
@@ -67,6 +73,8 @@ class OldDataLimit:
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
             if 2 * kept_bytes > min(self.keep_bytes(mirror), self._nodes.available_bytes()):
                 progress.urgent_until_s = now_s + URGENT_S  # more rests could lead to a resend
+            if kept_bytes > self._space_limit_bytes(mirror, free_bytes=0):  # a transfer or a discard frees it
+                self._freeing_until_s = now_s + FREEING_S
             if self._must_discard(mirror, progress):
                 kept, name = human_bytes(kept_bytes), site.share(share).name
                 log.warning(
@@ -99,14 +107,16 @@ class OldDataLimit:
 
     def _is_too_much(self, mirror: Mirror, progress: MirrorProgress) -> bool:
         """A transfer that advances may exceed `keep_bytes`: a resend would take longer, and keep more."""
-        nodes, keep_bytes = self._nodes, self.keep_bytes(mirror)
         may_advance = progress.is_transferring and not progress.refusals
         absent_s = 0 if may_advance else trio.current_time() - progress.absent_s
         is_absent = absent_s > min(ABSENT_S, mirror.max_lag_s)
-        if is_absent and progress.kept_bytes > keep_bytes:
+        if is_absent and progress.kept_bytes > self.keep_bytes(mirror):
             return True
+        return progress.kept_bytes > self._space_limit_bytes(mirror, self._nodes.available_bytes())
+
+    def _space_limit_bytes(self, mirror: Mirror, free_bytes: int) -> int:
         sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())
-        return progress.kept_bytes > space_limit_bytes(keep_bytes, nodes.available_bytes(), sources)
+        return space_limit_bytes(self.keep_bytes(mirror), free_bytes, sources)
 
     def _is_held_up(self, mirror: Mirror) -> bool:
         """Whether it is a source that fails or is behind."""
