@@ -19,6 +19,7 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkMessage
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
+from wormfs.rpc.v1.types_pb2 import Caller
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper
@@ -374,3 +375,52 @@ async def test_a_failback_that_is_tried_again_keeps_one_snapshot(tmp_path, monke
         with pytest.raises(NoSpaceError):
             await roles.give_way(it.site, it.keeper.settings, SHARE)
         assert (keep.call_count, it.site.progress[SHARE].kept_as) == (2, None)
+
+
+@pytest.mark.parametrize(
+    ("role", "is_equal", "is_transferring", "silent_s", "is_logged"),
+    [
+        (MirrorRole.SOURCE, True, False, 0, False),
+        (MirrorRole.SOURCE, False, False, 0, True),
+        (MirrorRole.TARGET, False, False, 15, False),
+        (MirrorRole.TARGET, False, False, 25, True),
+        (MirrorRole.TARGET, False, True, 0, True),
+    ],
+)
+async def test_the_next_master_does_not_count_idle_time_as_lag(
+    tmp_path, role, is_equal, is_transferring, silent_s, is_logged
+):
+    async with mirrored(tmp_path) as it:
+        progress, now_ns = it.site.progress[SHARE], it.site.machine.now_ns()
+        it.site.update(SHARE, role=role, synced_ns=now_ns - 3600 * 10**9)
+        progress.equal_ns, progress.is_transferring = now_ns, is_transferring
+        progress.contact_s = trio.current_time() - silent_s
+        it.keeper.source.is_unchanged = Mock(return_value=is_equal)
+        await look(it)
+        it.site.progress.clear()
+        assert it.site.lag_s(it.site.mirror(SHARE)) == pytest.approx(0 if is_logged else 3600, abs=60)
+
+
+async def test_a_running_transfer_shows_a_problem_as_an_earlier_one(tmp_path):
+    async with mirrored(tmp_path) as it:
+        progress = it.site.progress[SHARE]
+        it.site.log(PeerSet(it.site.mirrors.peers["peer"]._replace(cluster_id="b")))
+        progress.problem = "no link"
+        for progress.is_transferring, shown in (False, ""), (True, "an earlier attempt failed: "):
+            assert it.keeper.statuses(bool)[0].problem == shown + "no link"
+
+
+@pytest.mark.parametrize(("keep_bytes", "waits"), [(1000, True), (10**9, False)])
+async def test_a_writer_waits_for_much_old_data_to_be_freed(tmp_path, keep_bytes, waits):
+    async with mirrored(tmp_path) as it:
+        await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
+        await it.world.closed()
+        it.site.update(SHARE, keep_bytes=keep_bytes, synced_ns=it.site.machine.now_ns())
+        limit, mirror = it.keeper.old_data, it.site.mirror(SHARE)
+        for free_bytes, is_counted in (5 << 30, False), (3 << 30, True):
+            it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
+            assert limit.claim_count(mirror, is_resting=False) == is_counted
+        await limit.enforce(SHARE, it.site.progress[SHARE])
+        attempt = AsyncMock(side_effect=[NoSpaceError("full"), "placed"])
+        with nullcontext() if waits else pytest.raises(NoSpaceError):
+            assert await it.site.master.space_waits.for_disks(attempt, Caller()) == "placed"

@@ -11,7 +11,7 @@ import trio
 
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import NotMasterError, UnavailableError
+from wormfs.core.errors import NoSpaceError, NotMasterError, UnavailableError
 from wormfs.core.events import MirrorSet, PeerRemoved
 from wormfs.core.model.mirrors import MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.records import Share
@@ -40,6 +40,8 @@ CONTACT_S = 10.0
 """A source without changes tells its target so this often."""
 RETRY_MAX_S = 10.0
 _NEW_NS = 60 * 10**9
+_UNLOGGED_NS = 10 * 10**9
+"""A new master may overstate a lag by so much."""
 _CHARTED = 8
 _OPTIONS = ClientOptions(
     cache_bytes=32 << 20, block_cache_bytes=0, pack_cache_bytes=16 << 20, early_answers=False
@@ -108,6 +110,8 @@ class MirrorKeeper:
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
             if mirror.role == MirrorRole.SOURCE and is_equal:
                 progress.equal_ns, progress.kept_bytes = site.machine.now_ns(), 0
+            elif progress.equal_ns > mirror.synced_ns + _UNLOGGED_NS:
+                self._log_idle_time(mirror, progress)
             if not progress.is_running and now_s >= self._due_s(mirror, progress, is_equal=is_equal):
                 progress.is_running, progress.began_s = True, now_s
                 self._start(f"the mirror of {site.share(share).name}", partial(self._round, share, progress))
@@ -119,6 +123,13 @@ class MirrorKeeper:
                 self._start(
                     f"the space of {site.share(share).name}", partial(self.old_data.enforce, share, progress)
                 )
+
+    def _log_idle_time(self, mirror: Mirror, progress: MirrorProgress) -> None:
+        """Once it has ended: else the next master would count it as lag. An idle mirror logs nothing."""
+        is_silent = trio.current_time() > progress.contact_s + 2 * max(CONTACT_S, mirror.interval_s)
+        if mirror.synced_ns and (mirror.role == MirrorRole.SOURCE or progress.is_transferring or is_silent):
+            with suppress(NoSpaceError):
+                self.site.update(mirror.share, synced_ns=progress.equal_ns)
 
     def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
         if mirror.role == MirrorRole.TARGET or progress.lock.locked():
@@ -229,6 +240,8 @@ class MirrorKeeper:
         problem = progress.problem
         if problem and progress.may_name_files and not with_paths:
             problem = "a transfer has failed; an admin of all files can see why"
+        if problem and progress.is_transferring:
+            problem = f"an earlier attempt failed: {problem}"
         if not link.connections and not problem:
             problem = link.problem or ("the other site is not connected" if is_target else "")
         if has_ended := mirror.has_ended or not peer.cluster_id:
