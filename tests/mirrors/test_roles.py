@@ -147,7 +147,7 @@ def test_a_failback_locks_its_snapshot_as_the_files_that_only_this_site_has_lock
     assert "is locked" in sites.a.wormfs("mirror failback", "kept")
     wait_in_sync(sites.b, "kept")
     logged = "\n".join(sites.a.log_tails(10_000))
-    named = dict(re.findall(r'other site of kept .*lacks? the (.*?): (.*)"', logged))
+    named = dict(re.findall(r'other site of kept (?:may lack|replaces) the (.*?): (.*)"', logged))
     locks = ["lock of common", "lock of long", "lock of short"]
     assert list(named) == [*locks, "quota of .", "retention rule of ."]
     assert named["lock of common"].endswith("UTC, legal hold")

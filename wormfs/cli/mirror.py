@@ -443,7 +443,7 @@ def _fail_back(arguments: argparse.Namespace) -> int:
         lock = ", and is locked because it has files with a hold or a governance lock" * kept.is_locked
         return (
             f"{share} follows the other site now; its snapshot {kept.snapshot} keeps what it held{lock}. "
-            "The master logs each lock, quota and retention rule that only this site had"
+            "The master's log names the locks, quotas and retention rules that the other site may lack"
         )
 
     return _for_shares(arguments, lambda each: each.is_writable_twice, fail_back)

@@ -23,13 +23,18 @@ from wormfs.workers.mirroring.site import Site
 log = logging.getLogger(__name__)
 
 NAMED_MAX = 1000
-"""The log names so many files of one snapshot."""
+"""The log names so many files of one snapshot, and beyond that only those with a legal hold."""
 
 
 def lacking(own: Lock, other: Lock) -> Lock:
     """The part of a lock that is lost if it follows `other`. A date in compliance mode never is."""
     is_later = own.mode == Mode.GOVERNANCE and own.until_ns > other.until_ns
     return (own if is_later else NO_LOCK)._replace(legal_hold=own.legal_hold and not other.legal_hold)
+
+
+def is_stricter(own: Lock, other: Lock) -> bool:
+    """Whether `other` lacks a part of a lock, in any mode."""
+    return lacking(own, other) != NO_LOCK or own.until_ns > other.until_ns
 
 
 async def lock_before_failback(site: Site, kept: Snapshot) -> None:
@@ -78,7 +83,7 @@ async def _inherit(
             own = machine.read(partial(lock_of, row=pair.new))
             lost = lacking(own, other := machine.read(partial(other_lock, pair)))
             found = max(found, lost)._replace(legal_hold=found.legal_hold or lost.legal_hold)
-            if (lost != NO_LOCK or own.until_ns > other.until_ns) and (count := count + 1) <= NAMED_MAX:
+            if lost.legal_hold or (is_stricter(own, other) and (count := count + 1) <= NAMED_MAX):
                 log_own_lock(name, pair.path, own)
         await pacer.rest_if_due()
     if count > NAMED_MAX:

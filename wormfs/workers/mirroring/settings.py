@@ -25,6 +25,7 @@ from wormfs.core.wording import escaped, name_text
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import mode_record, rule_message
 from wormfs.rpc.v1.mirror_link_pb2 import ShareSettings
+from wormfs.rpc.v1.retention_pb2 import RetentionRule
 from wormfs.workers.mirroring.site import Site
 from wormfs.workers.mirroring.users import MirroredUsers, users_of
 
@@ -60,6 +61,10 @@ def _path_below(state: SqliteState, top: int, directory: int) -> bytes:
 def stored_settings(state: SqliteState, share: int) -> ShareSettings:
     """What a target has received last, without users."""
     return ShareSettings.FromString(state.mirrors.settings(share))
+
+
+def _rule_text(rule: RetentionRule) -> str:
+    return f"{Mode(rule.mode).name.lower()} for {rule.period_s} s, quiet period {rule.quiet_s} s"
 
 
 class Settings:
@@ -112,7 +117,7 @@ class Settings:
         if sent.has_users or self._machine.read(partial(stored_settings, share=share)).has_users:
             user_left_out = await MirroredUsers(self._site, share).follow(sent.users)
         if packed != self._machine.read(lambda state: state.mirrors.settings(share)):
-            if self._site.mirror(share).wants_locks:  # after a failback, the stored ones are this site's own
+            if self._site.mirror(share).wants_locks:  # after a failback, this site's own ones may be stored
                 self._log_replaced(share, sent)
             self._site.log(MirrorSettingsSet(share, packed))
         left_out = "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
@@ -127,13 +132,13 @@ class Settings:
             if each.SerializeToString() not in theirs
         ]
         replaced += [
-            ("retention rule", each.path, f"{Mode(each.rule.mode).name.lower()} for {each.rule.period_s} s")
+            ("retention rule", each.path, _rule_text(each.rule))
             for each in own.rules
             if each.SerializeToString() not in theirs
         ]
         for kind, path, value in replaced:
             shown = escaped(name_text(path or b"."))
-            log.warning("the other site of %s lacks the %s of %s: %s", name, kind, shown, value)
+            log.warning("the other site of %s replaces the %s of %s: %s", name, kind, shown, value)
 
     def _set_rules(self, share: int, *, received: bool) -> str:
         """Returns what was left out: a rule must not stand in the way of a promotion."""

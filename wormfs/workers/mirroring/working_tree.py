@@ -36,7 +36,13 @@ from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
 from wormfs.rpc.v1.types_pb2 import Attributes
-from wormfs.workers.mirroring.kept_locks import add_lock, keep_before_resend, lacking, log_own_lock
+from wormfs.workers.mirroring.kept_locks import (
+    add_lock,
+    is_stricter,
+    keep_before_resend,
+    lacking,
+    log_own_lock,
+)
 from wormfs.workers.mirroring.sealed_copies import decide_put_back, earlier_copy, have_same_bytes
 from wormfs.workers.mirroring.settings import directory_at
 from wormfs.workers.mirroring.site import Site
@@ -178,10 +184,11 @@ class WorkingTree:
         old = self._machine.read(lambda state: earlier_copy(state, self._top, shown_top, old_path, new))
         waits = trio.current_time() - self._site.progress[self._share].failing_s < _OFFLINE_DISKS_S
         if old and await have_same_bytes(self._machine, filesystem, old, new, waits=waits):
-            lost = lacking(self._machine.read(lambda state: state.retention.lock(old).lock), lock)
-            if lost != NO_LOCK and not self._site.mirror(self._share).since:  # the new lock replaces it
-                add_lock(self._site, await keep_before_resend(self._site, shown), lost)
-                log_own_lock(self._site.share(self._share).name, path, lost)
+            own = self._machine.read(lambda state: state.retention.lock(old).lock)
+            if is_stricter(own, lock) and not self._site.mirror(self._share).since:
+                log_own_lock(self._site.share(self._share).name, path, own)
+                if (lost := lacking(own, lock)) != NO_LOCK:  # the new lock replaces it
+                    add_lock(self._site, await keep_before_resend(self._site, shown), lost)
             now_ns = self._machine.now_ns()
             await self._change(
                 partial(decide_put_back, top=self._top, old=old, parent=parent, name=name, now_ns=now_ns)
