@@ -19,8 +19,9 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkMessage
 from wormfs.rpc.v1.mirrors_pb2 import MirrorRequest
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.rpc.v1.types_pb2 import Caller
-from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring import roles, target
 from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper
 from wormfs.workers.mirroring.old_data import space_limit_bytes
@@ -378,27 +379,56 @@ async def test_a_failback_that_is_tried_again_keeps_one_snapshot(tmp_path, monke
 
 
 @pytest.mark.parametrize(
-    ("role", "is_equal", "is_transferring", "silent_s", "is_logged"),
+    ("role", "is_equal", "idle_s", "lag_s"),
     [
-        (MirrorRole.SOURCE, True, False, 0, False),
-        (MirrorRole.SOURCE, False, False, 0, True),
-        (MirrorRole.TARGET, False, False, 15, False),
-        (MirrorRole.TARGET, False, False, 25, True),
-        (MirrorRole.TARGET, False, True, 0, True),
+        (MirrorRole.SOURCE, True, 3600, 0),
+        (MirrorRole.SOURCE, True, 100, 100),
+        (MirrorRole.SOURCE, False, 100, 0),
+        (MirrorRole.TARGET, False, 3600, 0),
+        (MirrorRole.TARGET, False, 100, 100),
     ],
 )
-async def test_the_next_master_does_not_count_idle_time_as_lag(
-    tmp_path, role, is_equal, is_transferring, silent_s, is_logged
-):
+async def test_the_next_master_counts_little_idle_time_as_lag(tmp_path, role, is_equal, idle_s, lag_s):
     async with mirrored(tmp_path) as it:
-        progress, now_ns = it.site.progress[SHARE], it.site.machine.now_ns()
-        it.site.update(SHARE, role=role, synced_ns=now_ns - 3600 * 10**9)
-        progress.equal_ns, progress.is_transferring = now_ns, is_transferring
-        progress.contact_s = trio.current_time() - silent_s
+        now_ns = it.site.progress[SHARE].equal_ns = it.site.machine.now_ns()
+        it.site.update(SHARE, role=role, synced_ns=now_ns - idle_s * 10**9)
         it.keeper.source.is_unchanged = Mock(return_value=is_equal)
         await look(it)
         it.site.progress.clear()
-        assert it.site.lag_s(it.site.mirror(SHARE)) == pytest.approx(0 if is_logged else 3600, abs=60)
+        assert it.site.lag_s(it.site.mirror(SHARE)) == pytest.approx(lag_s, abs=45)
+
+
+@pytest.mark.parametrize(("free_bytes", "is_due"), [(10**9, False), (20_000, True)])
+async def test_old_data_that_nears_a_limit_begins_a_round_early(tmp_path, free_bytes, is_due):
+    async with mirrored(tmp_path) as it:
+        await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
+        await it.world.closed()
+        it.site.log(PeerSet(it.site.mirrors.peers["peer"]._replace(cluster_id="b")))
+        it.site.update(SHARE, every_s=3600, keep_bytes=10**9, synced_ns=it.site.machine.now_ns())
+        it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
+        (progress := it.site.progress[SHARE]).began_s = trio.current_time()
+        await it.keeper.old_data.enforce(SHARE, progress)
+        due_s = it.keeper._due_s(it.site.mirror(SHARE), progress, is_equal=False)
+        assert (due_s <= trio.current_time()) == is_due
+
+
+@pytest.mark.parametrize(
+    ("received_s", "change", "is_failing"), [(200, 5, True), (400, 0, True), (400, 5, False)]
+)
+async def test_a_long_transfer_that_advances_ends_the_alert_of_its_target(
+    tmp_path, monkeypatch, received_s, change, is_failing
+):
+    async def follow_stream(_writer, _read, _start, note, _adopt):
+        monkeypatch.setattr(target, "trio", Mock(current_time=lambda: trio.current_time() + received_s))
+        await note((change, 0))
+
+    monkeypatch.setattr(target, "follow_stream", follow_stream)
+    async with mirrored(tmp_path) as it:
+        (progress := it.site.progress[SHARE]).failing_s = trio.current_time()
+        records = Mock(read=AsyncMock(return_value=StreamRecord()))
+        receiver = target.MirrorTarget(it.site, it.keeper.settings)
+        await receiver._follow(SHARE, Mock(), records, 0, may_repeat=False)
+        assert (progress.failing_s < math.inf) == is_failing
 
 
 async def test_a_running_transfer_shows_a_problem_as_an_earlier_one(tmp_path):

@@ -40,8 +40,6 @@ CONTACT_S = 10.0
 """A source without changes tells its target so this often."""
 RETRY_MAX_S = 10.0
 _NEW_NS = 60 * 10**9
-_UNLOGGED_NS = 10 * 10**9
-"""A new master may overstate a lag by so much."""
 _CHARTED = 8
 _OPTIONS = ClientOptions(
     cache_bytes=32 << 20, block_cache_bytes=0, pack_cache_bytes=16 << 20, early_answers=False
@@ -110,8 +108,7 @@ class MirrorKeeper:
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
             if mirror.role == MirrorRole.SOURCE and is_equal:
                 progress.equal_ns, progress.kept_bytes = site.machine.now_ns(), 0
-            elif progress.equal_ns > mirror.synced_ns + _UNLOGGED_NS:
-                self._log_idle_time(mirror, progress)
+            self._log_equal_time(mirror, progress, is_equal=is_equal)
             if not progress.is_running and now_s >= self._due_s(mirror, progress, is_equal=is_equal):
                 progress.is_running, progress.began_s = True, now_s
                 self._start(f"the mirror of {site.share(share).name}", partial(self._round, share, progress))
@@ -124,10 +121,11 @@ class MirrorKeeper:
                     f"the space of {site.share(share).name}", partial(self.old_data.enforce, share, progress)
                 )
 
-    def _log_idle_time(self, mirror: Mirror, progress: MirrorProgress) -> None:
-        """Once it has ended: else the next master would count it as lag. An idle mirror logs nothing."""
-        is_silent = trio.current_time() > progress.contact_s + 2 * max(CONTACT_S, mirror.interval_s)
-        if mirror.synced_ns and (mirror.role == MirrorRole.SOURCE or progress.is_transferring or is_silent):
+    def _log_equal_time(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> None:
+        """So that the next master does not count idle time as lag. It is logged rarely until that ends."""
+        has_changed = mirror.role == MirrorRole.SOURCE and not is_equal
+        unlogged_s = CONTACT_S if has_changed else max(CONTACT_S, mirror.max_lag_s / 2)
+        if mirror.synced_ns and progress.equal_ns > mirror.synced_ns + unlogged_s * 1e9:
             with suppress(NoSpaceError):
                 self.site.update(mirror.share, synced_ns=progress.equal_ns)
 

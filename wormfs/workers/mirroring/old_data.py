@@ -73,6 +73,8 @@ class OldDataLimit:
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
             if 2 * kept_bytes > min(self.keep_bytes(mirror), self._nodes.available_bytes()):
                 progress.urgent_until_s = now_s + URGENT_S  # more rests could lead to a resend
+                if not progress.failures:
+                    progress.began_s = -math.inf  # so could a long interval
             if kept_bytes > self._space_limit_bytes(mirror, free_bytes=0):  # a transfer or a discard frees it
                 self._freeing_until_s = now_s + FREEING_S
             if self._must_discard(mirror, progress):

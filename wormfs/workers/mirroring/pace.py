@@ -28,6 +28,13 @@ STEP_MAX_S = 0.2
 BEHIND_S = 60.0
 URGENT_S = 600.0
 """A mirror does not rest for so long after a switch was refused for its lag, or it kept much old data."""
+RECOVERED_S = 30.0
+"""When a transfer has sent for so long, earlier failures no longer make its target count as absent."""
+
+
+def has_recovered(mirror: Mirror, transferred_s: float) -> bool:
+    """Whether a transfer ends the alert for earlier failures. Else a first copy could alert for days."""
+    return transferred_s > max(RECOVERED_S, mirror.max_lag_s)
 
 
 def is_behind(mirror: Mirror, lag_s: float | None) -> bool:

@@ -50,7 +50,7 @@ class MirrorProgress:
     contact_s: float = -math.inf
     urgent_until_s: float = -math.inf  # its sender does not rest
     rested_s: float = -math.inf  # when its sender was last resting
-    equal_ns: int = 0  # as Mirror.synced_ns, which does not advance while the share is idle
+    equal_ns: int = 0  # as Mirror.synced_ns, which is logged rarely while the share is idle
     watched: tuple[object, int] | None = None  # undo records that have seen all changes since this snapshot
     acknowledged: int = 0  # the number of the snapshot that the target shows
     problem: str = ""

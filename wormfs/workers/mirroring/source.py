@@ -27,7 +27,7 @@ from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.link import TEXT_MAX, LinkConnection, PeerError
-from wormfs.workers.mirroring.pace import may_rest
+from wormfs.workers.mirroring.pace import RECOVERED_S, has_recovered, may_rest
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
@@ -35,8 +35,6 @@ from wormfs.workers.space_work import read_by_map
 
 TRIES_MIN = 3
 """A transfer begins anew only after so many failures that were not the link's."""
-RECOVERED_S = 30.0
-"""When a transfer has sent for so long, earlier failures no longer make its target count as absent."""
 _RECHECK_S = 0.1
 """A resting sender notices so soon that its transfer has become urgent."""
 
@@ -202,7 +200,7 @@ class MirrorSource:
             reading_s = trio.current_time()
             if reading_s > began_s + RECOVERED_S:
                 progress.absent_s = math.inf
-            if reading_s > began_s + max(RECOVERED_S, mirror.max_lag_s):  # else a first copy alerts for days
+            if has_recovered(mirror, reading_s - began_s):
                 progress.end_problem()
 
         async def ranges_of(request: DiffFileRequest) -> DiffFileReply:

@@ -37,6 +37,7 @@ from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.kept_locks import keep_before_resend, lock_after_resend
 from wormfs.workers.mirroring.link import LinkConnection
+from wormfs.workers.mirroring.pace import has_recovered
 from wormfs.workers.mirroring.settings import Settings, directory_at
 from wormfs.workers.mirroring.site import MirrorProgress, Site
 from wormfs.workers.mirroring.verifying import send_digests
@@ -264,9 +265,13 @@ class MirrorTarget:
         if order_of(head.start) > start:
             raise InvalidError("the stream leaves out too much")
 
+        began_s = trio.current_time()
+
         async def note(done: Place) -> None:
             site.update(share, change=done[0], offset_bytes=done[1])
             site.progress[share].changes_done = done[0]
+            if done > start and has_recovered(mirror, trio.current_time() - began_s):
+                site.progress[share].end_problem()
 
         async with site.client() as filesystem:
             writer = TreeWriter(filesystem, site.share(share).inode, base)
