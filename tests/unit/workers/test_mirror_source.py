@@ -14,6 +14,7 @@ from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.core.errors import BusyError, ChunksOfflineError, DataLossError, NoSpaceError, NotMasterError
 from wormfs.core.events import FileWritten, MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
+from wormfs.core.model.retention import Lock, Mode
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.node.admin import mirrors as admin
@@ -24,6 +25,7 @@ from wormfs.rpc.v1.types_pb2 import Caller
 from wormfs.workers.mirroring import roles, target
 from wormfs.workers.mirroring import source as module
 from wormfs.workers.mirroring.keeper import MirrorKeeper
+from wormfs.workers.mirroring.kept_locks import is_stricter
 from wormfs.workers.mirroring.old_data import space_limit_bytes
 from wormfs.workers.mirroring.sealed_copies import have_same_bytes
 from wormfs.workers.mirroring.site import MirrorProgress
@@ -396,6 +398,21 @@ async def test_the_next_master_counts_little_idle_time_as_lag(tmp_path, role, is
         await look(it)
         it.site.progress.clear()
         assert it.site.lag_s(it.site.mirror(SHARE)) == pytest.approx(lag_s, abs=45)
+
+
+@pytest.mark.parametrize(("lag_s", "is_counted"), [(10, False), (70, True)])
+async def test_old_data_is_counted_during_a_long_interval(tmp_path, lag_s, is_counted):
+    async with mirrored(tmp_path) as it:
+        it.site.update(SHARE, every_s=3600, synced_ns=it.site.machine.now_ns() - lag_s * 10**9)
+        it.world.node.nodes.available_bytes = Mock(return_value=1 << 40)
+        assert it.keeper.old_data.claim_count(it.site.mirror(SHARE), is_resting=False) == is_counted
+
+
+def test_a_lock_is_stricter_by_its_hold_date_or_mode():
+    other = Lock(Mode.GOVERNANCE, 5)
+    stricter = [Lock(legal_hold=True), Lock(Mode.GOVERNANCE, 6), Lock(Mode.COMPLIANCE, 4)]
+    locks = [Lock(), other, Lock(Mode.GOVERNANCE, 4), *stricter]
+    assert [each for each in locks if is_stricter(each, other)] == stricter
 
 
 @pytest.mark.parametrize(("free_bytes", "is_due"), [(10**9, False), (20_000, True)])

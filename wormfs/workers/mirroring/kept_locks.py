@@ -34,7 +34,7 @@ def lacking(own: Lock, other: Lock) -> Lock:
 
 def is_stricter(own: Lock, other: Lock) -> bool:
     """Whether `other` lacks a part of a lock, in any mode."""
-    return lacking(own, other) != NO_LOCK or own.until_ns > other.until_ns
+    return lacking(own, other) != NO_LOCK or own.until_ns > other.until_ns or own.mode > other.mode
 
 
 async def lock_before_failback(site: Site, kept: Snapshot) -> None:

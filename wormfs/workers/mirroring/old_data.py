@@ -10,7 +10,7 @@ from wormfs.core.wording import human_bytes
 from wormfs.master.nodes import Nodes
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.space import freed_bytes
-from wormfs.workers.mirroring.pace import URGENT_S, is_behind
+from wormfs.workers.mirroring.pace import BEHIND_S, URGENT_S, is_behind
 from wormfs.workers.mirroring.site import MirrorProgress, Site
 
 log = logging.getLogger(__name__)
@@ -55,7 +55,8 @@ class OldDataLimit:
             progress.too_much_s = math.inf  # a count may miss the gap between two reboots
         if progress.count_s == math.inf or mirror.role != MirrorRole.SOURCE:
             return False
-        if not (is_resting or self._is_held_up(mirror) or self._nodes.available_bytes() < RESERVE_BYTES):
+        may_grow = is_resting or self._is_held_up(mirror) or (self._site.lag_s(mirror) or 0) > BEHIND_S
+        if not may_grow and self._nodes.available_bytes() >= RESERVE_BYTES:
             return False
         is_early = trio.current_time() < progress.count_s
         if is_early and self._nodes.available_bytes() >= progress.free_at_count_bytes // 2:
