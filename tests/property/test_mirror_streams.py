@@ -24,6 +24,7 @@ from wormfs.fs.replication.writer import TreeWriter
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
+from wormfs.workers.mirroring.direct_requests import DirectRequests
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 FOLDER = stat.S_IFDIR | 0o755
@@ -61,7 +62,7 @@ async def change(fs, top, random):
     listed = await entries(fs, top)
     folders = [top] + [has.inode for *_, has in listed if stat.S_ISDIR(has.mode)]
     new = random.choice(folders), random.choice((b"a", b"b", b"c"))
-    of_listed = ["move", "move", "move", "link", "remove", "xattr", "setattr"]
+    of_listed = ["move", "move", "move", "link", "remove", "xattr", "setattr", "rewrite"]
     kind = random.choice(["mkdir", "write"] + of_listed * bool(listed))
     _, parent, name, has = random.choice(listed) if listed else (None,) * 4
     with suppress(WormError):
@@ -70,6 +71,11 @@ async def change(fs, top, random):
         elif kind == "write":
             _, handle = await fs.create(*new, 0o644, 0, 0, os.O_WRONLY)
             await fs.write(handle, random.choice((0, 5000)), random.randbytes(20))
+            await fs.flush(handle)
+            await fs.release(handle)
+        elif kind == "rewrite":
+            handle = await fs.open(has.inode, os.O_WRONLY | os.O_TRUNC)
+            await fs.write(handle, 0, random.randbytes(random.choice((10, 4096, 9000, 70_000))))
             await fs.flush(handle)
             await fs.release(handle)
         elif kind == "move":
@@ -108,6 +114,13 @@ async def records_of(world, since, new, top, start):
     return records
 
 
+def mirror_writer(world, copy, since, head):
+    writer = TreeWriter(world.one, copy, number_in(since.number, copy))
+    writer.mirror(head.head, AsyncMock())
+    writer.shortcuts = DirectRequests(world.node.machine, world.node.master)
+    return writer
+
+
 @pytest.mark.parametrize("seed", range(rounds(2, 100)))
 async def test_a_stream_may_be_cut_off_anywhere(tmp_path, seed):
     random = Random(seed)
@@ -124,8 +137,7 @@ async def test_a_stream_may_be_cut_off_anywhere(tmp_path, seed):
             new, places = await keeper.take(f"sent-{number}"), [(0, 0)]
             for crashes_left in (2, 1, 0):
                 head, *records = await records_of(world, since, new, source, places[-1])
-                writer = TreeWriter(fs, copy, number_in(since.number, copy))
-                writer.mirror(head.head, AsyncMock())
+                writer = mirror_writer(world, copy, since, head)
                 arriving = (
                     [*records[: random.randrange(len(records))], CrashError] if crashes_left else records
                 )
@@ -161,8 +173,7 @@ async def test_a_file_that_was_half_replaced_is_not_written_in_place(tmp_path):
         assert any(each.begin.in_place for each in records)
         await fs.unlink(copy, b"file")
         await write(copy, b"o")
-        writer = TreeWriter(fs, copy, number_in(since.number, copy))
-        writer.mirror(head.head, AsyncMock())
+        writer = mirror_writer(world, copy, since, head)
         await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
         assert await described(fs, copy) == await described(fs, source)
 
@@ -185,8 +196,7 @@ async def mirrored_file(folder):
             await fs.release(handle)
             new = await keeper.take(f"new-{since.number}")
             head, *records = await records_of(world, since, new, source, (0, 0))
-            writer = TreeWriter(fs, copy, number_in(since.number, copy))
-            writer.mirror(head.head, AsyncMock())
+            writer = mirror_writer(world, copy, since, head)
             writer.may_repeat = False
             await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
             since = await keeper.take(f"sent-{since.number}")
@@ -217,3 +227,49 @@ async def test_the_top_loses_attributes_that_the_source_never_had(tmp_path):
         await it.fs.setxattr(it.copy, b"user.left", b"1")
         await it.send()
         assert await it.fs.listxattrs(it.copy) == []
+
+
+OLD = Random(0).randbytes(30_000)
+
+
+@pytest.mark.parametrize(
+    ("case", "data", "opens"),
+    [
+        ("one block", OLD[:5000] + b"new" + OLD[5003:], False),
+        ("shorter", b"new" + OLD[3:100], False),
+        ("longer", (OLD * 3)[: 64 << 10], False),
+        ("only cut", OLD[:100], False),
+        ("packed", OLD[:5000] + b"new" + OLD[5003:9000], False),
+        ("too long", (OLD * 3)[: (64 << 10) + 1], True),
+        ("zeros", bytes(30_000), True),
+        ("encrypted", b"new" + OLD[3:100], True),
+        ("full buffer", b"new" + OLD[3:], True),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+async def test_the_master_rewrites_a_short_file_that_fits_inline(tmp_path, monkeypatch, case, data, opens):
+    async with space_world(tmp_path) as world:
+        fs, keeper = world.one, SnapshotKeeper(world.node.machine, world.node.master)
+        source = await world.directory(b"source")
+        copy = await world.share(await world.directory(b"copy"), encrypted=case == "encrypted")
+        file, copied = await world.make(OLD, source), await world.make(OLD, copy)
+        await fs.rename(*world.names[copied], copy, world.names[file][1], 0)
+        if case == "packed":
+            others = await world.make_many(8, copy, size_bytes=30_000)
+            await world.pack()
+            assert world.stripe_ids(copied) == world.stripe_ids(*others)
+            await world.remove(*others)
+        since = await keeper.take("first")
+        await world.truncate(file, 0)
+        await world.write(file, 0, data)
+        head, *records = await records_of(world, since, await keeper.take("second"), source, (0, 0))
+        await described(fs, copy)  # the client has the old bytes in its caches
+        writer, fs.open = mirror_writer(world, copy, since, head), AsyncMock(wraps=fs.open)
+        writer.may_repeat, fs.setattr = False, AsyncMock(wraps=fs.setattr)
+        monkeypatch.setattr(type(world.node.master.inline), "is_full", case == "full buffer")
+        await follow_stream(writer, AsyncMock(side_effect=records), (0, 0), AsyncMock(), AsyncMock())
+        assert fs.open.called == opens
+        assert opens or case == "only cut" or all(call.args != (copied,) for call in fs.setattr.mock_calls)
+        found = await described(fs, copy)
+        assert found == await described(fs, source)
+        assert [each[4] for each in found.values()] == [data]

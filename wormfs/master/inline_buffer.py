@@ -77,6 +77,11 @@ class InlineBuffer:
         """Whether the drain must take no rests."""
         return 2 * self.waiting_bytes >= self.bound_bytes
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the bound is reached."""
+        return self.waiting_bytes >= self.bound_bytes
+
     def takes_saves(self, state: StateView, row: Inode, policy: int) -> bool:
         """Whether clients may save whole files here: this file, or the new ones in this directory.
 
@@ -84,7 +89,7 @@ class InlineBuffer:
         shares no short file once it is in a pack.
         """
         return (
-            self.waiting_bytes < self.bound_bytes
+            not self.is_full
             and state.features.has(Feature.RELOCATION)
             and state.policies.all[policy].m > 0
             and settings_for(state, row).dedup == OFF
@@ -158,7 +163,7 @@ class InlineBuffer:
         async def ordinary(context: RequestContext, request: Any, data: DataBuffer | None) -> Any:
             added_bytes = self._added_bytes
             reply = await handler(context, request, data)
-            has_filled = self.waiting_bytes >= self.bound_bytes and self._added_bytes > added_bytes
+            has_filled = self.is_full and self._added_bytes > added_bytes
             if has_filled and request.ByteSize() >= HELD_MIN_BYTES and (not is_commit or request.extents):
                 await self._hold(request.caller.session_id)
             return reply
@@ -167,7 +172,7 @@ class InlineBuffer:
             """A mount with too many unconfirmed commands makes its programs wait."""
             session, added_bytes = request.session_id, self._added_bytes
             reply = await handler(context, request, data)
-            if self.waiting_bytes < self.bound_bytes:
+            if not self.is_full:
                 self._adding.clear()
             elif self._added_bytes > added_bytes:
                 self._adding.add(session)
@@ -182,9 +187,7 @@ class InlineBuffer:
 
     async def _hold(self, session: int) -> None:
         began_s = now_s = trio.current_time()
-        while self.waiting_bytes >= self.bound_bytes and now_s < min(
-            began_s + HOLD_MAX_S, self._drains_until_s
-        ):
+        while self.is_full and now_s < min(began_s + HOLD_MAX_S, self._drains_until_s):
             leases = self._leases.sessions.get(session)
             if leases is not None and leases.recalls:  # others wait for this session's flush
                 break

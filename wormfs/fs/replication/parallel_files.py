@@ -116,8 +116,7 @@ class ParallelFiles:
 
     async def _attempt(self, writer: TreeWriter, records: list[StreamRecord]) -> None:
         try:
-            for record in records:
-                await writer.follow(record)
+            await writer.follow_path(records)
         except NotPermittedError:
             self._refused += records
             with suppress(WormError):  # the file is written again

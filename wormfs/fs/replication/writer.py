@@ -9,7 +9,7 @@ its new path. Some of its records must not be repeated after later ones: see `ne
 
 import os
 import stat
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, Protocol
 
@@ -38,7 +38,7 @@ from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.core.namespace.xattrs import inline_values
 from wormfs.fs.namespace import DirectoryReader
-from wormfs.fs.replication.directory_path import DirectoryPath, LookUp
+from wormfs.fs.replication.directory_path import DirectoryPath
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
@@ -59,6 +59,18 @@ class Overrides(Protocol):
 
     async def note_copy(self, path: bytes, base: bytes) -> None:
         """A sealed file is made from one at another path, as when S3 moves a version into the history."""
+
+
+class Shortcuts(Protocol):
+    """What a mirror's master does more cheaply than a client."""
+
+    async def look_up(self, parent: int, name: bytes) -> Attributes:
+        """Find a name in a directory."""
+
+    async def rewrite(
+        self, found: Attributes, new: Attributes, pieces: Sequence[StreamBytes]
+    ) -> Attributes | None:
+        """Commit bytes of a short file with its new size and times. None: a client must write them."""
 
 
 @contextmanager
@@ -95,8 +107,7 @@ class TreeWriter:
         self._removed: bytes | None = None  # the path of the last record, if that removed it
         self._has_departures = False
         self._has_few_bytes = False
-        self.look_up: LookUp = self._look_up_by_client
-        """For the lookups that each changed path needs. A mirror's master has a cheaper way."""
+        self.shortcuts: Shortcuts | None = None
         self.may_repeat = True
         """False: no earlier receive has followed these records, so new paths are free."""
 
@@ -110,7 +121,7 @@ class TreeWriter:
         self._directory = self._directory.to(path.rpartition(b"/")[0])
         made = TreeWriter(self._fs, self._top, self._base)
         made._directory, made.may_repeat, made._has_few_bytes = self._directory, self.may_repeat, True
-        made.look_up = self.look_up
+        made.shortcuts = self.shortcuts
         return made
 
     async def repeat(self, records: Iterable[StreamRecord]) -> None:
@@ -143,6 +154,29 @@ class TreeWriter:
 
         is_gone = record.HasField("begin") and not change.HasField("new")
         self._removed, self._has_departures = path if is_gone else None, is_gone and bool(change.moved)
+
+    async def follow_path(self, records: Sequence[StreamRecord]) -> None:
+        """Follow all records of one path. Only for a sibling."""
+        begin = records[0].begin
+        with _naming(begin.change.path):
+            if await self._rewrite(begin, [each.content for each in records[1:-1]], records[-1].finish):
+                return
+        for record in records:
+            await self.follow(record)
+
+    async def _rewrite(self, begin: StreamChange, pieces: list[StreamBytes], finish: PathChange) -> bool:
+        """Change a file in place without opening it. False: nothing was changed."""
+        if self.shortcuts is None or not begin.in_place:
+            return False
+        parent, name = await self._place(finish.path)
+        if not await self._has_base(parent, name, begin.base):
+            return False
+        if (found := await self._look_up(parent, name)).flags:
+            return False
+        written = await self.shortcuts.rewrite(found, finish.new, pieces) if pieces else found
+        if written is not None:
+            await self._complete(written, finish, is_new=False)
+        return written is not None
 
     async def _follow(self, record: StreamRecord) -> None:
         if record.begin.change.moved:
@@ -222,7 +256,9 @@ class TreeWriter:
                 raise
             await trio.to_thread.run_sync(self._set_aside, path)
 
-    async def _look_up_by_client(self, parent: int, name: bytes) -> Attributes:
+    async def _look_up(self, parent: int, name: bytes) -> Attributes:
+        if self.shortcuts is not None:
+            return await self.shortcuts.look_up(parent, name)
         return (await self._fs.lookup(parent, name)).attributes
 
     async def _find(self, top: int, path: bytes) -> int:
@@ -235,7 +271,7 @@ class TreeWriter:
         above, _, name = path.rpartition(b"/")
         check_name(name)
         self._directory = self._directory.to(above)
-        return await self._directory.inode(self.look_up), name
+        return await self._directory.inode(self._look_up), name
 
     async def close(self) -> None:
         """Flush and release the file that is being written."""
@@ -273,7 +309,7 @@ class TreeWriter:
                 await fs.make_node(parent, name, new.mode, new.uid, new.gid)
             return
         if begin.in_place and await self._has_base(parent, name, begin.base):
-            self._open = change.path, await fs.open((await self.look_up(parent, name)).inode, os.O_WRONLY)
+            self._open = change.path, await fs.open((await self._look_up(parent, name)).inode, os.O_WRONLY)
             return
         if change.HasField("old") or self.may_repeat:
             with suppress(NotFoundError):
@@ -332,20 +368,23 @@ class TreeWriter:
         if self._open is None or self._open[0] != path:
             await self.close()
             if path:
-                return await self.look_up(*await self._place(path))
+                return await self._look_up(*await self._place(path))
             return (await self._fs.getattr(self._top)).attributes
         self._open[1].state.final_times = FileTimes(atime_ns=new.atime_ns, mtime_ns=new.mtime_ns)
         async with self._closing() as handle:  # not by its name, which a user may have given to another file
             return (await self._fs.getattr(handle.inode)).attributes  # no request while the file is open
 
     async def _finish(self, change: PathChange) -> None:
-        new, fs = change.new, self._fs
         is_new = self._open is not None and not change.HasField("old")
         found = await self._close_and_stat(change)
         if self._overrides is not None and not change.path:
             with suppress(NotFoundError):
-                await fs.rmdir(self._top, self._holding)
-        inode = found.inode
+                await self._fs.rmdir(self._top, self._holding)
+        await self._complete(found, change, is_new=is_new)
+
+    async def _complete(self, found: Attributes, change: PathChange, *, is_new: bool) -> None:
+        """Give an inode its size and all its attributes."""
+        inode, new, fs = found.inode, change.new, self._fs
         if stat.S_ISREG(new.mode) and found.size_bytes != new.size_bytes:
             found = (await fs.setattr(inode, size_bytes=new.size_bytes)).attributes
         if not is_new and not change.keeps_xattrs:

@@ -35,6 +35,7 @@ from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamRecord
 from wormfs.workers.mirroring import roles
+from wormfs.workers.mirroring.direct_requests import DirectRequests
 from wormfs.workers.mirroring.kept_locks import keep_before_resend, lock_after_resend
 from wormfs.workers.mirroring.link import LinkConnection
 from wormfs.workers.mirroring.pace import has_recovered
@@ -276,7 +277,7 @@ class MirrorTarget:
         async with site.client() as filesystem:
             writer = TreeWriter(filesystem, site.share(share).inode, base)
             writer.mirror(head, tree)
-            writer.look_up, writer.may_repeat = tree.look_up, may_repeat
+            writer.shortcuts, writer.may_repeat = DirectRequests(site.machine, site.master), may_repeat
             site.master.mirrors.receivers[share] = filesystem.session.link.session_id
             try:
                 await follow_stream(writer, records.read, start, note, partial(tree.protect, filesystem))

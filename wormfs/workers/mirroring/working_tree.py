@@ -35,7 +35,6 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1.retention_pb2 import Retained
-from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.workers.mirroring.kept_locks import (
     add_lock,
     is_stricter,
@@ -121,12 +120,6 @@ class WorkingTree:
         )
 
     # --- for the stream -----------------------------------------------------------------------
-
-    async def look_up(self, parent: int, name: bytes) -> Attributes:
-        """Without the round trip through the receiver's client, which runs on the master's thread, too."""
-        with as_receiver():
-            reply = await self._site.master.perform(names.LOOKUP, fs.LookupRequest(parent=parent, name=name))
-        return reply.attributes
 
     async def free(self, parent: int, name: bytes, *, replaces: bool) -> None:
         """See the protocol."""
