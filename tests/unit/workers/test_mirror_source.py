@@ -408,6 +408,16 @@ async def test_old_data_is_counted_during_a_long_interval(tmp_path, lag_s, is_co
         assert it.keeper.old_data.claim_count(it.site.mirror(SHARE), is_resting=False) == is_counted
 
 
+@pytest.mark.parametrize(("took_s", "wakes"), [(0, False), (3600, True)])
+async def test_a_round_that_outlasts_the_interval_is_followed_at_once(tmp_path, took_s, wakes):
+    async with mirrored(tmp_path) as it:
+        it.site.update(SHARE, every_s=600)
+        it.keeper.source.round, it.site.worker.wake = AsyncMock(), Mock()
+        (progress := it.site.progress[SHARE]).began_s = trio.current_time() - took_s
+        await it.keeper._round(SHARE, progress)
+        assert it.site.worker.wake.called == wakes
+
+
 def test_a_lock_is_stricter_by_its_hold_date_or_mode():
     other = Lock(Mode.GOVERNANCE, 5)
     stricter = [Lock(legal_hold=True), Lock(Mode.GOVERNANCE, 6), Lock(Mode.COMPLIANCE, 4)]

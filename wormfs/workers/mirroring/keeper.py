@@ -167,6 +167,8 @@ class MirrorKeeper:
                         await roles.give_way(site, self.settings, share)
                     else:
                         await self.source.round(share)
+                        if trio.current_time() > progress.began_s + site.mirror(share).interval_s:
+                            site.worker.wake()  # the wait for the next look would make each round longer
         finally:
             progress.is_running = False
 
