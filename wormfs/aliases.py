@@ -307,6 +307,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "wormfs.cli.parsing": {"Version": "VersionAction"},
     "wormfs.cli.profile": {"Call": "CallProfile", "Operation": "OperationProfile"},
+    "wormfs.cli.retention_text": {"period_text": "wormfs.core.wording:period_text"},
     "wormfs.cli.snapshot_streams": {
         "WHOLE_BYTES": "wormfs.fs.replication.content_source:WHOLE_BYTES",
         "Receipt": "wormfs.fs.replication.receiver:Receipt",

@@ -11,13 +11,13 @@ from wormfs.cli.habits import for_each, types_yes
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
 from wormfs.cli.paths import add_snapshot_share, argument_text, places_of, snapshot_target
-from wormfs.cli.retention_text import lock_text, period_text, rule_text
+from wormfs.cli.retention_text import lock_text, rule_text
 from wormfs.client.calls import Target, call_master
 from wormfs.core.errors import InvalidError
 from wormfs.core.model.retention import PERIOD_MAX_S, date_text
 from wormfs.core.values.amounts import parse_duration_s
 from wormfs.core.values.dates import parse_time_ns
-from wormfs.core.wording import counted, escaped
+from wormfs.core.wording import counted, escaped, period_text
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import retention_pb2 as pb

@@ -32,6 +32,16 @@ def human_time(time_s: float, rounded: Callable[[float], int] = math.ceil) -> st
     return f"{count} {unit}"
 
 
+def period_text(period_s: int) -> str:
+    """An exact duration, as `--for` takes it: `2555d`, or `1h30m`."""
+    parts = []
+    for unit, length_s in (("d", 86400), ("h", 3600), ("m", 60), ("s", 1)):
+        count, period_s = divmod(period_s, length_s)
+        if count:
+            parts.append(f"{count}{unit}")
+    return "".join(parts)
+
+
 def human_latency(time_s: float) -> str:
     """Such as `85 us`, `1.2 ms` or `30 s`."""
     value = time_s * 1e6

@@ -32,6 +32,11 @@ def rule_message(rule: Rule | None) -> pb.RetentionRule | None:
     return None if rule is None else pb.RetentionRule(**rule._asdict())
 
 
+def rule_record(message: pb.RetentionRule) -> Rule:
+    """Raises InvalidError for an unknown mode."""
+    return Rule(mode_record(message.mode), message.period_s, message.quiet_s, message.received)
+
+
 def change_record(request: pb.ChangeLockRequest, now_ns: int) -> LockChange:
     """The change that a request asks for. Raises InvalidError."""
     if int(request.action) not in tuple(Action):

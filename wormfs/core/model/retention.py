@@ -15,6 +15,7 @@ from enum import IntEnum
 from typing import NamedTuple, Protocol
 
 from wormfs.core.errors import InvalidError, RetainedError
+from wormfs.core.wording import period_text
 
 SECOND_NS = 1_000_000_000
 UNTIL_MAX_NS = 7_258_118_400 * SECOND_NS
@@ -101,6 +102,13 @@ def lock_text(lock: Lock) -> str:
     """Such as `governance until 2040-01-01 00:00:00 UTC, legal hold`."""
     dated = f"{Mode(lock.mode).name.lower()} until {date_text(lock.until_ns)}" if lock.mode else ""
     return ", ".join(filter(None, (dated, "legal hold" if lock.legal_hold else ""))) or "no lock"
+
+
+def rule_text(rule: Rule) -> str:
+    """Such as `compliance for 2555d, quiet period 1h`."""
+    quiet = f", quiet period {period_text(rule.quiet_s)}" if rule.quiet_s else ""
+    received = " (received: it seals nothing here)" if rule.received else ""
+    return f"{Mode(rule.mode).name.lower()} for {period_text(rule.period_s)}{quiet}{received}"
 
 
 def refusal(what: int | str, lock: Lock) -> RetainedError:
