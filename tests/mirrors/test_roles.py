@@ -152,6 +152,7 @@ def test_a_failback_locks_its_snapshot_as_the_files_that_only_this_site_has_lock
     assert list(named) == [*locks, "quota of .", "retention rule of ."]
     assert named["lock of common"].endswith("UTC, legal hold")
     assert named["quota of ."].startswith(f"{7 * MIB} bytes")
+    assert named["retention rule of ."] == "governance for 1h"
     assert sorted(os.listdir(here)) == ["both", "common"]
 
     (name,) = snapshots_of(sites.a, "kept")

@@ -17,15 +17,14 @@ from wormfs.core.events import (
     FilesWatched,
     MirrorSettingsSet,
 )
-from wormfs.core.model.retention import Mode, Rule
+from wormfs.core.model.retention import Rule, rule_text
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.retention.rules import decide_set_rule, own_rule, rule_below, ruling_directory
 from wormfs.core.shares.membership import share_with
 from wormfs.core.wording import escaped, name_text
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.rpc.retention_messages import mode_record, rule_message
+from wormfs.rpc.retention_messages import rule_message, rule_record
 from wormfs.rpc.v1.mirror_link_pb2 import ShareSettings
-from wormfs.rpc.v1.retention_pb2 import RetentionRule
 from wormfs.workers.mirroring.site import Site
 from wormfs.workers.mirroring.users import MirroredUsers, users_of
 
@@ -61,10 +60,6 @@ def _path_below(state: SqliteState, top: int, directory: int) -> bytes:
 def stored_settings(state: SqliteState, share: int) -> ShareSettings:
     """What a target has received last, without users."""
     return ShareSettings.FromString(state.mirrors.settings(share))
-
-
-def _rule_text(rule: RetentionRule) -> str:
-    return f"{Mode(rule.mode).name.lower()} for {rule.period_s} s, quiet period {rule.quiet_s} s"
 
 
 class Settings:
@@ -108,23 +103,21 @@ class Settings:
 
     async def follow(self, share: int, sent: ShareSettings) -> str:
         """Take a source's settings. Returns what was left out, if anything. Raises InvalidError."""
-        packed = ShareSettings(
-            quotas=sent.quotas, rules=sent.rules, has_users=sent.has_users
-        ).SerializeToString()
-        if len(packed) > STORED_MAX_BYTES:
+        new = ShareSettings(quotas=sent.quotas, rules=sent.rules, has_users=sent.has_users)
+        if new.ByteSize() > STORED_MAX_BYTES:
             raise InvalidError(f"the share's quotas and rules have over {STORED_MAX_BYTES >> 10} KiB")
-        user_left_out = ""
-        if sent.has_users or self._machine.read(partial(stored_settings, share=share)).has_users:
+        user_left_out, own = "", self._machine.read(partial(stored_settings, share=share))
+        if sent.has_users or own.has_users:
             user_left_out = await MirroredUsers(self._site, share).follow(sent.users)
-        if packed != self._machine.read(lambda state: state.mirrors.settings(share)):
+        if new != own:
             if self._site.mirror(share).wants_locks:  # after a failback, this site's own ones may be stored
-                self._log_replaced(share, sent)
-            self._site.log(MirrorSettingsSet(share, packed))
+                self._log_replaced(share, own, sent)
+            self._site.log(MirrorSettingsSet(share, new.SerializeToString()))
         left_out = "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
         return user_left_out or left_out
 
-    def _log_replaced(self, share: int, sent: ShareSettings) -> None:
-        own, name = self._machine.read(partial(stored_settings, share=share)), self._site.share(share).name
+    def _log_replaced(self, share: int, own: ShareSettings, sent: ShareSettings) -> None:
+        name = self._site.share(share).name
         theirs = {each.SerializeToString() for each in (*sent.quotas, *sent.rules)}
         replaced = [
             ("quota", each.path, f"{each.bytes_max} bytes, {each.files_max} files (0: no limit)")
@@ -132,7 +125,7 @@ class Settings:
             if each.SerializeToString() not in theirs
         ]
         replaced += [
-            ("retention rule", each.path, _rule_text(each.rule))
+            ("retention rule", each.path, rule_text(rule_record(each.rule)))
             for each in own.rules
             if each.SerializeToString() not in theirs
         ]
@@ -149,7 +142,7 @@ class Settings:
                 self._directories(state, share, is_fresh=not received)
             )
             for each in stored_settings(state, share).rules:
-                rule = Rule(mode_record(each.rule.mode), each.rule.period_s, each.rule.quiet_s, received)
+                rule = rule_record(each.rule)._replace(received=received)
                 found[directory_at(state, top, each.path)] = rule
             return {inode: rule for inode, rule in found.items() if inode and rule != own_rule(state, inode)}
 
