@@ -76,9 +76,11 @@ class OldDataLimit:
                 progress.urgent_until_s = now_s + URGENT_S  # more rests could lead to a resend
                 if not progress.failures:
                     progress.began_s = -math.inf  # so could a long interval
-            if kept_bytes > self._space_limit_bytes(mirror, free_bytes=0):  # a transfer or a discard frees it
+            discards = self._must_discard(mirror, progress)
+            may_be_freed = discards or progress.too_much_s == math.inf  # else the discard waits for a disk
+            if may_be_freed and kept_bytes > self._space_limit_bytes(mirror, free_bytes=0):
                 self._freeing_until_s = now_s + FREEING_S
-            if self._must_discard(mirror, progress):
+            if discards:
                 kept, name = human_bytes(kept_bytes), site.share(share).name
                 log.warning(
                     "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
