@@ -9,8 +9,8 @@ import pytest
 
 from tests.support.run.sampling import rounds
 from tests.unit.node.space_world import STRIPE_BYTES
+from tests.unit.workers.mirror_world import SHARE, mirrored, mock_connection, records_sent
 from tests.unit.workers.test_inline_drain import _inline_only  # noqa: F401 - a fixture
-from tests.unit.workers.test_mirror_source import SHARE, mirrored, mock_connection, records_sent
 from wormfs.core.errors import TooFewChunksError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.records import Span
