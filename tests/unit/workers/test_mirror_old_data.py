@@ -168,6 +168,10 @@ async def test_the_free_space_during_a_reboot_causes_no_resend(tmp_path, offline
         await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
         assert len(it.site.instants(SHARE)) == stays
         assert it.site.master.space_waits.expects_old_data_freed() != stays
+        if stays:
+            progress.is_transferring = True
+            await it.keeper.old_data.enforce(SHARE, progress)
+            assert it.site.master.space_waits.expects_old_data_freed()
         progress.too_much_s -= 310  # the disk has come and gone all the while
         await it.keeper.old_data.enforce(SHARE, progress)
         assert not it.site.instants(SHARE)

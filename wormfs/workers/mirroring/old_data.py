@@ -76,9 +76,10 @@ class OldDataLimit:
                 progress.urgent_until_s = now_s + URGENT_S  # more rests could lead to a resend
                 if not progress.failures:
                     progress.began_s = -math.inf  # so could a long interval
+            is_much = kept_bytes > self._space_limit_bytes(mirror, free_bytes=0)
             discards = self._must_discard(mirror, progress)
-            may_be_freed = discards or progress.too_much_s == math.inf  # else the discard waits for a disk
-            if may_be_freed and kept_bytes > self._space_limit_bytes(mirror, free_bytes=0):
+            is_put_off = not discards and progress.too_much_s < math.inf  # it waits for a disk
+            if (progress.may_advance or not is_put_off) and is_much:
                 self._freeing_until_s = now_s + FREEING_S
             if discards:
                 kept, name = human_bytes(kept_bytes), site.share(share).name
@@ -112,8 +113,7 @@ class OldDataLimit:
 
     def _is_too_much(self, mirror: Mirror, progress: MirrorProgress) -> bool:
         """A transfer that advances may exceed `keep_bytes`: a resend would take longer, and keep more."""
-        may_advance = progress.is_transferring and not progress.refusals
-        absent_s = 0 if may_advance else trio.current_time() - progress.absent_s
+        absent_s = 0 if progress.may_advance else trio.current_time() - progress.absent_s
         is_absent = absent_s > min(ABSENT_S, mirror.max_lag_s)
         if is_absent and progress.kept_bytes > self.keep_bytes(mirror):
             return True

@@ -78,6 +78,11 @@ class MirrorProgress:
     old_paths: dict[bytes, bytes] = field(default_factory=dict)  # of sealed files that the transfer has moved
     past_lags_s: deque[float] = field(default_factory=lambda: deque(maxlen=PAST_STEPS))
 
+    @property
+    def may_advance(self) -> bool:
+        """Whether a transfer runs that has not failed at its present place."""
+        return self.is_transferring and not self.refusals
+
     def end_problem(self) -> None:
         """Forget the earlier failures, and with them their alert."""
         self.problem, self.failing_s, self.failures = "", math.inf, 0
