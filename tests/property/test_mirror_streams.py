@@ -12,7 +12,8 @@ import pytest
 
 from tests.support.run.sampling import rounds
 from tests.unit.node.space_world import space_world
-from wormfs.core.errors import WormError
+from wormfs.client.content.pieces import PIECES_MAX
+from wormfs.core.errors import QuotaError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.core.namespace.changes import existing_inode
@@ -23,7 +24,8 @@ from wormfs.fs.replication.snapshot_file import read_fully
 from wormfs.fs.replication.writer import TreeWriter
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
+from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamHead
+from wormfs.rpc.v1.types_pb2 import Attributes
 from wormfs.workers.mirroring.direct_requests import DirectRequests
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
@@ -273,3 +275,26 @@ async def test_the_master_rewrites_a_short_file_that_fits_inline(tmp_path, monke
         found = await described(fs, copy)
         assert found == await described(fs, source)
         assert [each[4] for each in found.values()] == [data]
+
+
+async def test_a_quota_of_the_target_stops_a_short_file_that_grows(tmp_path):
+    async with space_world(tmp_path) as world:
+        inode = await world.make(b"old", top := await world.directory(b"copy"))
+        await world.closed()
+        await world.node.master.quotas.set_quota(top, 20_000, 0)
+        direct = DirectRequests(world.node.machine, world.node.master)
+        found = await direct.look_up(*world.names[inode])
+        with pytest.raises(QuotaError):
+            await direct.rewrite(found, Attributes(size_bytes=len(OLD)), [StreamBytes(data=OLD)])
+        assert world.row(inode).size_bytes == 3
+        written = await direct.rewrite(found, Attributes(size_bytes=9000), [StreamBytes(data=OLD[:9000])])
+        assert written.size_bytes == 9000
+
+
+async def test_the_master_commits_no_more_ranges_than_a_client(tmp_path):
+    async with space_world(tmp_path) as world:
+        inode, direct = await world.make(OLD), DirectRequests(world.node.machine, world.node.master)
+        found = await direct.look_up(*world.names[inode])
+        pieces = [StreamBytes(offset_bytes=2 * each, data=b"x") for each in range(PIECES_MAX + 1)]
+        assert await direct.rewrite(found, found, pieces) is None
+        assert world.row(inode).change == found.change

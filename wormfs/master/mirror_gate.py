@@ -40,6 +40,7 @@ _MAINTENANCE = frozenset(
 )
 _RECALLED_NAMES = 200
 _is_receiving: ContextVar[bool] = ContextVar("receiving", default=False)
+_ignores_quotas: ContextVar[bool] = ContextVar("ignores quotas", default=False)
 
 
 class Changed(NamedTuple):
@@ -51,18 +52,24 @@ class Changed(NamedTuple):
 
 
 @contextmanager
-def as_receiver() -> Iterator[None]:
+def as_receiver(*, beyond_quotas: bool = False) -> Iterator[None]:
     """In this block, what the task performs on the master may use working trees."""
-    token = _is_receiving.set(True)
+    receiving, ignoring = _is_receiving.set(True), _ignores_quotas.set(beyond_quotas)
     try:
         yield
     finally:
-        _is_receiving.reset(token)
+        _is_receiving.reset(receiving)
+        _ignores_quotas.reset(ignoring)
 
 
 def is_receiver() -> bool:
     """Whether the task is in a block of `as_receiver`."""
     return _is_receiving.get()
+
+
+def ignores_quotas() -> bool:
+    """Whether that block was begun with `beyond_quotas`."""
+    return _ignores_quotas.get()
 
 
 class MirrorGate:

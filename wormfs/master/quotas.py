@@ -23,7 +23,7 @@ from wormfs.core.state import Decision
 from wormfs.core.wording import human_bytes
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.dirty_data import RECALL_WAIT_S, DirtyDataReports
-from wormfs.master.mirror_gate import is_receiver
+from wormfs.master.mirror_gate import ignores_quotas
 from wormfs.metadata import upkeep
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
@@ -89,7 +89,7 @@ class Quotas:
         for inode in doubtful.difference(settled):
             if openers := ledger.openers(inode):
                 raise UnsettledError([inode], openers)
-        if not (decision.only_deletes or is_receiver()):  # a promotion only brings back what users see
+        if not (decision.only_deletes or ignores_quotas()):
             self._check_space(state, amounts, settled)
         ledger.take(amounts)
         if growth.loans:

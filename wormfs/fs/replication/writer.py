@@ -157,26 +157,23 @@ class TreeWriter:
 
     async def follow_path(self, records: Sequence[StreamRecord]) -> None:
         """Follow all records of one path. Only for a sibling."""
-        begin = records[0].begin
-        with _naming(begin.change.path):
-            if await self._rewrite(begin, [each.content for each in records[1:-1]], records[-1].finish):
-                return
+        begin, finish = records[0].begin, records[-1].finish
+        with _naming(finish.path):
+            if (found := await self._file_in_place(begin)) is not None:
+                records = records[1:]
+                if written := await self._rewrite(found, finish.new, [each.content for each in records[:-1]]):
+                    return await self._complete(written, finish, is_new=False)
+                self._open = finish.path, await self._fs.open(found.inode, os.O_WRONLY)
         for record in records:
             await self.follow(record)
 
-    async def _rewrite(self, begin: StreamChange, pieces: list[StreamBytes], finish: PathChange) -> bool:
-        """Change a file in place without opening it. False: nothing was changed."""
-        if self.shortcuts is None or not begin.in_place:
-            return False
-        parent, name = await self._place(finish.path)
-        if not await self._has_base(parent, name, begin.base):
-            return False
-        if (found := await self._look_up(parent, name)).flags:
-            return False
-        written = await self.shortcuts.rewrite(found, finish.new, pieces) if pieces else found
-        if written is not None:
-            await self._complete(written, finish, is_new=False)
-        return written is not None
+    async def _rewrite(
+        self, found: Attributes, new: Attributes, pieces: list[StreamBytes]
+    ) -> Attributes | None:
+        """Give a file its new bytes without opening it. None: nothing was changed."""
+        if self.shortcuts is None or found.flags:
+            return None
+        return await self.shortcuts.rewrite(found, new, pieces) if pieces else found
 
     async def _follow(self, record: StreamRecord) -> None:
         if record.begin.change.moved:
@@ -308,8 +305,8 @@ class TreeWriter:
             with suppress(ExistsError):
                 await fs.make_node(parent, name, new.mode, new.uid, new.gid)
             return
-        if begin.in_place and await self._has_base(parent, name, begin.base):
-            self._open = change.path, await fs.open((await self._look_up(parent, name)).inode, os.O_WRONLY)
+        if (found := await self._file_in_place(begin)) is not None:
+            self._open = change.path, await fs.open(found.inode, os.O_WRONLY)
             return
         if change.HasField("old") or self.may_repeat:
             with suppress(NotFoundError):
@@ -326,6 +323,13 @@ class TreeWriter:
                 await self._overrides.note_copy(change.path, begin.base)
         else:
             await fs.make_node(parent, name, new.mode, new.uid, new.gid, rdev=new.rdev, target=change.target)
+
+    async def _file_in_place(self, begin: StreamChange) -> Attributes | None:
+        """The file that the following records change. None if they make a new one."""
+        if not begin.in_place:
+            return None
+        parent, name = await self._place(begin.change.path)
+        return await self._look_up(parent, name) if await self._has_base(parent, name, begin.base) else None
 
     async def _has_base(self, parent: int, name: bytes, base: bytes) -> bool:
         """An earlier receive may have begun to replace the file, and then it can lack bytes of the base."""

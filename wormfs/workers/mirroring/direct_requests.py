@@ -6,6 +6,7 @@ performed under leases like any others, so the client's caches stay correct.
 
 from collections.abc import Sequence
 
+from wormfs.client.content.pieces import PIECES_MAX
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.master.mirror_gate import as_receiver
@@ -51,9 +52,10 @@ class DirectRequests:
             return (await self._master.perform(content.COMMIT_WRITE, commit)).attributes
 
     def _fits_inline(self, found: Attributes, new: Attributes, pieces: Sequence[StreamBytes]) -> bool:
-        """Only the client punches holes, encrypts, and is held back while the write buffer is full."""
+        """Holes and encryption need the client. So does a full write buffer, which slows only clients."""
         return (
             new.size_bytes <= min(INLINE_MAX_BYTES, found.stripe_size_bytes)
+            and len(pieces) <= PIECES_MAX
             and all(each.data and not each.zero_bytes for each in pieces)
             and not newest_key(self._machine.keeper.identity, found.share)
             and not self._master.inline.is_full

@@ -206,7 +206,7 @@ class WorkingTree:
                 return
 
     async def _remove(self, parent: int, name: bytes, row: Inode) -> None:
-        with as_receiver():
+        with as_receiver(beyond_quotas=True):
             if row.is_dir:
                 await self._site.master.perform(
                     names.REMOVE_DIR, fs.RemoveDirRequest(parent=parent, name=name)
@@ -270,7 +270,7 @@ class WorkingTree:
         )
         copy = TreeCopy(machine, site.master, parent, path, is_restore=True)
         copy.left_alone = SUPERSEDED_NAME
-        with as_receiver():
+        with as_receiver(beyond_quotas=True):  # a promotion only brings back what users see
             async with aclosing(copy.run(site.top_in(now), site.top_in(wanted), changed)) as reports:
                 async for report in reports:
                     if report.problems:
