@@ -11,7 +11,7 @@ import os
 import stat
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import Any, Protocol
+from typing import Protocol
 
 import trio
 
@@ -30,19 +30,17 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
-from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
-from wormfs.core.namespace.xattrs import inline_values
 from wormfs.fs.namespace import DirectoryReader
+from wormfs.fs.replication.attributes import complete_inode, set_xattr
 from wormfs.fs.replication.directory_path import DirectoryPath
-from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
-from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
+from wormfs.rpc.v1.snapshots_pb2 import PathChange
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 _HOLDING = b".wormfs-moving-%d"
@@ -162,7 +160,7 @@ class TreeWriter:
             if (found := await self._file_in_place(begin)) is not None:
                 records = records[1:]
                 if written := await self._rewrite(found, finish.new, [each.content for each in records[:-1]]):
-                    return await self._complete(written, finish, is_new=False)
+                    return await complete_inode(self._fs, written, finish, is_new=False)
                 self._open = finish.path, await self._fs.open(found.inode, os.O_WRONLY)
         for record in records:
             await self.follow(record)
@@ -185,7 +183,7 @@ class TreeWriter:
         elif record.HasField("finish"):
             await self._finish(record.finish)
         elif record.HasField("xattr"):
-            await self._set_xattr(await self._find(self._top, record.xattr.path), record.xattr.xattr)
+            await set_xattr(self._fs, await self._find(self._top, record.xattr.path), record.xattr.xattr)
         else:
             raise DataLossError("a record of a newer program: upgrade WormFS")
 
@@ -384,36 +382,4 @@ class TreeWriter:
         if self._overrides is not None and not change.path:
             with suppress(NotFoundError):
                 await self._fs.rmdir(self._top, self._holding)
-        await self._complete(found, change, is_new=is_new)
-
-    async def _complete(self, found: Attributes, change: PathChange, *, is_new: bool) -> None:
-        """Give an inode its size and all its attributes."""
-        inode, new, fs = found.inode, change.new, self._fs
-        if stat.S_ISREG(new.mode) and found.size_bytes != new.size_bytes:
-            found = (await fs.setattr(inode, size_bytes=new.size_bytes)).attributes
-        if not is_new and not change.keeps_xattrs:
-            kept = {OWN_XATTR, *INLINE_FIELDS, *(each.name for each in change.xattrs)}
-            for name in {*await fs.listxattrs(inode)} - kept:
-                await fs.removexattr(inode, name)
-        for each in change.xattrs:
-            await self._set_xattr(inode, each)
-        await self._set_attributes(found, change)
-
-    async def _set_attributes(self, found: Attributes, change: PathChange) -> None:
-        """The owner, the mode, the ACLs and the times, if one of them differs."""
-        new, sent = change.new, {each.name: each.value for each in change.xattrs}
-        # Inherited ACLs go. Of the sent values only those count that were in force, unlike any of 0.4.0.
-        inline = dict.fromkeys(inline_values(found), b"")
-        inline |= {name: sent[name] for name in sent.keys() & INLINE_FIELDS if new.inline_xattrs}
-        access: dict[str, Any] = {INLINE_FIELDS[name]: value for name, value in inline.items()}
-        # A needless chmod would seal a read-only file below a retention rule of this cluster.
-        if not stat.S_ISLNK(new.mode) and found.mode != new.mode:
-            access["mode"] = stat.S_IMODE(new.mode)
-        wanted = {name: getattr(new, name) for name in ("uid", "gid", "atime_ns", "mtime_ns")}
-        differs = any(getattr(found, name) != wanted[name] for name in wanted)
-        if access or differs or found.flags:  # a refusal makes a mirror clear the flags
-            await self._fs.setattr(found.inode, **wanted, **access)
-
-    async def _set_xattr(self, inode: int, xattr: Xattr) -> None:
-        if xattr.name not in (OWN_XATTR, *INLINE_FIELDS):
-            await self._fs.setxattr(inode, xattr.name, xattr.value, beyond_limits=True)
+        await complete_inode(self._fs, found, change, is_new=is_new)
