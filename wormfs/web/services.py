@@ -10,6 +10,7 @@ from wormfs.web.files.places import VisitorPaths
 from wormfs.web.live.cluster_watch import ClusterWatch
 from wormfs.web.live.folder_watch import FolderWatches
 from wormfs.web.live.journal import EventJournal
+from wormfs.web.openapi_cache import OpenApiCache
 
 
 class WebServices:
@@ -27,3 +28,4 @@ class WebServices:
         self.journal = EventJournal()
         self.cluster_watch = ClusterWatch(self.node, self.journal, nursery)
         self.folder_watches = FolderWatches(self.places, self.journal, nursery)
+        self.openapi = OpenApiCache(nursery)

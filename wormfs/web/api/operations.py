@@ -39,7 +39,6 @@ _PURCHASE = {"units": 754974720, "request_id": "order-17"}
 _PAYMENT = {"to": "ben", **_PURCHASE}
 _HOUR = {"nodes": ["server-2"], "for_s": 3600}
 _MEMBER = {"address": "10.0.0.4:2379"}
-router = APIRouter()
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +58,8 @@ class Route:
     """It may take longer than a node waits for the master."""
 
 
-def add_route(router: APIRouter, tag: str, route: Route) -> None:
-    """Serve the operation with the caller's rights."""
+def add_route(router: APIRouter, tag: str, route: Route, *, with_reply_model: bool = True) -> None:
+    """Serve the operation with the caller's rights. Only the OpenAPI document needs the reply's model."""
     verb, path = route.place.split()
     method, is_empty = route.method, not route.method.reply.DESCRIPTOR.fields
 
@@ -88,7 +87,7 @@ def add_route(router: APIRouter, tag: str, route: Route) -> None:
         summary=route.summary,
         description=f"The same as the gRPC method `{method.name}`.{_AS_LINES * method.server_streaming}",
         status_code=204 if is_empty else 200,
-        response_model=None if is_empty else reply_model(method.reply.DESCRIPTOR),
+        response_model=reply_model(method.reply.DESCRIPTOR) if with_reply_model and not is_empty else None,
     )
 
 
@@ -300,6 +299,15 @@ ROUTES = {
         Route("POST /alerts/silences", m.MONITORING_SILENCE_ALERT, "Silence an alert", _SILENCE),
     ),
 }
-for _tag, _routes in ROUTES.items():
-    for _route in _routes:
-        add_route(router, _tag, _route)
+
+
+def make_router(*, with_reply_models: bool) -> APIRouter:
+    """A router with all ROUTES."""
+    made = APIRouter()
+    for tag, routes in ROUTES.items():
+        for route in routes:
+            add_route(made, tag, route, with_reply_model=with_reply_models)
+    return made
+
+
+router = make_router(with_reply_models=False)
