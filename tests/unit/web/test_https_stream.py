@@ -1,20 +1,92 @@
-"""The stream that anycorn gets for a client."""
+"""The stream that anycorn gets for a client. anycorn logs any error but anyio's as a bug."""
 
-import ssl
-from types import SimpleNamespace
+import datetime
+import random
+import socket
 
 import anyio
 import pytest
+import trio
+import trio.testing
 
-from wormfs.web.http.server import _Stream
+from tests.unit.security.machines import CLUSTER, make_machine
+from wormfs.core.auth.identities import Kind
+from wormfs.rpc import tls
+from wormfs.security.ca import CertificateAuthority
+from wormfs.web.http.tls_stream import TlsStream
+
+pytestmark = pytest.mark.timeout(30)
 
 
-async def test_a_send_to_a_client_that_has_left_raises_what_anycorn_expects():
-    """Any other error is logged as a bug of the application, with a traceback."""
+@pytest.fixture(params=["compiled", "python"])
+async def ends(request, monkeypatch, tmp_path):
+    """The server's end of a connection, and the client's."""
+    if request.param == "python":
+        monkeypatch.setattr(tls, "native_records", None)
+    authority = CertificateAuthority.form(CLUSTER, datetime.datetime.now(datetime.UTC))
+    node, made = make_machine(tmp_path, authority, Kind.NODE, "server-1"), {}
 
-    def write(_):
-        raise ssl.SSLEOFError("UNEXPECTED_EOF_WHILE_READING")
+    async def shake(sock, context, server):
+        sock.setblocking(False)
+        made[server] = TlsStream(tls.TlsSocket(await tls.shake_hands(sock, context, server=server)), sock)
 
-    stream = _Stream(None, False, SimpleNamespace(write=write), ssl.MemoryBIO(), ssl.MemoryBIO())
+    one, other = socket.socketpair()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(shake, one, node.server_context(), True)
+        nursery.start_soon(shake, other, node.client_context(), False)
+    async with made[True], made[False]:
+        yield made[True], made[False]
+
+
+async def test_both_ends_send_more_than_the_kernel_takes_and_all_arrives(ends):
+    items = [random.Random(size).randbytes(size) for size in (1, 16_384, 16_385, 3 << 20, 1)]
+    whole, received = b"".join(items), (bytearray(), bytearray())
+
+    async def send(stream):
+        for item in items:
+            await stream.send(item)
+
+    async def receive(stream, into):
+        while len(into) < len(whole):
+            into += await stream.receive(1 << 16)
+
+    async with trio.open_nursery() as nursery:
+        for stream, into in zip(ends, received, strict=True):
+            nursery.start_soon(send, stream)
+            nursery.start_soon(receive, stream, into)
+    assert received == (whole, whole)
+
+
+async def test_a_client_that_keeps_sending_does_not_block_the_loop(ends):
+    server, client = ends
+    await client.send(b"ab")
+    with trio.testing.assert_checkpoints():
+        assert await server.receive(1) == b"a"
+
+
+async def test_a_client_that_has_left_ends_the_stream_and_breaks_sends(ends):
+    server, client = ends
+    await server.send(b"response")
+    assert await client.receive() == b"response"
+    await client.send(b"last")
+    await client.aclose()
+    assert await server.receive() == b"last"
+    with pytest.raises(anyio.EndOfStream):
+        await server.receive()
     with pytest.raises(anyio.BrokenResourceError):
-        await stream.send(b"the rest of a response")
+        await server.send(b"the rest of a response")
+
+
+async def test_closing_wakes_the_tasks_that_wait(ends):
+    server, _ = ends
+
+    async def refused(call, *arguments):
+        for _ in range(2):
+            with pytest.raises(anyio.ClosedResourceError):
+                await call(*arguments)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(refused, server.receive)
+        nursery.start_soon(refused, server.send, bytes(8 << 20))
+        await trio.testing.wait_all_tasks_blocked()
+        await server.aclose()

@@ -13,18 +13,17 @@ from functools import partial
 from typing import Any
 
 import anycorn
-import anyio.abc
 import trio
 from anycorn.tcp_server import TCPServer
 from anycorn.utils import wrap_app
 from anycorn.worker_context import WorkerContext
-from anyio.streams.tls import TLSStream
 
 from wormfs.daemon.certificate import WebCertificate
 from wormfs.rpc.sockets import Listener
-from wormfs.rpc.tls import FIRST_BYTE, let_leave, receive_some
+from wormfs.rpc.tls import FIRST_BYTE, TlsSocket, let_leave, receive_some, shake_hands
 from wormfs.system import descriptors, linux
 from wormfs.system.retry import retry
+from wormfs.web.http.tls_stream import TlsStream
 
 CONNECTIONS_MAX = 500
 _GREETING_S = 10.0
@@ -58,10 +57,12 @@ class Client:
         self.scope.cancel()
 
 
-class _Stream(TLSStream):
+class _Stream(TlsStream):
     """What anycorn reads a client's bytes from, and writes to."""
 
-    client: Client
+    def __init__(self, tls: TlsSocket, client: Client) -> None:
+        super().__init__(tls, client.socket)
+        self.client = client
 
     async def receive(self, max_bytes: int = 1 << 16) -> bytes:
         try:
@@ -73,12 +74,6 @@ class _Stream(TLSStream):
         if self.client.allowance_bytes < 0:
             self.client.cut()
         return data
-
-    async def send(self, item: bytes) -> None:
-        try:
-            await super().send(item)
-        except anyio.EndOfStream:  # the client has left; anycorn would log this error as a bug
-            raise anyio.BrokenResourceError from None
 
 
 def _config() -> anycorn.Config:
@@ -103,9 +98,9 @@ async def serve_https(app: Any, listener: Listener, certificate: WebCertificate)
     async def serve(client: Client) -> None:
         try:
             with client.socket, client.scope, client.socket.dup() as own:  # anycorn closes its own socket
-                if stream := await _secured(own, certificate):
-                    stream.client = client
-                    await TCPServer(wrapped, config, client.context, {"client": client}, stream).run()  # type: ignore[arg-type]
+                if tls := await _secured(own, certificate):
+                    async with _Stream(tls, client) as stream:
+                        await TCPServer(wrapped, config, client.context, {"client": client}, stream).run()  # type: ignore[arg-type]
         except* Exception as errors:  # bad TLS or HTTP; anycorn logs failures of the application itself
             log.debug("a connection failed: %r", errors.exceptions[0])
         finally:
@@ -139,8 +134,8 @@ async def _accept(listener: Listener) -> Client:
     return Client(await retry(listener.accept, on=OSError, pause_s=_ACCEPT_PAUSE_S, failed=failed))
 
 
-async def _secured(sock: socket.socket, certificate: WebCertificate) -> _Stream | None:
-    """The stream after the TLS handshake; None for a client that speaks plain HTTP."""
+async def _secured(sock: socket.socket, certificate: WebCertificate) -> TlsSocket | None:
+    """The connection after the TLS handshake; None for a client that speaks plain HTTP."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _STALLED_MS)
     sock.setsockopt(socket.IPPROTO_TCP, linux.TCP_NOTSENT_LOWAT, _UNSENT_MAX_BYTES)
     with trio.fail_after(_GREETING_S):
@@ -149,7 +144,4 @@ async def _secured(sock: socket.socket, certificate: WebCertificate) -> _Stream 
             sock.shutdown(socket.SHUT_WR)
             await let_leave(sock)
             return None
-        plain = await anyio.abc.SocketStream.from_socket(sock)
-        secured = await _Stream.wrap(plain, ssl_context=certificate.context, standard_compatible=False)
-    assert isinstance(secured, _Stream)
-    return secured
+        return TlsSocket(await shake_hands(sock, certificate.context, server=True))
