@@ -15,10 +15,13 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import BusyError, NoSpaceError, UnavailableError
+from wormfs.core.model.stripes import split_range
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 _PIECE_BYTES = 64 << 10
 _STEP_BYTES = 4 << 20
+_UNFLUSHED_BYTES = 8 << 20
+"""The stores share this. A stripe stays in memory until it is flushed."""
 _SPOOLED_MAX_BYTES = 1 << 30
 _TURN_S = 60.0
 _BUSY = "this server moves too many files now: try again"
@@ -53,8 +56,8 @@ class Spool:
         """All bytes."""
         self._file.seek(0)
         decryptor = self._cipher.decryptor()
-        while piece := self._file.read(_PIECE_BYTES):
-            yield decryptor.update(piece)
+        while piece := decryptor.update(self._file.read(_PIECE_BYTES)):
+            yield piece
 
 
 @contextmanager
@@ -93,7 +96,12 @@ async def _turn(limiter: trio.CapacityLimiter) -> AsyncIterator[None]:
 async def store(spool: Spool, filesystem: FileSystem, handle: Handle, offset_bytes: int) -> None:
     """Write a spool into a file, durably. Raises WormError."""
     async with _turn(_STORING):
+        flushed_bytes = offset_bytes
         for piece in spool.pieces():
+            is_due = offset_bytes - flushed_bytes >= _UNFLUSHED_BYTES // _STORING.borrowed_tokens
+            if is_due and offset_bytes % handle.state.stripe_size_bytes == 0:  # never flush half a stripe
+                await filesystem.fsync(handle)
+                flushed_bytes = offset_bytes
             offset_bytes += await filesystem.write(handle, offset_bytes, piece)
         await filesystem.fsync(handle)
 
@@ -103,7 +111,10 @@ async def fetch(
 ) -> None:
     """Read bytes of a file into an empty spool. Raises WormError; BusyError if it changed since `before`."""
     async with _turn(_FETCHING):
-        spool.write(await filesystem.read(handle, wanted.start, len(wanted)))
+        # One read of several stripes would join them in another buffer.
+        for part in split_range(wanted.start, len(wanted), before.stripe_size_bytes):
+            offset_bytes = part.index * before.stripe_size_bytes + part.start_bytes
+            spool.write(await filesystem.read(handle, offset_bytes, part.length_bytes))
     now = (await filesystem.getattr(handle.inode)).attributes
     if spool.size_bytes != len(wanted) or _may_be_rewritten(before, now):
         raise BusyError("the file was changed during its download: try again, or download a copy of it")
