@@ -21,7 +21,7 @@ from wormfs.rpc.v1.types_pb2 import Attributes
 _PIECE_BYTES = 64 << 10
 _STEP_BYTES = 4 << 20
 _UNFLUSHED_BYTES = 8 << 20
-"""The stores share this. A stripe stays in memory until it is flushed."""
+"""For all stores together, rounded up to whole stripes. A stripe stays in memory until it is flushed."""
 _SPOOLED_MAX_BYTES = 1 << 30
 _TURN_S = 60.0
 _BUSY = "this server moves too many files now: try again"
@@ -96,13 +96,16 @@ async def _turn(limiter: trio.CapacityLimiter) -> AsyncIterator[None]:
 async def store(spool: Spool, filesystem: FileSystem, handle: Handle, offset_bytes: int) -> None:
     """Write a spool into a file, durably. Raises WormError."""
     async with _turn(_STORING):
-        flushed_bytes = offset_bytes
+        stripe_size_bytes, flushed_bytes = handle.state.stripe_size_bytes, offset_bytes
         for piece in spool.pieces():
-            is_due = offset_bytes - flushed_bytes >= _UNFLUSHED_BYTES // _STORING.borrowed_tokens
-            if is_due and offset_bytes % handle.state.stripe_size_bytes == 0:  # never flush half a stripe
-                await filesystem.fsync(handle)
-                flushed_bytes = offset_bytes
-            offset_bytes += await filesystem.write(handle, offset_bytes, piece)
+            rest = memoryview(piece)
+            for part in split_range(offset_bytes, len(piece), stripe_size_bytes):
+                is_due = offset_bytes - flushed_bytes >= _UNFLUSHED_BYTES // _STORING.borrowed_tokens
+                if is_due and part.start_bytes == 0:  # never flush half a stripe
+                    await filesystem.fsync(handle)
+                    flushed_bytes = offset_bytes
+                offset_bytes += await filesystem.write(handle, offset_bytes, rest[: part.length_bytes])
+                rest = rest[part.length_bytes :]
         await filesystem.fsync(handle)
 
 

@@ -27,9 +27,10 @@ async def store(fs, handle, offset_bytes=0):
     await spools.store(spool, fs, handle, offset_bytes)
 
 
+@pytest.mark.parametrize("offset_bytes", [0, 7])
 @pytest.mark.parametrize(("store_count", "stripes_at_once"), [(1, 4), (2, 2)])
-async def test_stores_share_one_limit_of_unflushed_bytes(tmp_path, monkeypatch, store_count, stripes_at_once):
-    monkeypatch.setattr(spools, "_UNFLUSHED_BYTES", 4 * STRIPE_BYTES)
+async def test_stores_share_one_limit(tmp_path, monkeypatch, store_count, stripes_at_once, offset_bytes):
+    monkeypatch.setattr(spools, "_UNFLUSHED_BYTES", 4 * STRIPE_BYTES - 100)
     stripes, flushed_sizes = Stripes(), []
     async with masters(tmp_path) as made:
         add_disks(made)
@@ -45,11 +46,11 @@ async def test_stores_share_one_limit_of_unflushed_bytes(tmp_path, monkeypatch, 
             fs.fsync = noted
             async with trio.open_nursery() as nursery:
                 for handle in handles:
-                    nursery.start_soon(store, fs, handle)
+                    nursery.start_soon(store, fs, handle, offset_bytes)
             assert flushed_sizes[:3] == [stripes_at_once, 2 * stripes_at_once, 3 * stripes_at_once]
             assert stripes.puts == 12 * store_count
             for handle in handles:
-                assert await fs.read(handle, 0, len(DATA)) == DATA
+                assert await fs.read(handle, offset_bytes, len(DATA)) == DATA
 
 
 async def test_a_part_off_the_stripe_borders_moves_whole_stripes(tmp_path, monkeypatch):

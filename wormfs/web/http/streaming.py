@@ -18,7 +18,7 @@ from wormfs.core.errors import WormError
 BYTES: dict[str, Any] = {"description": "The bytes", "content": {"application/octet-stream": {}}}
 """Describes a download in the OpenAPI document."""
 _SEND_BYTES = 64 << 10
-"""TLS keeps a buffer as large as the longest write, for each connection."""
+"""A write stays in memory until its client has taken it, and many clients may be slow."""
 log = logging.getLogger(__name__)
 
 
