@@ -76,7 +76,7 @@ def _handshakes() -> trio.CapacityLimiter:
 
 
 async def shake_hands(
-    sock: socket.socket, context: ssl.SSLContext, *, server: bool, name: str = ""
+    sock: socket.socket, context: ssl.SSLContext, *, server: bool, name: str = "", in_thread: bool = True
 ) -> ssl.SSLSocket:
     """Begin TLS on a non-blocking socket, which is closed if that fails. Raises OSError.
 
@@ -84,7 +84,7 @@ async def shake_hands(
 
     The caller holds the deadline. Signing and checking certificates take milliseconds, so threads do
     that: only two, because hundreds of clients may come back at once, and the event loop needs processor
-    time.
+    time. Each step then waits for several passes of the loop; `in_thread=False` is for loops with long ones.
     """
     try:
         secured = wrap(sock, context, server=server, name=name)
@@ -94,7 +94,10 @@ async def shake_hands(
     try:
         while True:
             try:
-                await trio.to_thread.run_sync(secured.do_handshake, limiter=_handshakes())
+                if in_thread:
+                    await trio.to_thread.run_sync(secured.do_handshake, limiter=_handshakes())
+                else:
+                    secured.do_handshake()
             except ssl.SSLWantReadError:
                 await trio.lowlevel.wait_readable(secured)
             except ssl.SSLWantWriteError:

@@ -3,6 +3,7 @@
 import datetime
 import random
 import socket
+from types import SimpleNamespace
 
 import anyio
 import pytest
@@ -13,18 +14,24 @@ from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.core.auth.identities import Kind
 from wormfs.rpc import tls
 from wormfs.security.ca import CertificateAuthority
+from wormfs.web.http.server import _secured
 from wormfs.web.http.tls_stream import TlsStream
 
 pytestmark = pytest.mark.timeout(30)
 
 
+@pytest.fixture
+def node(tmp_path):
+    authority = CertificateAuthority.form(CLUSTER, datetime.datetime.now(datetime.UTC))
+    return make_machine(tmp_path, authority, Kind.NODE, "server-1")
+
+
 @pytest.fixture(params=["compiled", "python"])
-async def ends(request, monkeypatch, tmp_path):
+async def ends(request, monkeypatch, node):
     """The server's end of a connection, and the client's."""
     if request.param == "python":
         monkeypatch.setattr(tls, "native_records", None)
-    authority = CertificateAuthority.form(CLUSTER, datetime.datetime.now(datetime.UTC))
-    node, made = make_machine(tmp_path, authority, Kind.NODE, "server-1"), {}
+    made = {}
 
     async def shake(sock, context, server):
         sock.setblocking(False)
@@ -90,3 +97,23 @@ async def test_closing_wakes_the_tasks_that_wait(ends):
         nursery.start_soon(refused, server.send, bytes(8 << 20))
         await trio.testing.wait_all_tasks_blocked()
         await server.aclose()
+
+
+async def test_a_handshake_does_not_queue_for_a_thread(node):
+    """During many uploads, the queue would use up a new client's time for its greeting."""
+    tls._handshakes().total_tokens = 1
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        client = socket.create_connection(listener.getsockname(), timeout=20)
+        accepted, _ = listener.accept()
+    accepted.setblocking(False)
+
+    def greet():
+        with tls.wrap(client, node.client_context(), server=False) as secured:
+            secured.do_handshake()
+            assert secured.recv(5) == b"hello"
+
+    async with tls._handshakes(), trio.open_nursery() as nursery:
+        nursery.start_soon(trio.to_thread.run_sync, greet)
+        secured = await _secured(accepted, SimpleNamespace(context=node.server_context()))
+        async with TlsStream(secured, accepted) as stream:
+            await stream.send(b"hello")

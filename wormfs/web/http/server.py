@@ -144,4 +144,4 @@ async def _secured(sock: socket.socket, certificate: WebCertificate) -> TlsSocke
             sock.shutdown(socket.SHUT_WR)
             await let_leave(sock)
             return None
-        return TlsSocket(await shake_hands(sock, certificate.context, server=True))
+        return TlsSocket(await shake_hands(sock, certificate.context, server=True, in_thread=False))
