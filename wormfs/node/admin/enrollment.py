@@ -5,6 +5,7 @@ One CA issues certificates, and those before it stay trusted for a while.
 
 import datetime
 import logging
+import time
 from collections.abc import Sequence
 from functools import partial
 
@@ -34,6 +35,8 @@ from wormfs.settings.known_servers import valid_servers
 
 _SERVERS_IN_TOKEN = 2
 """Each makes the token 25 characters longer."""
+_NEW_MASTER_S = 15.0
+"""For so long after an election, other servers may still hand over tokens that they made without a master."""
 log = logging.getLogger(__name__)
 
 
@@ -137,9 +140,20 @@ async def join(cluster: Cluster, _: Principal, request: pb.JoinRequest) -> pb.Id
             raise InvalidError(f"this token is for {name}: add `--name {name}`")
         check_new_server(name, request.server, cluster.nodes.map())
 
+    if request.number and _may_come(cluster, request.number):  # a refusal would end a node that joins
+        raise UnavailableError(
+            f"the master is new, and does not know this join token yet: try again in {_NEW_MASTER_S:.0f} s"
+        )
     reply = await enroller_of(cluster).join(request, check)
     reply.has_etcd = cluster.engine == "etcd" and request.kind == pb.MACHINE_KIND_NODE
     return reply
+
+
+def _may_come(cluster: Cluster, number: str) -> bool:
+    """Whether a token is unknown, but another server may be about to hand it over."""
+    has_others = cluster.log_members is not None and len(cluster.log_members.metadata.endpoints) > 1
+    is_new = time.monotonic() < cluster.began_s + _NEW_MASTER_S
+    return has_others and is_new and MetadataRecords(cluster.machine).token(number) is None
 
 
 @operation(m.ENROLLMENT_RENEW, Permission.ENROLL)

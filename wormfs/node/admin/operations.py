@@ -21,6 +21,7 @@ trail name this principal.
 import importlib
 import logging
 import pkgutil
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
@@ -123,6 +124,8 @@ class Cluster:
     mirrors: MirrorKeeper | None = None
     trash: TrashKeeper | None = None
     workers: Mapping[str, Worker] = field(default_factory=dict)
+    began_s: float = field(default_factory=time.monotonic)
+    """When this mastership began."""
 
 
 Function = Callable[[Cluster, Principal, Request], Coroutine[Any, Any, Reply]]
