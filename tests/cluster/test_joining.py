@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import socket
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -85,6 +86,31 @@ def test_a_server_that_lost_its_security_folder_gets_a_new_authority(servers: li
         in run("status", "--config", machine(server.folder, "lost", server.address)).stderr
     )
     assert run_well("token", "create", "--config", admin).startswith("worm1.")
+
+
+def test_a_mount_with_a_token_waits_for_the_cluster(servers, tmp_path):
+    first, point = servers[0], tmp_path / "mnt"
+    point.mkdir()
+    token = run_well("token", "create", "--name", "laptop", "--config", as_server(first)).splitlines()[0]
+    laptop = machine(first.folder, "laptop", first.address)
+    command = ("mount", point, "--config", laptop, "--join", token, "--log-file", tmp_path / "log")
+    first.stop()
+    assert run(*command).returncode == 3
+
+    host, port = first.address.split(":")
+    with ThreadPoolExecutor(1) as pool:
+        with socket.create_server((host, int(port))) as listener:  # shows that one attempt has failed
+            listener.settimeout(60)
+            mounting = pool.submit(run_well, *command, "--wait", "60")
+            listener.accept()[0].close()
+        first.start()
+        printed = mounting.result()
+    try:
+        assert "this machine is client/laptop now" in printed
+        (point / "file").write_bytes(b"content")
+        assert (point / "file").read_bytes() == b"content"
+    finally:
+        run_well("umount", point)
 
 
 def test_a_token_can_hold_a_client_to_reading_one_share(servers: list[Server], tmp_path: Path) -> None:

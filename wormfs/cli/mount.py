@@ -8,6 +8,7 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -40,6 +41,7 @@ from wormfs.system.mount_control import (
 )
 from wormfs.system.mount_options import KERNEL_FLAGS, selinux_option
 from wormfs.system.mounts import absolute_point
+from wormfs.system.retry import retry
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -138,9 +140,9 @@ def run_mount(arguments: argparse.Namespace) -> int:
     point = usable_point(arguments.mountpoint)
     _warn_of_hidden_files(point)
     arguments.flag = [*arguments.flag, *flags_for_exports(point, arguments.flag)]
+    until_s = time.monotonic() + arguments.wait
     if arguments.join:
         join_cluster(arguments)
-    until_s = time.monotonic() + arguments.wait
     target = target_of(arguments, arguments.wait)  # reports a wrong configuration before the process starts
     if arguments.wait > 0:
         wait_for_master(target, max(0.0, until_s - time.monotonic()))
@@ -195,9 +197,13 @@ def _process_options(arguments: argparse.Namespace) -> list[str]:
 # --- --join TOKEN: get this machine's identity ----------------------------------------------------
 
 
+_JOIN_PAUSE_S = 1.0
+
+
 def join_cluster(arguments: argparse.Namespace) -> None:
     """Use the token of `--join`, and keep the identity for later commands. Raises WormError."""
     token = parse_token(arguments.join)
+    until_s = time.monotonic() + arguments.wait
     nearby: list[str] = []
 
     def find(_: ClientConfig) -> tuple[str, ...]:
@@ -208,7 +214,8 @@ def join_cluster(arguments: argparse.Namespace) -> None:
     folder = identity_folders(config)[0]
 
     async def work() -> TlsCredentials:
-        return await join(Joiner(token, Kind.CLIENT), config.cluster, folder)
+        attempt = partial(join, Joiner(token, Kind.CLIENT), config.cluster, folder)
+        return await retry(attempt, pause_s=_JOIN_PAUSE_S, limit_s=until_s - time.monotonic())
 
     try:
         found = trio.run(work)
