@@ -21,7 +21,7 @@ from wormfs.rpc.v1.types_pb2 import Attributes
 _PIECE_BYTES = 64 << 10
 _STEP_BYTES = 4 << 20
 _UNFLUSHED_BYTES = 8 << 20
-"""For all stores together, rounded up to whole stripes. A stripe stays in memory until it is flushed."""
+"""The running stores share this, each in whole stripes. A stripe stays in memory until it is flushed."""
 _SPOOLED_MAX_BYTES = 1 << 30
 _TURN_S = 60.0
 _BUSY = "this server moves too many files now: try again"

@@ -84,7 +84,7 @@ async def shake_hands(
 
     The caller holds the deadline. Signing and checking certificates take milliseconds, so threads do
     that: only two, because hundreds of clients may come back at once, and the event loop needs processor
-    time. With `in_thread=False` the loop does the work itself: a busy loop can wait seconds for a thread.
+    time. The web server passes `in_thread=False`, because its busy loop can wait seconds for a thread.
     """
     try:
         secured = wrap(sock, context, server=server, name=name)

@@ -47,7 +47,7 @@ def run_command(command, timeout_s=COMMAND_TIMEOUT_S, **given):
 
 
 def spawn(command, **given):
-    """Start a node: as subprocess.Popen, but quicker.
+    """Start a node or a command: as subprocess.Popen, but quicker.
 
     Linux divides processor time among sessions first (autogroup). Each etcd, mount and node of `wormfs dev`
     has its own, so nodes that shared one would starve beside them.

@@ -120,7 +120,6 @@ class NetCluster:
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,
-                    start_new_session=True,
                 )
 
     def kill(self, *nodes: int, members: bool = False) -> None:

@@ -65,7 +65,7 @@ async def test_a_new_master_does_not_refuse_a_token_that_another_server_may_have
     began_s = time.monotonic() - master_age_s
     cluster = SimpleNamespace(machine=None, engine="etcd", log_members=members, began_s=began_s)
 
-    with pytest.raises(error, match="does not know this join token"):
+    with pytest.raises(error, match="this join token"):
         await enrollment.join(cluster, None, request)
     await masters.keep(makers.tokens())
     assert b"CERTIFICATE" in (await enrollment.join(cluster, None, request)).certificate

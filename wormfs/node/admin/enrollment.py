@@ -36,7 +36,7 @@ from wormfs.settings.known_servers import valid_servers
 _SERVERS_IN_TOKEN = 2
 """Each makes the token 25 characters longer."""
 _NEW_MASTER_S = 15.0
-"""For so long after an election, other servers may still hand over tokens that they made without a master."""
+"""For this long after an election, other servers may hand over tokens that they made without a master."""
 log = logging.getLogger(__name__)
 
 
@@ -140,16 +140,16 @@ async def join(cluster: Cluster, _: Principal, request: pb.JoinRequest) -> pb.Id
             raise InvalidError(f"this token is for {name}: add `--name {name}`")
         check_new_server(name, request.server, cluster.nodes.map())
 
-    if request.number and _may_come(cluster, request.number):  # a refusal would end a node that joins
-        raise UnavailableError(
-            f"the master is new, and does not know this join token yet: try again in {_NEW_MASTER_S:.0f} s"
+    if request.number and _may_be_handed_over(cluster, request.number):
+        raise UnavailableError(  # a refusal would end a node that joins
+            f"the master is new and may not have this join token yet: try again in {_NEW_MASTER_S:.0f} s"
         )
     reply = await enroller_of(cluster).join(request, check)
     reply.has_etcd = cluster.engine == "etcd" and request.kind == pb.MACHINE_KIND_NODE
     return reply
 
 
-def _may_come(cluster: Cluster, number: str) -> bool:
+def _may_be_handed_over(cluster: Cluster, number: str) -> bool:
     """Whether a token is unknown, but another server may be about to hand it over."""
     has_others = cluster.log_members is not None and len(cluster.log_members.metadata.endpoints) > 1
     is_new = time.monotonic() < cluster.began_s + _NEW_MASTER_S

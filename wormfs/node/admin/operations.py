@@ -125,7 +125,7 @@ class Cluster:
     trash: TrashKeeper | None = None
     workers: Mapping[str, Worker] = field(default_factory=dict)
     began_s: float = field(default_factory=time.monotonic)
-    """When this mastership began."""
+    """When this mastership began, by `time.monotonic`."""
 
 
 Function = Callable[[Cluster, Principal, Request], Coroutine[Any, Any, Reply]]
