@@ -46,7 +46,10 @@ class SpaceWaits:
         self.hurry: Callable[[], bool] = lambda: False
         """Has the trash give way at once. True if space is on its way."""
         self.expects_old_data_freed: Callable[[], bool] = lambda: False
-        """True if a mirror is about to free space on the disks."""
+        """True if a mirror is about to free space on the disks, or has yet to count what it could free."""
+
+    def _expects_space(self) -> bool:
+        return self.hurry() or self.expects_old_data_freed()
 
     async def for_disks(self, attempt: Callable[[], Awaitable[T]], caller: Caller) -> T:
         """Repeat an attempt after NoSpaceError, while space is on its way."""
@@ -56,7 +59,7 @@ class SpaceWaits:
                 return await attempt()
             except NoSpaceError:
                 until_s = until_s or self._deadline_s(caller)
-                if trio.current_time() >= until_s or not (self.hurry() or self.expects_old_data_freed()):
+                if trio.current_time() >= until_s or not self._expects_space():
                     raise
             await trio.sleep(_PAUSE_S)
 
@@ -65,7 +68,7 @@ class SpaceWaits:
         return [each.operation for each in self._held if each.session_id == session]
 
     async def for_metadata(self, error: Exception, caller: Caller) -> bool:
-        """True if a request failed because the metadata was full, and the trash has made space since."""
+        """True if a request failed because the metadata was full, and space has been freed since."""
         keeper = self._machine.keeper
         if not isinstance(error, NoSpaceError) or not keeper.short_of_space:
             return False
@@ -73,7 +76,7 @@ class SpaceWaits:
         self._held.append(caller)
         try:
             while keeper.short_of_space:
-                if trio.current_time() >= until_s or not self.hurry():
+                if trio.current_time() >= until_s or not self._expects_space():
                     return False
                 await trio.sleep(_PAUSE_S)
             return True

@@ -32,3 +32,16 @@ async def test_a_retry_does_not_begin_the_wait_anew(autojump_clock, full):
         caller, began_s = Caller(session_id=7, operation=operation), trio.current_time()
         assert [await is_refused(caller), await is_refused(caller)] == [False, True]
         assert trio.current_time() - began_s == pytest.approx(WAIT_S, abs=0.5)
+
+
+async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(autojump_clock):
+    keeper = SimpleNamespace(short_of_space=True)
+    waits = SpaceWaits(SimpleNamespace(keeper=keeper))
+    assert not await waits.for_metadata(NoSpaceError("full"), Caller())
+
+    def expects_freed():
+        keeper.short_of_space = trio.current_time() < 3
+        return True
+
+    waits.expects_old_data_freed = expects_freed
+    assert await waits.for_metadata(NoSpaceError("full"), Caller())

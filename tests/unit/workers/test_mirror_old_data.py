@@ -199,17 +199,47 @@ async def test_old_data_that_nears_a_limit_begins_a_round_early(tmp_path, free_b
         assert (due_s <= trio.current_time()) == is_due
 
 
+async def test_old_data_is_counted_whenever_space_is_low(tmp_path):
+    async with mirrored(tmp_path) as it:
+        it.site.update(SHARE, synced_ns=it.site.machine.now_ns())
+        for free_bytes, is_counted in (5 << 30, False), (3 << 30, True):
+            it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
+            assert it.keeper.old_data.claim_count(it.site.mirror(SHARE), is_resting=False) == is_counted
+
+
 @pytest.mark.parametrize(("keep_bytes", "waits"), [(1000, True), (10**9, False)])
 async def test_a_writer_waits_for_much_old_data_to_be_freed(tmp_path, keep_bytes, waits):
     async with mirrored(tmp_path) as it:
         await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
         await it.world.closed()
         it.site.update(SHARE, keep_bytes=keep_bytes, synced_ns=it.site.machine.now_ns())
-        limit, mirror = it.keeper.old_data, it.site.mirror(SHARE)
-        for free_bytes, is_counted in (5 << 30, False), (3 << 30, True):
-            it.world.node.nodes.available_bytes = Mock(return_value=free_bytes)
-            assert limit.claim_count(mirror, is_resting=False) == is_counted
-        await limit.enforce(SHARE, it.site.progress[SHARE])
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
+        await it.keeper.old_data.enforce(SHARE, it.site.progress[SHARE])
         attempt = AsyncMock(side_effect=[NoSpaceError("full"), "placed"])
         with nullcontext() if waits else pytest.raises(NoSpaceError):
             assert await it.site.master.space_waits.for_disks(attempt, Caller()) == "placed"
+
+
+@pytest.mark.parametrize(
+    ("is_changed", "keep_bytes", "waits"), [(True, 1000, True), (True, 10**9, False), (False, 1000, False)]
+)
+async def test_a_writer_that_fills_the_source_between_two_counts_waits_for_the_next(
+    tmp_path, monkeypatch, is_changed, keep_bytes, waits
+):
+    monkeypatch.setattr("wormfs.workers.mirroring.old_data.SETTLE_S", 0.05)
+    async with mirrored(tmp_path) as it:
+        progress, expects = it.site.progress[SHARE], it.site.master.space_waits.expects_old_data_freed
+        it.site.update(SHARE, keep_bytes=keep_bytes, synced_ns=it.site.machine.now_ns())
+        it.world.node.nodes.available_bytes = Mock(return_value=1 << 30)  # the master's figure is late
+        it.keeper.source.is_unchanged = Mock(return_value=not is_changed)
+        await it.keeper.old_data.enforce(SHARE, progress)
+        progress.count_s = trio.current_time() + 3600
+        if is_changed:
+            await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
+            await it.world.closed()
+        assert expects()
+        with trio.fail_after(60):
+            while expects() and not progress.kept_bytes:
+                await look(it)
+                await trio.sleep(0.01)
+        assert (expects(), progress.kept_bytes > 0) == (waits, is_changed)

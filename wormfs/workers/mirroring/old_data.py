@@ -23,6 +23,8 @@ OUTAGE_S = 300.0
 """A discard waits up to so long for a disk that has gone offline: the limits count only online disks."""
 FREEING_S = 30.0
 """For so long after a count has found much old data, writers wait for space instead of failing at once."""
+SETTLE_S = 1.0
+"""A writer without space waits for a count that begins this much later, when its commits have arrived."""
 
 
 def space_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
@@ -38,7 +40,30 @@ class OldDataLimit:
         self._site = site
         self._nodes = nodes
         self._freeing_until_s = -math.inf
-        site.master.space_waits.expects_old_data_freed = lambda: trio.current_time() < self._freeing_until_s
+        self._recount_s = -math.inf  # writers wait for counts that begin after this
+        site.master.space_waits.expects_old_data_freed = self._expects_freed
+
+    def _expects_freed(self) -> bool:
+        """A writer lacks space. It may have filled the disks with old data since the last count."""
+        now_s = trio.current_time()
+        if now_s < self._freeing_until_s:
+            return True
+        mirrors = self._site.mirrors.all.values()
+        if not mirrors or self._nodes.available_bytes() >= RESERVE_BYTES:
+            return False
+        if now_s > self._recount_s + FREEING_S:  # else a full source would count all the time
+            self._recount_s = now_s + SETTLE_S
+        return any(map(self._is_count_awaited, mirrors))
+
+    def _is_count_awaited(self, mirror: Mirror) -> bool:
+        progress = self._site.progress[mirror.share]
+        may_have_grown = mirror.role == MirrorRole.SOURCE and progress.free_at_count_bytes > 0
+        return may_have_grown and progress.counted_s < self._recount_s
+
+    def note_unchanged(self, progress: MirrorProgress) -> None:
+        """A source that equals its target has no old data, so this stands for a count."""
+        progress.kept_bytes, progress.counted_s = 0, trio.current_time()
+        progress.free_at_count_bytes = self._nodes.available_bytes()
 
     def keep_bytes(self, mirror: Mirror) -> int:
         """The limit of the old data that a source keeps for an absent target."""
@@ -48,7 +73,7 @@ class OldDataLimit:
     def claim_count(self, mirror: Mirror, *, is_resting: bool) -> bool:
         """Whether the caller must run `enforce` now. No other count is due until that has ended.
 
-        Slow counts are far apart, unless the free space has halved meanwhile.
+        Slow counts are far apart, unless the free space has halved meanwhile or a writer waits.
         """
         progress = self._site.progress[mirror.share]
         if progress.too_much_s < math.inf and not self._is_too_much(mirror, progress):
@@ -58,7 +83,8 @@ class OldDataLimit:
         may_grow = is_resting or self._is_held_up(mirror) or (self._site.lag_s(mirror) or 0) > BEHIND_S
         if not may_grow and self._nodes.available_bytes() >= RESERVE_BYTES:
             return False
-        is_early = trio.current_time() < progress.count_s
+        due_s = min(progress.count_s, self._recount_s) if self._is_count_awaited(mirror) else progress.count_s
+        is_early = trio.current_time() < due_s
         if is_early and self._nodes.available_bytes() >= progress.free_at_count_bytes // 2:
             return False
         progress.count_s = math.inf
@@ -66,9 +92,8 @@ class OldDataLimit:
 
     async def enforce(self, share: int, progress: MirrorProgress) -> None:
         """Count the old data of a share. End its rests, or discard that data, if it is too much."""
-        site, began_s = self._site, trio.current_time()
+        site, began_s, free_bytes = self._site, trio.current_time(), self._nodes.available_bytes()
         try:
-            progress.free_at_count_bytes = self._nodes.available_bytes()
             if (kept_bytes := await self._count(share)) is None:
                 return
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
@@ -89,6 +114,7 @@ class OldDataLimit:
                 await self.resend(share)
                 progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
         finally:
+            progress.counted_s, progress.free_at_count_bytes = began_s, free_bytes
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
 
     async def _count(self, share: int) -> int | None:

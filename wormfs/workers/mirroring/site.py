@@ -70,7 +70,8 @@ class MirrorProgress:
     kept_bytes: int = 0
     count_s: float = 0.0  # when `kept_bytes` is counted next; inf during a count
     too_much_s: float = math.inf  # since when `kept_bytes` exceeds a limit
-    free_at_count_bytes: int = 0  # the cluster's free space when the last count began
+    counted_s: float = -math.inf  # when the last finished count began, or the share was seen unchanged
+    free_at_count_bytes: int = 0  # the cluster's free space then
     dropped: str = ""  # why the next stream has all of the share
     is_writable_twice: bool = False
     may_give_way: bool = False  # a failback asks the other site; ends with `alone`
