@@ -2,7 +2,8 @@
 
 After a restart it serves none before the grace period is over, or all sessions have resumed.
 
-A request that meets a full cluster waits while the trash gives way (workers/trash.py).
+A request that meets a full cluster waits while the trash or the old data of a mirror gives way
+(workers/trash.py, workers/mirroring/old_data.py).
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -47,9 +48,8 @@ class SpaceWaits:
         """Has the trash give way at once. True if space is on its way."""
         self.expects_old_data_freed: Callable[[], bool] = lambda: False
         """True if a mirror is about to free space on the disks, or has yet to count what it could free."""
-
-    def _expects_space(self) -> bool:
-        return self.hurry() or self.expects_old_data_freed()
+        self.are_disks_nearly_full: Callable[[], bool] = lambda: False
+        """Only then can old data be what leaves the metadata no space."""
 
     async def for_disks(self, attempt: Callable[[], Awaitable[T]], caller: Caller) -> T:
         """Repeat an attempt after NoSpaceError, while space is on its way."""
@@ -59,7 +59,7 @@ class SpaceWaits:
                 return await attempt()
             except NoSpaceError:
                 until_s = until_s or self._deadline_s(caller)
-                if trio.current_time() >= until_s or not self._expects_space():
+                if trio.current_time() >= until_s or not (self.hurry() or self.expects_old_data_freed()):
                     raise
             await trio.sleep(_PAUSE_S)
 
@@ -72,11 +72,13 @@ class SpaceWaits:
         keeper = self._machine.keeper
         if not isinstance(error, NoSpaceError) or not keeper.short_of_space:
             return False
-        until_s = self._deadline_s(caller)
+        until_s, is_for_disks = self._deadline_s(caller), self.are_disks_nearly_full()
         self._held.append(caller)
         try:
             while keeper.short_of_space:
-                if trio.current_time() >= until_s or not self._expects_space():
+                if trio.current_time() >= until_s:
+                    return False
+                if not (self.hurry() or (is_for_disks and self.expects_old_data_freed())):
                     return False
                 await trio.sleep(_PAUSE_S)
             return True

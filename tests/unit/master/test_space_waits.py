@@ -34,9 +34,13 @@ async def test_a_retry_does_not_begin_the_wait_anew(autojump_clock, full):
         assert trio.current_time() - began_s == pytest.approx(WAIT_S, abs=0.5)
 
 
-async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(autojump_clock):
+@pytest.mark.parametrize("are_disks_full", [True, False])
+async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(
+    autojump_clock, are_disks_full
+):
     keeper = SimpleNamespace(short_of_space=True)
     waits = SpaceWaits(SimpleNamespace(keeper=keeper))
+    waits.are_disks_nearly_full = lambda: are_disks_full
     assert not await waits.for_metadata(NoSpaceError("full"), Caller())
 
     def expects_freed():
@@ -44,4 +48,4 @@ async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(
         return True
 
     waits.expects_old_data_freed = expects_freed
-    assert await waits.for_metadata(NoSpaceError("full"), Caller())
+    assert await waits.for_metadata(NoSpaceError("full"), Caller()) == are_disks_full

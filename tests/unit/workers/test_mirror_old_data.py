@@ -2,7 +2,7 @@
 
 import math
 from contextlib import nullcontext
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 import trio
@@ -15,6 +15,14 @@ from wormfs.core.model.mirrors import Mirror, MirrorRole
 from wormfs.rpc.v1.types_pb2 import Caller
 from wormfs.workers.mirroring.old_data import space_limit_bytes
 from wormfs.workers.mirroring.site import MirrorProgress
+
+
+async def count_for_writer(it):
+    """Refuse a writer, and make the count that it then waits for."""
+    with patch("wormfs.workers.mirroring.old_data.SETTLE_S", 0):
+        assert it.site.master.space_waits.expects_old_data_freed()
+    await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
+    return progress
 
 
 @pytest.mark.parametrize(("factor", "stays"), [(11, True), (9, False)])
@@ -165,7 +173,7 @@ async def test_the_free_space_during_a_reboot_causes_no_resend(tmp_path, offline
         nodes = it.world.node.nodes
         nodes.available_bytes = Mock(return_value=0)
         nodes.offline = lambda for_s=0: {1: 0} if offline_s >= for_s else {}
-        await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
+        progress = await count_for_writer(it)
         assert len(it.site.instants(SHARE)) == stays
         assert it.site.master.space_waits.expects_old_data_freed() != stays
         if stays:
@@ -214,7 +222,7 @@ async def test_a_writer_waits_for_much_old_data_to_be_freed(tmp_path, keep_bytes
         await it.world.closed()
         it.site.update(SHARE, keep_bytes=keep_bytes, synced_ns=it.site.machine.now_ns())
         it.world.node.nodes.available_bytes = Mock(return_value=0)
-        await it.keeper.old_data.enforce(SHARE, it.site.progress[SHARE])
+        await count_for_writer(it)
         attempt = AsyncMock(side_effect=[NoSpaceError("full"), "placed"])
         with nullcontext() if waits else pytest.raises(NoSpaceError):
             assert await it.site.master.space_waits.for_disks(attempt, Caller()) == "placed"
@@ -230,9 +238,9 @@ async def test_a_writer_that_fills_the_source_between_two_counts_waits_for_the_n
     async with mirrored(tmp_path) as it:
         progress, expects = it.site.progress[SHARE], it.site.master.space_waits.expects_old_data_freed
         it.site.update(SHARE, keep_bytes=keep_bytes, synced_ns=it.site.machine.now_ns())
-        it.world.node.nodes.available_bytes = Mock(return_value=1 << 30)  # the master's figure is late
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
         it.keeper.source.is_unchanged = Mock(return_value=not is_changed)
-        await it.keeper.old_data.enforce(SHARE, progress)
+        await it.keeper.old_data.enforce(SHARE, progress)  # before the writer's commit
         progress.count_s = trio.current_time() + 3600
         if is_changed:
             await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
@@ -243,3 +251,19 @@ async def test_a_writer_that_fills_the_source_between_two_counts_waits_for_the_n
                 await look(it)
                 await trio.sleep(0.01)
         assert (expects(), progress.kept_bytes > 0) == (waits, is_changed)
+
+
+async def test_writers_cannot_make_slow_counts_run_all_the_time(tmp_path, monkeypatch):
+    async def count(*_):
+        clock.return_value += 10
+        return 0
+
+    monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
+    async with mirrored(tmp_path) as it:
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
+        clock = Mock(return_value=trio.current_time())
+        monkeypatch.setattr("wormfs.workers.mirroring.old_data.trio", Mock(current_time=clock))
+        await count_for_writer(it)
+        for passed_s, waits in (190, False), (20, True):
+            clock.return_value += passed_s
+            assert it.site.master.space_waits.expects_old_data_freed() == waits

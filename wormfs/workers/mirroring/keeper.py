@@ -107,8 +107,7 @@ class MirrorKeeper:
             progress = site.progress[share]
             is_equal = share not in written and self.source.is_unchanged(share, progress.acknowledged)
             if mirror.role == MirrorRole.SOURCE and is_equal:
-                progress.equal_ns = site.machine.now_ns()
-                self.old_data.note_unchanged(progress)
+                progress.equal_ns, progress.kept_bytes, progress.counted_s = site.machine.now_ns(), 0, now_s
             self._log_equal_time(mirror, progress, is_equal=is_equal)
             if not progress.is_running and now_s >= self._due_s(mirror, progress, is_equal=is_equal):
                 progress.is_running, progress.began_s = True, now_s

@@ -16,15 +16,15 @@ from wormfs.workers.mirroring.site import MirrorProgress, Site
 log = logging.getLogger(__name__)
 
 ABSENT_S = 300.0
-"""A target is absent when its mirror has failed for so long, or for its limit of the lag if that is less."""
+"""A target is absent when its mirror has failed for this long, or for its lag limit if that is less."""
 RESERVE_BYTES = 4 << 30
 """The free space that users may fill between two counts."""
 OUTAGE_S = 300.0
-"""A discard waits up to so long for a disk that has gone offline: the limits count only online disks."""
+"""A discard waits up to this long for a disk that has gone offline: the limits count only online disks."""
 FREEING_S = 30.0
-"""For so long after a count has found much old data, writers wait for space instead of failing at once."""
+"""For this long after a count has found much old data, writers wait for space instead of failing."""
 SETTLE_S = 1.0
-"""A writer without space waits for a count that begins this much later, when its commits have arrived."""
+"""A writer without space waits for a count that begins this much later, so that its commits arrive first."""
 
 
 def space_limit_bytes(keep_bytes: int, free_bytes: int, source_count: int) -> int:
@@ -41,7 +41,12 @@ class OldDataLimit:
         self._nodes = nodes
         self._freeing_until_s = -math.inf
         self._recount_s = -math.inf  # writers wait for counts that begin after this
+        self._next_recount_s = -math.inf  # else a full source would count all the time
         site.master.space_waits.expects_old_data_freed = self._expects_freed
+        site.master.space_waits.are_disks_nearly_full = self._is_nearly_full
+
+    def _is_nearly_full(self) -> bool:
+        return self._nodes.available_bytes() < RESERVE_BYTES
 
     def _expects_freed(self) -> bool:
         """A writer lacks space. It may have filled the disks with old data since the last count."""
@@ -49,21 +54,15 @@ class OldDataLimit:
         if now_s < self._freeing_until_s:
             return True
         mirrors = self._site.mirrors.all.values()
-        if not mirrors or self._nodes.available_bytes() >= RESERVE_BYTES:
+        if not (mirrors and self._is_nearly_full()):
             return False
-        if now_s > self._recount_s + FREEING_S:  # else a full source would count all the time
-            self._recount_s = now_s + SETTLE_S
+        if now_s > self._next_recount_s:
+            self._recount_s, self._next_recount_s = now_s + SETTLE_S, now_s + FREEING_S
         return any(map(self._is_count_awaited, mirrors))
 
     def _is_count_awaited(self, mirror: Mirror) -> bool:
-        progress = self._site.progress[mirror.share]
-        may_have_grown = mirror.role == MirrorRole.SOURCE and progress.free_at_count_bytes > 0
-        return may_have_grown and progress.counted_s < self._recount_s
-
-    def note_unchanged(self, progress: MirrorProgress) -> None:
-        """A source that equals its target has no old data, so this stands for a count."""
-        progress.kept_bytes, progress.counted_s = 0, trio.current_time()
-        progress.free_at_count_bytes = self._nodes.available_bytes()
+        counted_s = self._site.progress[mirror.share].counted_s
+        return mirror.role == MirrorRole.SOURCE and counted_s < self._recount_s
 
     def keep_bytes(self, mirror: Mirror) -> int:
         """The limit of the old data that a source keeps for an absent target."""
@@ -81,7 +80,7 @@ class OldDataLimit:
         if progress.count_s == math.inf or mirror.role != MirrorRole.SOURCE:
             return False
         may_grow = is_resting or self._is_held_up(mirror) or (self._site.lag_s(mirror) or 0) > BEHIND_S
-        if not may_grow and self._nodes.available_bytes() >= RESERVE_BYTES:
+        if not (may_grow or self._is_nearly_full()):
             return False
         due_s = min(progress.count_s, self._recount_s) if self._is_count_awaited(mirror) else progress.count_s
         is_early = trio.current_time() < due_s
@@ -92,8 +91,9 @@ class OldDataLimit:
 
     async def enforce(self, share: int, progress: MirrorProgress) -> None:
         """Count the old data of a share. End its rests, or discard that data, if it is too much."""
-        site, began_s, free_bytes = self._site, trio.current_time(), self._nodes.available_bytes()
+        site, began_s = self._site, trio.current_time()
         try:
+            progress.free_at_count_bytes = self._nodes.available_bytes()
             if (kept_bytes := await self._count(share)) is None:
                 return
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
@@ -114,8 +114,10 @@ class OldDataLimit:
                 await self.resend(share)
                 progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
         finally:
-            progress.counted_s, progress.free_at_count_bytes = began_s, free_bytes
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
+            if progress.counted_s < self._recount_s <= began_s:  # writers have waited for this count
+                self._next_recount_s = max(self._next_recount_s, progress.count_s)
+            progress.counted_s = began_s
 
     async def _count(self, share: int) -> int | None:
         """None if a transfer has ended meanwhile, and freed what was counted."""

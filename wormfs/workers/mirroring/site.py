@@ -71,7 +71,7 @@ class MirrorProgress:
     count_s: float = 0.0  # when `kept_bytes` is counted next; inf during a count
     too_much_s: float = math.inf  # since when `kept_bytes` exceeds a limit
     counted_s: float = -math.inf  # when the last finished count began, or the share was seen unchanged
-    free_at_count_bytes: int = 0  # the cluster's free space then
+    free_at_count_bytes: int = 0  # the cluster's free space when the last count began
     dropped: str = ""  # why the next stream has all of the share
     is_writable_twice: bool = False
     may_give_way: bool = False  # a failback asks the other site; ends with `alone`
