@@ -8,10 +8,11 @@ import pytest
 import trio
 import trio.testing
 
-from tests.unit.workers.mirror_world import SHARE, look, mirrored
+from tests.unit.workers.mirror_world import SHARE, look, mirrored, mock_connection
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.events import MirrorSet, PeerSet
 from wormfs.core.model.mirrors import Mirror, MirrorRole
+from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
 from wormfs.rpc.v1.types_pb2 import Caller
 from wormfs.workers.mirroring.old_data import space_limit_bytes
 from wormfs.workers.mirroring.site import MirrorProgress
@@ -253,9 +254,12 @@ async def test_a_writer_that_fills_the_source_between_two_counts_waits_for_the_n
         assert (expects(), progress.kept_bytes > 0) == (waits, is_changed)
 
 
-async def test_writers_cannot_make_slow_counts_run_all_the_time(tmp_path, monkeypatch):
+@pytest.mark.parametrize("count_s", [10, 40])
+async def test_writers_cannot_make_slow_counts_run_all_the_time(tmp_path, monkeypatch, count_s):
     async def count(*_):
-        clock.return_value += 10
+        it.site.progress[SHARE].count_s = math.inf  # as `claim_count` leaves it
+        clock.return_value += count_s
+        assert it.site.master.space_waits.expects_old_data_freed()
         return 0
 
     monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
@@ -264,6 +268,35 @@ async def test_writers_cannot_make_slow_counts_run_all_the_time(tmp_path, monkey
         clock = Mock(return_value=trio.current_time())
         monkeypatch.setattr("wormfs.workers.mirroring.old_data.trio", Mock(current_time=clock))
         await count_for_writer(it)
-        for passed_s, waits in (190, False), (20, True):
+        for passed_s, waits in (19 * count_s, False), (2 * count_s, True):
             clock.return_value += passed_s
             assert it.site.master.space_waits.expects_old_data_freed() == waits
+
+
+@pytest.mark.parametrize(("keep_bytes", "waits"), [(1000, True), (10**9, False)])
+async def test_a_writer_waits_for_the_old_data_that_the_end_of_a_transfer_frees(tmp_path, keep_bytes, waits):
+    async with mirrored(tmp_path) as it:
+        (since,) = it.site.instants(SHARE)
+        await it.world.truncate(next(iter(it.world.files)), 0)  # 15,000 to 30,000 bytes
+        await it.world.closed()
+        it.site.update(SHARE, keep_bytes=keep_bytes)
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
+        await it.keeper.source._catch_up(SHARE, mock_connection(), LinkAnswer(instant=since))
+        assert (await count_for_writer(it)).kept_bytes == 0
+        assert it.site.master.space_waits.expects_old_data_freed() == waits
+
+
+async def test_a_writer_waits_on_if_a_transfer_ends_during_its_count(tmp_path, monkeypatch):
+    async def count(*_):
+        await it.site.keep_only(SHARE, new)
+        return 0
+
+    monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
+    async with mirrored(tmp_path) as it:
+        new = await it.site.take(SHARE)
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
+        progress, expects = await count_for_writer(it), it.site.master.space_waits.expects_old_data_freed
+        assert expects()  # the new snapshot may hold old data, too
+        assert it.keeper.old_data.claim_count(it.site.mirror(SHARE), is_resting=False)
+        await it.keeper.old_data.enforce(SHARE, progress)
+        assert not expects()

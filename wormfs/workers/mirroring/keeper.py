@@ -71,8 +71,8 @@ class MirrorKeeper:
         self.site = site = Site(machine, master, snapshots, connect)
         self.settings = Settings(site)
         self.peers = Peers(site, MirrorTarget(site, self.settings).serve, own_host)
-        self.source = MirrorSource(site, self.peers, self.settings)
         self.old_data = OldDataLimit(site, nodes)
+        self.source = MirrorSource(site, self.peers, self.settings, self.old_data)
         self._listed_s: dict[str, float] = {}  # by peer
         self._sampled_s = -math.inf
         self.is_ready = trio.Event()

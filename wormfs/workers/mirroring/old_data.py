@@ -6,6 +6,7 @@ import math
 import trio
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
+from wormfs.core.model.records import Snapshot
 from wormfs.core.wording import human_bytes
 from wormfs.master.nodes import Nodes
 from wormfs.master.pacer import Pacer
@@ -56,13 +57,23 @@ class OldDataLimit:
         mirrors = self._site.mirrors.all.values()
         if not (mirrors and self._is_nearly_full()):
             return False
-        if now_s > self._next_recount_s:
+        awaited = [self._site.progress[each.share] for each in mirrors if self._is_count_awaited(each)]
+        is_counting = any(each.count_s == math.inf for each in awaited)
+        if now_s > self._next_recount_s and not is_counting:
             self._recount_s, self._next_recount_s = now_s + SETTLE_S, now_s + FREEING_S
         return any(map(self._is_count_awaited, mirrors))
 
     def _is_count_awaited(self, mirror: Mirror) -> bool:
         counted_s = self._site.progress[mirror.share].counted_s
         return mirror.role == MirrorRole.SOURCE and counted_s < self._recount_s
+
+    async def announce_deletion(self, snapshot: Snapshot) -> None:
+        """Have writers wait if deleting it frees much. No later count sees space that is being freed."""
+        if self._is_nearly_full():
+            machine = self._site.machine
+            size_bytes = await freed_bytes(machine, Pacer(machine), snapshot.number)
+            if size_bytes > self._space_limit_bytes(self._site.mirror(snapshot.share), free_bytes=0):
+                self._freeing_until_s = trio.current_time() + FREEING_S
 
     def keep_bytes(self, mirror: Mirror) -> int:
         """The limit of the old data that a source keeps for an absent target."""
@@ -91,10 +102,11 @@ class OldDataLimit:
 
     async def enforce(self, share: int, progress: MirrorProgress) -> None:
         """Count the old data of a share. End its rests, or discard that data, if it is too much."""
-        site, began_s = self._site, trio.current_time()
+        site, began_s, is_void = self._site, trio.current_time(), False
         try:
             progress.free_at_count_bytes = self._nodes.available_bytes()
             if (kept_bytes := await self._count(share)) is None:
+                is_void = True  # writers wait for another count
                 return
             progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
             if 2 * kept_bytes > min(self.keep_bytes(mirror), self._nodes.available_bytes()):
@@ -115,9 +127,10 @@ class OldDataLimit:
                 progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
         finally:
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
-            if progress.counted_s < self._recount_s <= began_s:  # writers have waited for this count
-                self._next_recount_s = max(self._next_recount_s, progress.count_s)
-            progress.counted_s = began_s
+            if not is_void:
+                if progress.counted_s < self._recount_s <= began_s:  # writers have waited for this count
+                    self._next_recount_s = max(self._next_recount_s, progress.count_s)
+                progress.counted_s = began_s
 
     async def _count(self, share: int) -> int | None:
         """None if a transfer has ended meanwhile, and freed what was counted."""

@@ -27,6 +27,7 @@ from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileReply, DiffFileRequest
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.link import TEXT_MAX, LinkConnection, PeerError
+from wormfs.workers.mirroring.old_data import OldDataLimit
 from wormfs.workers.mirroring.pace import RECOVERED_S, has_recovered, may_rest
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
@@ -46,11 +47,12 @@ class BothWritableError(BusyError):
 class MirrorSource:
     """The sending end of all mirrors."""
 
-    def __init__(self, site: Site, peers: Peers, settings: Settings) -> None:
+    def __init__(self, site: Site, peers: Peers, settings: Settings, old_data: OldDataLimit) -> None:
         self._site = site
         self._machine = site.machine
         self._peers = peers
         self._settings = settings
+        self._old_data = old_data
 
     def written_shares(self) -> set[int]:
         """Those in which a mount may have dirty data."""
@@ -155,6 +157,8 @@ class MirrorSource:
         except (DataLossError, PeerError):
             progress.refusals += 1
             raise
+        if since is not None:
+            await self._old_data.announce_deletion(since)
         progress.acknowledged, progress.equal_ns = new.number, new.taken_ns
         progress.kept_bytes = 0
         site.update(share, synced_ns=new.taken_ns)
