@@ -300,3 +300,18 @@ async def test_a_writer_waits_on_if_a_transfer_ends_during_its_count(tmp_path, m
         assert it.keeper.old_data.claim_count(it.site.mirror(SHARE), is_resting=False)
         await it.keeper.old_data.enforce(SHARE, progress)
         assert not expects()
+
+
+async def test_a_count_at_the_end_of_a_transfer_causes_no_resend(tmp_path, monkeypatch):
+    async def count(_machine, _pacer, *numbers):
+        if len(numbers) == 1:  # the count of what the transfer frees, which the regular one overtakes
+            await it.keeper.old_data.enforce(SHARE, progress)
+        return 1 << 60
+
+    monkeypatch.setattr("wormfs.workers.mirroring.old_data.freed_bytes", count)
+    async with mirrored(tmp_path) as it:
+        (since,), progress = it.site.instants(SHARE), it.site.progress[SHARE]
+        progress.problem = "the link was down"
+        it.world.node.nodes.available_bytes = Mock(return_value=0)
+        new = await it.keeper.source._catch_up(SHARE, mock_connection(), LinkAnswer(instant=since))
+        assert (list(it.site.instants(SHARE).values()), progress.dropped) == ([new], "")

@@ -43,6 +43,7 @@ class OldDataLimit:
         self._freeing_until_s = -math.inf
         self._recount_s = -math.inf  # writers wait for counts that begin after this
         self._next_recount_s = -math.inf  # else a full source would count all the time
+        self._ending: set[int] = set()  # shares whose finished transfer is about to free old data
         site.master.space_waits.expects_old_data_freed = self._expects_freed
         site.master.space_waits.are_disks_nearly_full = self._is_nearly_full
 
@@ -71,7 +72,11 @@ class OldDataLimit:
         """Have writers wait if deleting it frees much. No later count sees space that is being freed."""
         if self._is_nearly_full():
             machine = self._site.machine
-            size_bytes = await freed_bytes(machine, Pacer(machine), snapshot.number)
+            self._ending.add(snapshot.share)
+            try:
+                size_bytes = await freed_bytes(machine, Pacer(machine), snapshot.number)
+            finally:
+                self._ending.discard(snapshot.share)
             if size_bytes > self._space_limit_bytes(self._site.mirror(snapshot.share), free_bytes=0):
                 self._freeing_until_s = trio.current_time() + FREEING_S
 
@@ -133,15 +138,15 @@ class OldDataLimit:
                 progress.counted_s = began_s
 
     async def _count(self, share: int) -> int | None:
-        """None if a transfer has ended meanwhile, and freed what was counted."""
+        """None if a transfer has ended meanwhile, which frees what was counted."""
         machine, numbers = self._site.machine, [each.number for each in self._site.instants(share).values()]
         while True:
             kept_bytes = await freed_bytes(machine, Pacer(machine), *numbers)
             left = [each for each in numbers if each in machine.keeper.identity.snapshots.by_number]
+            if share in self._ending or left[:1] != numbers[:1]:
+                return None
             if left == numbers:
                 return kept_bytes
-            if left[:1] != numbers[:1]:
-                return None
             numbers = left  # a failed transfer was aborted, and the target's snapshot still holds old data
 
     def _must_discard(self, mirror: Mirror, progress: MirrorProgress) -> bool:
