@@ -1,6 +1,7 @@
 """A cluster of the embedded engine moves to etcd: every file and name is there."""
 
 import os
+import re
 import signal
 
 import pytest
@@ -18,9 +19,12 @@ MEMBERS = 3
 
 def set_engine(made: Cluster, nodes: int) -> None:
     """Edit the nodes' configurations as an admin does."""
-    endpoints = _etcd_endpoints(MEMBERS)
-    for number in range(1, nodes + 1):
-        file = made.folder / f"node-{number}" / "node.yaml"
+    files = [made.folder / f"node-{number}" / "node.yaml" for number in range(1, nodes + 1)]
+    # The nodes are stopped, so their ports look free.
+    taken = re.findall(r"127\.0\.0\.1:(\d+)", "".join(each.read_text(encoding="utf-8") for each in files))
+    assert len(set(taken)) >= 2 * nodes
+    endpoints = _etcd_endpoints(MEMBERS, list(map(int, taken)))
+    for number, file in enumerate(files, 1):
         config = yaml.safe_load(file.read_text(encoding="utf-8"))
         config.pop("join", None)
         config["cluster"] = {"name": "moved"}
