@@ -118,10 +118,11 @@ def test_a_full_cluster_comes_back(short_folder, request, name):
         assert [line for line in dropped if "has taken its place" not in line] == []
 
 
-@pytest.mark.parametrize(("name", "left_mib"), [("packs", 0), ("packs", 28), ("three-nodes", 0)])
-def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, name, left_mib):
-    size_bytes, site = 100_000, SITES[name][1]
-    with cluster_on_small_disks(short_folder(), **site) as cluster:
+@pytest.mark.parametrize(("nodes", "disks", "left_mib"), [(1, 3, 0), (1, 3, 28), (3, 2, 0)])
+def test_a_full_cluster_gets_back_the_space_of_half_deleted_packs(short_folder, nodes, disks, left_mib):
+    # Checkpoints and log segments may take 35 MiB more of a disk meanwhile: the merges must free far more.
+    size_bytes, sizes_mib = 100_000, [320] * disks
+    with cluster_on_small_disks(short_folder(), nodes=nodes, sizes_mib=lambda _: sizes_mib) as cluster:
         for node in DevFolder(cluster.folder).nodes():
             node.config.write_text(node.config.read_text() + "pack_after: 2s\n")  # shortens the rounds
         mount = cluster.up().mount()
