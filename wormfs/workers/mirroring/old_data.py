@@ -43,7 +43,6 @@ class OldDataLimit:
         self._freeing_until_s = -math.inf
         self._recount_s = -math.inf  # writers wait for counts that begin after this
         self._next_recount_s = -math.inf  # else a full source would count all the time
-        self._ending: set[int] = set()  # shares whose finished transfer is about to free old data
         site.master.space_waits.expects_old_data_freed = self._expects_freed
         site.master.space_waits.are_disks_nearly_full = self._is_nearly_full
 
@@ -70,15 +69,20 @@ class OldDataLimit:
 
     async def announce_deletion(self, snapshot: Snapshot) -> None:
         """Have writers wait if deleting it frees much. No later count sees space that is being freed."""
-        if self._is_nearly_full():
-            machine = self._site.machine
-            self._ending.add(snapshot.share)
-            try:
-                size_bytes = await freed_bytes(machine, Pacer(machine), snapshot.number)
-            finally:
-                self._ending.discard(snapshot.share)
-            if size_bytes > self._space_limit_bytes(self._site.mirror(snapshot.share), free_bytes=0):
-                self._freeing_until_s = trio.current_time() + FREEING_S
+        if not self._is_nearly_full():
+            return
+        machine, progress = self._site.machine, self._site.progress[snapshot.share]
+        progress.is_ending = True
+        try:
+            size_bytes = await freed_bytes(machine, Pacer(machine), snapshot.number)
+        finally:
+            progress.is_ending = False
+        self._hold_writers(self._site.mirror(snapshot.share), size_bytes)
+
+    def _hold_writers(self, mirror: Mirror, size_bytes: int) -> None:
+        """Have writers without space wait, if this much old data is worth it."""
+        if size_bytes > self._space_limit_bytes(mirror, free_bytes=0):
+            self._freeing_until_s = trio.current_time() + FREEING_S
 
     def keep_bytes(self, mirror: Mirror) -> int:
         """The limit of the old data that a source keeps for an absent target."""
@@ -107,35 +111,41 @@ class OldDataLimit:
 
     async def enforce(self, share: int, progress: MirrorProgress) -> None:
         """Count the old data of a share. End its rests, or discard that data, if it is too much."""
-        site, began_s, is_void = self._site, trio.current_time(), False
+        began_s, is_void = trio.current_time(), False
         try:
             progress.free_at_count_bytes = self._nodes.available_bytes()
             if (kept_bytes := await self._count(share)) is None:
                 is_void = True  # writers wait for another count
-                return
-            progress.kept_bytes, mirror, now_s = kept_bytes, site.mirror(share), trio.current_time()
-            if 2 * kept_bytes > min(self.keep_bytes(mirror), self._nodes.available_bytes()):
-                progress.urgent_until_s = now_s + URGENT_S  # more rests could lead to a resend
-                if not progress.failures:
-                    progress.began_s = -math.inf  # so could a long interval
-            is_much = kept_bytes > self._space_limit_bytes(mirror, free_bytes=0)
-            discards = self._must_discard(mirror, progress)
-            is_put_off = not discards and progress.too_much_s < math.inf  # it waits for a disk
-            if (progress.may_advance or not is_put_off) and is_much:
-                self._freeing_until_s = now_s + FREEING_S
-            if discards:
-                kept, name = human_bytes(kept_bytes), site.share(share).name
-                log.warning(
-                    "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
-                )
-                await self.resend(share)
-                progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
+            else:
+                progress.kept_bytes = kept_bytes
+                await self._apply_limits(self._site.mirror(share), progress)
         finally:
             progress.count_s = trio.current_time() + max(2.0, 20 * (trio.current_time() - began_s))
             if not is_void:
-                if progress.counted_s < self._recount_s <= began_s:  # writers have waited for this count
-                    self._next_recount_s = max(self._next_recount_s, progress.count_s)
-                progress.counted_s = began_s
+                self._note_count(progress, began_s)
+
+    async def _apply_limits(self, mirror: Mirror, progress: MirrorProgress) -> None:
+        if 2 * progress.kept_bytes > min(self.keep_bytes(mirror), self._nodes.available_bytes()):
+            progress.urgent_until_s = trio.current_time() + URGENT_S  # more rests could lead to a resend
+            if not progress.failures:
+                progress.began_s = -math.inf  # so could a long interval
+        discards = self._must_discard(mirror, progress)
+        is_put_off = not discards and progress.too_much_s < math.inf  # it waits for a disk
+        if progress.may_advance or not is_put_off:
+            self._hold_writers(mirror, progress.kept_bytes)
+        if discards:
+            kept, name = human_bytes(progress.kept_bytes), self._site.share(mirror.share).name
+            log.warning(
+                "the mirror of %s discards the %s of old data that it has kept for its target", name, kept
+            )
+            await self.resend(mirror.share)
+            progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
+
+    def _note_count(self, progress: MirrorProgress, began_s: float) -> None:
+        """Release the writers that have waited for it. They get no other before the next regular one."""
+        if progress.counted_s < self._recount_s <= began_s:
+            self._next_recount_s = max(self._next_recount_s, progress.count_s)
+        progress.counted_s = began_s
 
     async def _count(self, share: int) -> int | None:
         """None if a transfer has ended meanwhile, which frees what was counted."""
@@ -143,7 +153,7 @@ class OldDataLimit:
         while True:
             kept_bytes = await freed_bytes(machine, Pacer(machine), *numbers)
             left = [each for each in numbers if each in machine.keeper.identity.snapshots.by_number]
-            if share in self._ending or left[:1] != numbers[:1]:
+            if self._site.progress[share].is_ending or left[:1] != numbers[:1]:
                 return None
             if left == numbers:
                 return kept_bytes

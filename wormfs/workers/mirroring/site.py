@@ -64,6 +64,7 @@ class MirrorProgress:
     kept_as: Snapshot | None = None  # by a failback
     warning: str = ""
     is_transferring: bool = False
+    is_ending: bool = False  # the target has all of the transfer, whose old data is about to be freed
     link_bytes: int = 0
     changes_done: int = 0
     changes: int = 0
