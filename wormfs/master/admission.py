@@ -6,6 +6,7 @@ A request that meets a full cluster waits while the trash or the old data of a m
 (workers/trash.py, workers/mirroring/old_data.py).
 """
 
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
@@ -30,7 +31,9 @@ from wormfs.rpc.v1.types_pb2 import Caller
 
 T = TypeVar("T")
 WAIT_S = 15.0
-"""Less than a mount's deadline, and than the time in which a flushing mount must answer a recall."""
+"""The longest wait of one request: less than a mount's deadline."""
+_ANSWER_S = 5.0
+"""A mount's requests stop waiting this long before an unanswered recall would get it fenced."""
 _PAUSE_S = 0.2
 
 MIRROR_LABEL = "mirrors"
@@ -40,8 +43,9 @@ MIRROR_LABEL = "mirrors"
 class SpaceWaits:
     """The trash and mirrors give way before space runs out, so only a writer that outruns them gets here."""
 
-    def __init__(self, machine: Machine) -> None:
+    def __init__(self, machine: Machine, leases: LeaseTable) -> None:
         self._machine = machine
+        self._leases = leases
         self._held: list[Caller] = []
         self._until_s: dict[tuple[int, int], float] = {}  # by session and operation
         self.hurry: Callable[[], bool] = lambda: False
@@ -59,7 +63,7 @@ class SpaceWaits:
                 return await attempt()
             except NoSpaceError:
                 until_s = until_s or self._deadline_s(caller)
-                if trio.current_time() >= until_s or not (self.hurry() or self.expects_old_data_freed()):
+                if self._is_over(caller, until_s) or not (self.hurry() or self.expects_old_data_freed()):
                     raise
             await trio.sleep(_PAUSE_S)
 
@@ -76,7 +80,7 @@ class SpaceWaits:
         self._held.append(caller)
         try:
             while keeper.short_of_space:
-                if trio.current_time() >= until_s:
+                if self._is_over(caller, until_s):
                     return False
                 if not (self.hurry() or (is_for_disks and self.expects_old_data_freed())):
                     return False
@@ -84,6 +88,12 @@ class SpaceWaits:
             return True
         finally:
             self._held.remove(caller)
+
+    def _is_over(self, caller: Caller, until_s: float) -> bool:
+        """A flush makes many requests. All must end in time for its mount to answer a recall."""
+        session = self._leases.sessions.get(caller.session_id)
+        limits_s = [each.limit_s for each in session.recalls.values()] if session else []
+        return trio.current_time() >= min(until_s, min(limits_s, default=math.inf) - _ANSWER_S)
 
     def _deadline_s(self, caller: Caller) -> float:
         """A retry keeps its first attempt's deadline. Else a mount would time out with EIO, not ENOSPC."""
@@ -140,7 +150,7 @@ class SessionAdmission:
         self.leases = LeaseTable(
             lease_s=lease_s, recall_limit_s=RECALL_LIMIT_S, first_recall=first_recall_of(machine.epoch)
         )
-        self.space_waits = SpaceWaits(machine)
+        self.space_waits = SpaceWaits(machine, self.leases)
         self.connections: dict[int, Connection] = {}  # by session; gRPC callers have none, and 0
         self.notes: dict[int, Notes] = {}  # by session
         self.confirmed = False  # replies wait until the log confirms the entries that they show

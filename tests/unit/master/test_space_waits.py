@@ -8,8 +8,15 @@ import trio
 
 from wormfs.client.master.link import TRY_S
 from wormfs.core.errors import NoSpaceError
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import RECALL_LIMIT_S
 from wormfs.master.admission import WAIT_S, SpaceWaits
 from wormfs.rpc.v1.types_pb2 import Caller
+
+
+def space_waits(keeper, leases=None):
+    leases = leases or LeaseTable(lease_s=3600, recall_limit_s=RECALL_LIMIT_S)
+    return SpaceWaits(SimpleNamespace(keeper=keeper), leases)
 
 
 async def no_space():
@@ -18,7 +25,7 @@ async def no_space():
 
 @pytest.mark.parametrize("full", ["disks", "metadata"])
 async def test_a_retry_does_not_begin_the_wait_anew(autojump_clock, full):
-    waits = SpaceWaits(SimpleNamespace(keeper=SimpleNamespace(short_of_space=True)))
+    waits = space_waits(SimpleNamespace(short_of_space=True))
     waits.hurry = lambda: True
 
     async def is_refused(caller):
@@ -39,7 +46,7 @@ async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(
     autojump_clock, are_disks_full
 ):
     keeper = SimpleNamespace(short_of_space=True)
-    waits = SpaceWaits(SimpleNamespace(keeper=keeper))
+    waits = space_waits(keeper)
     waits.are_disks_nearly_full = lambda: are_disks_full
     assert not await waits.for_metadata(NoSpaceError("full"), Caller())
 
@@ -49,3 +56,32 @@ async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(
 
     waits.expects_old_data_freed = expects_freed
     assert await waits.for_metadata(NoSpaceError("full"), Caller()) == are_disks_full
+
+
+@pytest.mark.parametrize("full", ["disks", "metadata"])
+@pytest.mark.parametrize(("recalled", "total_s"), [(7, 5 + WAIT_S), (8, 3 * WAIT_S)])
+async def test_the_requests_of_a_recalled_flush_fail_before_their_mount_is_fenced(
+    autojump_clock, full, recalled, total_s
+):
+    leases = LeaseTable(lease_s=3600, recall_limit_s=RECALL_LIMIT_S)
+    for session in (7, 8):
+        leases.open_session(session, 0)
+    waits = space_waits(SimpleNamespace(short_of_space=True), leases)
+    waits.hurry = lambda: True
+
+    async def recall():
+        await trio.sleep(5)
+        leases.recall_exclusive(recalled, (), trio.current_time())
+
+    began_s = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(recall)
+        for operation in (1, 2, 3):
+            caller = Caller(session_id=7, operation=operation)
+            if full == "disks":
+                with pytest.raises(NoSpaceError):
+                    await waits.for_disks(no_space, caller)
+            else:
+                assert not await waits.for_metadata(NoSpaceError("full"), caller)
+    assert trio.current_time() - began_s == pytest.approx(total_s, abs=1)
+    assert 7 not in leases.expired(trio.current_time())
