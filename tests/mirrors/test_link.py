@@ -105,6 +105,13 @@ def test_an_absent_target_raises_an_alert_and_fills_nothing(sites):
     assert ("MirrorBehind", "mirror of absent") not in alerts()
 
 
+def write_over(path, data, count):
+    with path.open("r+b", buffering=0) as file:
+        for _ in range(count):
+            file.write(data)
+        os.fsync(file)
+
+
 @pytest.mark.unsampled
 def test_a_writer_that_outruns_the_discard_of_old_data_waits_for_it(short_folder, cluster):
     target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(MIB)
@@ -118,12 +125,28 @@ def test_a_writer_that_outruns_the_discard_of_old_data_waits_for_it(short_folder
         for number in (1, 2, 3):
             take_bytes(source.disk(1, number), leave_bytes=150 * MIB)
         wan.cut()
-        with (top / "file").open("r+b", buffering=0) as file:
-            for _ in range(300):
-                file.write(data)
-            os.fsync(file)
+        write_over(top / "file", data, 300)
         assert "discarded" in status(source, "full").problem
         assert (source.remount(top.parent) / "full" / "file").read_bytes() == data * 300
+
+
+@pytest.mark.unsampled
+def test_a_writer_that_fills_the_source_between_two_rounds_waits_for_the_next(short_folder, cluster):
+    target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(MIB)
+    small = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
+    with small as source, link_to(target) as (_, token):
+        (top := source.up().mount() / "full").mkdir()
+        source.wormfs("share create", "/full")
+        write(top / "file", os.urandom(200 * MIB))
+        source.wormfs("mirror add", "full", "--to", token, "--every", "1h", "--max-lag", "2h")
+        wait_in_sync(source, "full", 120)
+        for number in (1, 2, 3):
+            take_bytes(source.disk(1, number), leave_bytes=100 * MIB)
+        write_over(top / "file", data, 200)
+        logged = (source.folder / "node-1" / "log").read_text()
+        assert not re.search("its leases are gone|discards", logged)
+        wait_in_sync(source, "full", 120)
+        assert (target.mount() / "full" / "file").read_bytes() == data * 200
 
 
 def test_the_target_can_open_the_connection_and_get_all_shares(sites, cluster):

@@ -60,10 +60,17 @@ class SnapshotKeeper:
         self.space = SnapshotSpace(machine)
 
     async def take(
-        self, name: str, period: str = "", lock: Lock = NO_LOCK, wanted: Wanted = PLAIN
+        self,
+        name: str,
+        period: str = "",
+        lock: Lock = NO_LOCK,
+        wanted: Wanted = PLAIN,
+        *,
+        flushes: bool = True,
     ) -> Snapshot:
         """Take a durable snapshot. It has every change that any mount answered before this call.
 
+        Without `flushes` it has only what mounts have committed, as after a power failure of theirs.
         Raises as decide_take; NotSupportedError during an upgrade.
         """
         machine = self._machine
@@ -77,7 +84,7 @@ class SnapshotKeeper:
             decide_take, name=name, period=period, lock=lock, now_ns=machine.now_ns(), wanted=wanted
         )
         machine.read(decide)  # a bad name disturbs no mount
-        if wanted.of_working_tree or not machine.keeper.identity.mirrors.shown(wanted.share):
+        if flushes and (wanted.of_working_tree or not machine.keeper.identity.mirrors.shown(wanted.share)):
             await self._master.admit_to_content(wanted.share)
         machine.change(decide)
         taken = machine.read(lambda state: snapshot_named(state, name, wanted.share))

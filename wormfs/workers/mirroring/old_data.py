@@ -2,6 +2,8 @@
 
 import logging
 import math
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import trio
 
@@ -43,6 +45,7 @@ class OldDataLimit:
         self._freeing_until_s = -math.inf
         self._recount_s = -math.inf  # writers wait for counts that begin after this
         self._next_recount_s = -math.inf  # else a full source would count all the time
+        self._flush_waits: dict[int, trio.CancelScope] = {}  # by share
         site.master.space_waits.expects_old_data_freed = self._expects_freed
         site.master.space_waits.are_disks_nearly_full = self._is_nearly_full
 
@@ -53,6 +56,7 @@ class OldDataLimit:
         """A writer lacks space. It may have filled the disks with old data since the last count."""
         now_s = trio.current_time()
         if now_s < self._freeing_until_s:
+            self._end_flush_waits()
             return True
         mirrors = self._site.mirrors.all.values()
         if not (mirrors and self._is_nearly_full()):
@@ -63,12 +67,30 @@ class OldDataLimit:
             self._recount_s, self._next_recount_s = now_s + SETTLE_S, now_s + FREEING_S
         return any(map(self._is_count_awaited, mirrors))
 
+    @contextmanager
+    def until_writers_wait(self, share: int) -> Iterator[trio.CancelScope]:
+        """Cancel the block, in which a round waits for a flush, if writers wait for the round's old data."""
+        with trio.CancelScope() as scope:
+            self._flush_waits[share] = scope
+            try:
+                yield scope
+            finally:
+                del self._flush_waits[share]
+
+    def _end_flush_waits(self) -> None:
+        for share, scope in self._flush_waits.items():
+            mirror = self._site.mirrors.all.get(share)
+            if mirror is None or mirror.role != MirrorRole.SOURCE:  # a switch must lose nothing
+                continue
+            if self._is_much(mirror, self._site.progress[share].kept_bytes):
+                scope.cancel()
+
     def _is_count_awaited(self, mirror: Mirror) -> bool:
         counted_s = self._site.progress[mirror.share].counted_s
         return mirror.role == MirrorRole.SOURCE and counted_s < self._recount_s
 
     async def announce_deletion(self, snapshot: Snapshot) -> None:
-        """Have writers wait if deleting it frees much. No later count sees space that is being freed."""
+        """Have writers wait if deleting the snapshot frees much. No later count sees that space."""
         if not self._is_nearly_full():
             return
         machine, progress = self._site.machine, self._site.progress[snapshot.share]
@@ -77,12 +99,16 @@ class OldDataLimit:
             size_bytes = await freed_bytes(machine, Pacer(machine), snapshot.number)
         finally:
             progress.is_ending = False
+        progress.freed_bytes, progress.freed_s = size_bytes, trio.current_time()
         self._hold_writers(self._site.mirror(snapshot.share), size_bytes)
 
     def _hold_writers(self, mirror: Mirror, size_bytes: int) -> None:
-        """Have writers without space wait, if this much old data is worth it."""
-        if size_bytes > self._space_limit_bytes(mirror, free_bytes=0):
+        if self._is_much(mirror, size_bytes):
             self._freeing_until_s = trio.current_time() + FREEING_S
+
+    def _is_much(self, mirror: Mirror, size_bytes: int) -> bool:
+        """Whether it is more old data than a full source may keep."""
+        return size_bytes > self._space_limit_bytes(mirror, free_bytes=0)
 
     def keep_bytes(self, mirror: Mirror) -> int:
         """The limit of the old data that a source keeps for an absent target."""
@@ -142,7 +168,7 @@ class OldDataLimit:
             progress.dropped = f"it has discarded {kept} of old data, so the whole share is sent again"
 
     def _note_count(self, progress: MirrorProgress, began_s: float) -> None:
-        """Release the writers that have waited for it. They get no other before the next regular one."""
+        """Record a finished count. If writers waited for it, no extra one precedes the next regular one."""
         if progress.counted_s < self._recount_s <= began_s:
             self._next_recount_s = max(self._next_recount_s, progress.count_s)
         progress.counted_s = began_s
@@ -173,7 +199,10 @@ class OldDataLimit:
         is_absent = absent_s > min(ABSENT_S, mirror.max_lag_s)
         if is_absent and progress.kept_bytes > self.keep_bytes(mirror):
             return True
-        return progress.kept_bytes > self._space_limit_bytes(mirror, self._nodes.available_bytes())
+        free_bytes = self._nodes.available_bytes()
+        if trio.current_time() < progress.freed_s + FREEING_S:  # the disks may not have that space yet
+            free_bytes = max(free_bytes, progress.freed_bytes)
+        return progress.kept_bytes > self._space_limit_bytes(mirror, free_bytes)
 
     def _space_limit_bytes(self, mirror: Mirror, free_bytes: int) -> int:
         sources = sum(each.role == MirrorRole.SOURCE for each in self._site.mirrors.all.values())

@@ -64,7 +64,9 @@ class MirrorProgress:
     kept_as: Snapshot | None = None  # by a failback
     warning: str = ""
     is_transferring: bool = False
-    is_ending: bool = False  # the target has all of the transfer, whose old data is about to be freed
+    is_ending: bool = False  # a nearly full source counts the old data of a finished transfer
+    freed_bytes: int = 0  # the result of that count
+    freed_s: float = -math.inf  # when it ended
     link_bytes: int = 0
     changes_done: int = 0
     changes: int = 0
@@ -172,10 +174,11 @@ class Site:
         """The snapshot that a target shows."""
         return self.machine.keeper.identity.snapshots.by_number.get(self.mirrors.shown(share))
 
-    async def take(self, share: int, instant: str = "") -> Snapshot:
+    async def take(self, share: int, instant: str = "", *, flushes: bool = True) -> Snapshot:
         """A snapshot of the working tree. Without `instant` it is a new one. Raises WormError."""
         wanted = Wanted(share, instant or secrets.token_hex(8), of_working_tree=True)
-        return await self.snapshots.take(f"{MIRRORED}-{secrets.token_hex(6)}", MIRRORED, wanted=wanted)
+        name = f"{MIRRORED}-{secrets.token_hex(6)}"
+        return await self.snapshots.take(name, MIRRORED, wanted=wanted, flushes=flushes)
 
     async def keep_for_admin(self, share: int, prefix: str, note: str = "") -> Snapshot:
         """Take a listed snapshot of what users see. Raises WormError."""

@@ -103,7 +103,7 @@ class MirrorSource:
                     await roles.freeze(site, share, MirrorRole.FREEZING)
                 elif share in self.written_shares() and self._seems_current(share):
                     # Dirty data may be the only change. If there are others, the snapshot flushes it.
-                    await site.master.admit_to_content(share)
+                    await self._flush_mounts(share)
                 answer = await self.ask(share, connection)
                 if answer.is_source:
                     break
@@ -118,6 +118,11 @@ class MirrorSource:
         raise BothWritableError(
             f"both sites are writable: run `wormfs mirror failback {name}` at the one that is to give way"
         )
+
+    async def _flush_mounts(self, share: int) -> None:
+        """Have them commit their dirty data, unless that needs the space which only this round frees."""
+        with self._old_data.until_writers_wait(share):
+            await self._site.master.admit_to_content(share)
 
     async def _hand_over(self, share: int, connection: LinkConnection) -> None:
         site = self._site
@@ -149,8 +154,9 @@ class MirrorSource:
             return since
         if new is None:
             answer.ClearField("place")
+            await self._flush_mounts(share)
             kept = self._machine.keeper.identity.kept
-            new = await site.take(share)
+            new = await site.take(share, flushes=False)
             progress.watched = kept, new.number
         try:
             await self._send(share, connection, since, new, answer)
