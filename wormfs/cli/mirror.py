@@ -362,7 +362,8 @@ def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorSt
     with Progress(f"waiting for {share}", unit="changes") as progress:
         while (status := _status(target, share)).role != role:
             if status.role not in ("switching", "promoting"):
-                raise UnavailableError(f"{share} is a {status.role} again: somebody has cancelled the change")
+                why = escaped(status.cancelled) or "somebody has cancelled the change"
+                raise UnavailableError(f"{share} is a {status.role} again: {why}")
             well_s = well_s if status.failures else time.monotonic()
             if time.monotonic() > well_s + _FAILING_S:
                 raise UnavailableError(f"{share}: {escaped(status.problem)}; {remedy}")

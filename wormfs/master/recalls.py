@@ -12,12 +12,17 @@ import trio
 
 from wormfs.core.errors import UnavailableError
 from wormfs.core.leases.table import LeaseTable, Recall
+from wormfs.core.lru import LruDict
 from wormfs.core.state import Touch
 from wormfs.master.admission import SessionAdmission
 from wormfs.metadata.operations.index import BY_REQUEST
 from wormfs.rpc.v1 import metadata_pb2
 
 log = logging.getLogger(__name__)
+
+UNFLUSHED_S = 30.0
+"""For this long after a failed flush, the mount is assumed to have that dirty data still."""
+_UNFLUSHED_MAX = 10_000
 
 
 class Gates:
@@ -94,6 +99,7 @@ class Recalls:
         self.gates = Gates(admission.leases)
         self.sent_count = 0
         self._answered: dict[int, trio.Event] = {}  # recalls that requests wait for
+        self._unflushed = LruDict[int, float](_UNFLUSHED_MAX)  # by inode: when its flush failed
 
     def push(
         self,
@@ -153,6 +159,18 @@ class Recalls:
         for touch in touched:
             for recall in leases.recall_readers(session, touch, now_s, operation=operation, changed=changed):
                 self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
+
+    def note_flush(self, inode: int, *, has_failed: bool) -> None:
+        """A session has returned a recalled write lease."""
+        if has_failed:
+            self._unflushed.put(inode, trio.current_time())
+        else:
+            self._unflushed.pop(inode, None)
+
+    def unflushed(self) -> list[int]:
+        """Files whose dirty data a mount could not flush for a recent recall."""
+        since_s = trio.current_time() - UNFLUSHED_S
+        return [inode for inode, failed_s in self._unflushed.items() if failed_s > since_s]
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:
         """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""

@@ -423,6 +423,8 @@ class SessionService:
         session = request.session_id
         for key in request.recall_ids[:] or (request.recall_id,):
             recall = self._leases.answered(session, key, request.kept)
+            if recall is not None and recall.write_lease:
+                self._recalls.note_flush(recall.inode, has_failed=recall.inode in request.kept)
             if recall is not None and recall.exclusive is not None:
                 held = self._leases.exclusive.of(session)
                 if any(each not in held for each in self._queues.inodes(session)):

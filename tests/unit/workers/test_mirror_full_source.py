@@ -1,17 +1,23 @@
 """A mount flushes while only the mirror's old data keeps the source full."""
 
+import math
 import os
-from unittest.mock import Mock
+from contextlib import nullcontext, suppress
+from functools import partial
+from unittest.mock import Mock, patch
 
 import pytest
 import trio
 import trio.testing
 
 from tests.unit.workers.mirror_world import SHARE, mirrored, mock_connection
-from wormfs.core.errors import NoSpaceError
+from wormfs.core.errors import BusyError, NoSpaceError
+from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.mirrors import MirrorRole
+from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.master import placing
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
+from wormfs.workers.mirroring import roles
 
 NEW = os.urandom(300_000)
 
@@ -39,6 +45,10 @@ async def with_dirty_data(it):
     return handle
 
 
+async def read(it, inode):
+    return bytes(await it.world.other.read(await it.world.other.open(inode, os.O_RDONLY), 0, 400_000))
+
+
 @pytest.mark.parametrize("is_counted_first", [True, False])
 async def test_a_round_does_not_wait_for_a_flush_that_waits_for_its_end(
     tmp_path, monkeypatch, caplog, is_counted_first
@@ -46,6 +56,8 @@ async def test_a_round_does_not_wait_for_a_flush_that_waits_for_its_end(
     async with mirrored(tmp_path) as it:
         note, progress = await fill_with_old_data(it, monkeypatch), it.site.progress[SHARE]
         handle = await with_dirty_data(it)
+        progress.failures = 1  # else the count alone makes the next round due
+        progress.began_s = trio.current_time()
         if is_counted_first:
             await it.keeper.old_data.enforce(SHARE, progress)
         async with trio.open_nursery() as nursery:
@@ -55,26 +67,76 @@ async def test_a_round_does_not_wait_for_a_flush_that_waits_for_its_end(
             await it.world.one.flush(handle)
         assert note not in it.site.instants(SHARE)
         assert "could not be written" not in caplog.text
-        reader = await it.world.other.open(handle.inode, os.O_RDONLY)
-        assert bytes(await it.world.other.read(reader, 0, 400_000)) == NEW
+        assert await read(it, handle.inode) == NEW
+        assert progress.began_s == -math.inf  # the next round is due
 
 
-@pytest.mark.parametrize(
-    ("kept_bytes", "role", "goes_on"),
-    [(10**6, MirrorRole.SOURCE, True), (0, MirrorRole.SOURCE, False), (10**6, MirrorRole.FREEZING, False)],
-)
+@pytest.mark.parametrize(("kept_bytes", "goes_on"), [(10**6, True), (0, False)])
 async def test_a_round_leaves_dirty_data_out_only_to_free_its_own_old_data(
-    tmp_path, monkeypatch, kept_bytes, role, goes_on
+    tmp_path, monkeypatch, kept_bytes, goes_on
 ):
     async with mirrored(tmp_path) as it:
         await fill_with_old_data(it, monkeypatch)
         await it.keeper.old_data.enforce(SHARE, progress := it.site.progress[SHARE])
         progress.kept_bytes = kept_bytes
-        it.site.update(SHARE, role=role)
         with it.keeper.old_data.until_writers_wait(SHARE) as scope:
             assert it.site.master.space_waits.expects_old_data_freed()
             await trio.lowlevel.checkpoint()
         assert scope.cancelled_caught == goes_on
+
+
+async def switch(it):
+    """The round of a switch, with a target that takes every stream."""
+
+    async def ask(*_):
+        return LinkAnswer(instant=list(it.site.instants(SHARE))[-1])
+
+    it.keeper.source.ask, it.link.lane = ask, lambda: nullcontext(mock_connection())
+    it.site.update(SHARE, role=MirrorRole.FREEZING)
+    await it.keeper.source.round(SHARE)
+
+
+async def test_a_switch_frees_old_data_for_the_last_flush(tmp_path, monkeypatch):
+    async with mirrored(tmp_path) as it:
+        await fill_with_old_data(it, monkeypatch)
+        await it.keeper.old_data.enforce(SHARE, it.site.progress[SHARE])
+        handle = await with_dirty_data(it)
+        await switch(it)
+        assert it.site.mirror(SHARE).role == MirrorRole.TARGET
+        assert await read(it, number_in(it.site.shown(SHARE).number, handle.inode)) == NEW
+
+
+@pytest.mark.parametrize("change", ["switch", "failback"])
+@pytest.mark.parametrize("has_failed_before", [False, True])
+async def test_a_mount_that_cannot_flush_cancels_a_change_of_roles(tmp_path, change, has_failed_before):
+    async with mirrored(tmp_path) as it:
+        begin = partial(roles.give_way, it.site, it.keeper.settings, SHARE)
+        begin = partial(switch, it) if change == "switch" else begin
+        with patch.object(placing, "place", side_effect=NoSpaceError("full")):
+            handle = await with_dirty_data(it)
+            if has_failed_before:
+                await it.site.master.admit_to_content(SHARE)
+            with pytest.raises(BusyError, match="cannot flush"):
+                await begin()
+        (status,) = it.keeper.statuses(lambda _: True)
+        assert (status.role, "cannot flush" in status.cancelled) == ("source", True)
+        with suppress(NoSpaceError):  # of an earlier attempt
+            await it.world.one.flush(handle)
+        await it.world.one.flush(handle)
+        await begin()
+        assert it.site.mirror(SHARE).role == MirrorRole.TARGET
+        assert await read(it, number_in(it.site.shown(SHARE).number, handle.inode)) == NEW
+
+
+async def test_a_failed_flush_in_another_share_does_not_cancel_a_switch(tmp_path):
+    async with mirrored(tmp_path) as it:
+        with patch.object(placing, "place", side_effect=NoSpaceError("full")):
+            _, handle = await it.world.one.create(ROOT_INODE, b"outside", 0o644, 0, 0, os.O_WRONLY)
+            await it.world.one.write(handle, 0, NEW)
+            await it.site.master.admit_to_content()
+            assert it.site.master.recalls.unflushed() == [handle.inode]
+            await switch(it)
+        assert it.site.mirror(SHARE).role == MirrorRole.TARGET
 
 
 async def test_a_round_has_the_dirty_data_while_no_writer_waits(tmp_path):
@@ -86,7 +148,7 @@ async def test_a_round_has_the_dirty_data_while_no_writer_waits(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("freed_bytes", "passed_s", "stays"), [(10**6, 0, True), (10**6, 31, False), (2000, 0, False)]
+    ("freed_bytes", "passed_s", "stays"), [(10**6, 0, True), (10**6, 11, False), (2000, 0, False)]
 )
 async def test_the_space_that_a_slow_transfer_has_just_freed_prevents_a_resend(
     tmp_path, monkeypatch, freed_bytes, passed_s, stays

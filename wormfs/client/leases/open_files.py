@@ -68,15 +68,16 @@ class RecallHandler:
             self._inodes.returns.recalled(recall.inode)
 
     async def finish(self, recall: metadata_pb2.Recall) -> Sequence[int]:
-        """Do what a recall asks for. Returns the inodes for which this mount does not give way."""
+        """Do what a recall asks for. Returns the inodes for which it cannot: see RecallDoneRequest.kept."""
         if recall.directories:
             in_use = [inode for inode in recalled_inodes(recall) if inode in self._inodes.states]
             return [*in_use, *await self._kernel.expire(recall.directories)]
         if recall.lock_right:
             await self._locks.return_right(recall.inode)
-        else:
-            await self._give_back(recall)
-        return ()
+            return ()
+        await self._give_back(recall)
+        state = self._inodes.states.get(recall.inode)
+        return (recall.inode,) if recall.write_lease and state is not None and state.has_dirty else ()
 
     async def _give_back(self, recall: metadata_pb2.Recall) -> None:
         """Flush dirty data, wait for reads of the old map, take pages and names from the kernel."""

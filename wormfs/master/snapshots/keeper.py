@@ -70,7 +70,7 @@ class SnapshotKeeper:
     ) -> Snapshot:
         """Take a durable snapshot. It has every change that any mount answered before this call.
 
-        Without `flushes` it has only what mounts have committed, as after a power failure of theirs.
+        Without `flushes` it has only what mounts have committed, and none of their dirty data.
         Raises as decide_take; NotSupportedError during an upgrade.
         """
         machine = self._machine

@@ -865,6 +865,7 @@ COMMENTS = {
     'MirrorStatus.failures': 'of the last rounds, in a row',
     'MirrorStatus.is_writable_twice': 'both sites are sources: one must fail back',
     'MirrorStatus.past_lags_s': 'of the last ten minutes, the oldest first',
+    'MirrorStatus.cancelled': 'why the master has cancelled the last switch or failback',
     'PeerStatus': 'Another cluster, or a token that is not used yet.',
     'PeerStatus.id': 'of the token',
     'PeerStatus.name': 'empty: the token is not used yet',

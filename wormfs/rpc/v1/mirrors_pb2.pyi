@@ -100,7 +100,7 @@ class ListMirrorsRequest(_message.Message):
     def __init__(self, with_past: _Optional[bool] = ...) -> None: ...
 
 class MirrorStatus(_message.Message):
-    __slots__ = ("share", "peer", "role", "state", "lag_s", "problem", "is_late", "link_bytes", "changes_done", "changes", "kept_bytes", "limits", "warning", "has_contact", "failures", "is_writable_twice", "past_lags_s")
+    __slots__ = ("share", "peer", "role", "state", "lag_s", "problem", "is_late", "link_bytes", "changes_done", "changes", "kept_bytes", "limits", "warning", "has_contact", "failures", "is_writable_twice", "past_lags_s", "cancelled")
     SHARE_FIELD_NUMBER: _ClassVar[int]
     PEER_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +118,7 @@ class MirrorStatus(_message.Message):
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     IS_WRITABLE_TWICE_FIELD_NUMBER: _ClassVar[int]
     PAST_LAGS_S_FIELD_NUMBER: _ClassVar[int]
+    CANCELLED_FIELD_NUMBER: _ClassVar[int]
     share: str
     peer: str
     role: str
@@ -135,7 +136,8 @@ class MirrorStatus(_message.Message):
     failures: int
     is_writable_twice: bool
     past_lags_s: _containers.RepeatedScalarFieldContainer[float]
-    def __init__(self, share: _Optional[str] = ..., peer: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., lag_s: _Optional[float] = ..., problem: _Optional[str] = ..., is_late: _Optional[bool] = ..., link_bytes: _Optional[int] = ..., changes_done: _Optional[int] = ..., changes: _Optional[int] = ..., kept_bytes: _Optional[int] = ..., limits: _Optional[_Union[MirrorLimits, _Mapping]] = ..., warning: _Optional[str] = ..., has_contact: _Optional[bool] = ..., failures: _Optional[int] = ..., is_writable_twice: _Optional[bool] = ..., past_lags_s: _Optional[_Iterable[float]] = ...) -> None: ...
+    cancelled: str
+    def __init__(self, share: _Optional[str] = ..., peer: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., lag_s: _Optional[float] = ..., problem: _Optional[str] = ..., is_late: _Optional[bool] = ..., link_bytes: _Optional[int] = ..., changes_done: _Optional[int] = ..., changes: _Optional[int] = ..., kept_bytes: _Optional[int] = ..., limits: _Optional[_Union[MirrorLimits, _Mapping]] = ..., warning: _Optional[str] = ..., has_contact: _Optional[bool] = ..., failures: _Optional[int] = ..., is_writable_twice: _Optional[bool] = ..., past_lags_s: _Optional[_Iterable[float]] = ..., cancelled: _Optional[str] = ...) -> None: ...
 
 class PeerStatus(_message.Message):
     __slots__ = ("id", "name", "addresses", "listen", "is_connected", "problem", "all_shares", "until_ns", "left_out")

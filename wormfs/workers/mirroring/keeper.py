@@ -277,6 +277,7 @@ class MirrorKeeper:
                 users=mirror.with_users,
             ),
             warning=progress.warning,
+            cancelled=progress.cancelled,
             failures=progress.failures,
             is_writable_twice=progress.is_writable_twice,
             has_contact=progress.contact_s > -math.inf,

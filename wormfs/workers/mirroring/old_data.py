@@ -26,6 +26,8 @@ OUTAGE_S = 300.0
 """A discard waits up to this long for a disk that has gone offline: the limits count only online disks."""
 FREEING_S = 30.0
 """For this long after a count has found much old data, writers wait for space instead of failing."""
+PURGE_S = 10.0
+"""What a transfer has freed counts as free for this long. Less than a writer waits for a discard."""
 SETTLE_S = 1.0
 """A writer without space waits for a count that begins this much later, so that its commits arrive first."""
 
@@ -80,9 +82,7 @@ class OldDataLimit:
     def _end_flush_waits(self) -> None:
         for share, scope in self._flush_waits.items():
             mirror = self._site.mirrors.all.get(share)
-            if mirror is None or mirror.role != MirrorRole.SOURCE:  # a switch must lose nothing
-                continue
-            if self._is_much(mirror, self._site.progress[share].kept_bytes):
+            if mirror is not None and self._is_much(mirror, self._site.progress[share].kept_bytes):
                 scope.cancel()
 
     def _is_count_awaited(self, mirror: Mirror) -> bool:
@@ -200,7 +200,7 @@ class OldDataLimit:
         if is_absent and progress.kept_bytes > self.keep_bytes(mirror):
             return True
         free_bytes = self._nodes.available_bytes()
-        if trio.current_time() < progress.freed_s + FREEING_S:  # the disks may not have that space yet
+        if trio.current_time() < progress.freed_s + PURGE_S:
             free_bytes = max(free_bytes, progress.freed_bytes)
         return progress.kept_bytes > self._space_limit_bytes(mirror, free_bytes)
 

@@ -11,6 +11,7 @@ from wormfs.core.events import MirrorSet
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_inodes import MIRROR_SLOT
+from wormfs.core.shares.membership import share_with
 from wormfs.core.state import StateView
 from wormfs.master.mirror_gate import Changed
 from wormfs.master.pacer import Pacer
@@ -18,7 +19,7 @@ from wormfs.master.snapshots.changed_names import undo_pages
 from wormfs.metadata.state.undo_records import ENTRIES, INODES
 from wormfs.workers.mirroring.kept_locks import lock_before_failback
 from wormfs.workers.mirroring.settings import Settings
-from wormfs.workers.mirroring.site import Site
+from wormfs.workers.mirroring.site import InterruptedWorkError, Site
 from wormfs.workers.mirroring.working_tree import WorkingTree
 
 RECALLED_MAX = 20_000
@@ -64,10 +65,22 @@ async def show(site: Site, snapshot: Snapshot, **fields: Any) -> None:
 
 
 async def freeze(site: Site, share: int, role: MirrorRole) -> None:
-    """Make a source read-only, and return when the state has all that mounts have answered."""
+    """Make a source read-only, and return when the state has all that mounts have answered.
+
+    If a mount cannot flush, the share becomes writable again, and InterruptedWorkError is raised.
+    """
+    site.progress[share].cancelled = ""
     site.update(share, role=role)
     await site.master.end_exclusive(share)
     await site.master.admit_to_content(share)
+    unflushed = site.master.recalls.unflushed()
+    if site.machine.read(lambda state: any(share_with(state, each) == share for each in unflushed)):
+        site.update(share, role=MirrorRole.SOURCE)  # a target would refuse that data for good
+        site.progress[share].cancelled = why = (
+            "a mount cannot flush its dirty data, so the roles are unchanged: "
+            "free space or mend what `wormfs status` shows, and try again in half a minute"
+        )
+        raise InterruptedWorkError(why)
 
 
 async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: MirrorRole) -> None:

@@ -99,8 +99,11 @@ class MirrorSource:
         site = self._site
         async with self._peers.links[site.mirror(share).peer].lane() as connection:
             while (role := site.mirror(share).role) in (MirrorRole.SOURCE, MirrorRole.FREEZING):
+                is_frozen = False
                 if role == MirrorRole.FREEZING:
-                    await roles.freeze(site, share, MirrorRole.FREEZING)
+                    with self._old_data.until_writers_wait(share):
+                        await roles.freeze(site, share, MirrorRole.FREEZING)
+                        is_frozen = True
                 elif share in self.written_shares() and self._seems_current(share):
                     # Dirty data may be the only change. If there are others, the snapshot flushes it.
                     await self._flush_mounts(share)
@@ -110,7 +113,7 @@ class MirrorSource:
                 shown = await self._catch_up(share, connection, answer)
                 if role == MirrorRole.SOURCE:
                     return
-                if self.is_unchanged(share, shown.number):
+                if is_frozen and self.is_unchanged(share, shown.number):
                     await roles.demote(site, self._settings, shown, MirrorRole.HANDING_OVER)
             else:
                 return await self._hand_over(share, connection)
@@ -121,8 +124,10 @@ class MirrorSource:
 
     async def _flush_mounts(self, share: int) -> None:
         """Have them commit their dirty data, unless that needs the space which only this round frees."""
-        with self._old_data.until_writers_wait(share):
+        with self._old_data.until_writers_wait(share) as flush:
             await self._site.master.admit_to_content(share)
+        if flush.cancelled_caught:  # files may be partly written, so the next round follows at once
+            self._site.progress[share].began_s = -math.inf
 
     async def _hand_over(self, share: int, connection: LinkConnection) -> None:
         site = self._site
