@@ -5,6 +5,7 @@ import os
 import re
 import socket
 import time
+from contextlib import suppress
 
 import pytest
 
@@ -147,6 +148,30 @@ def test_a_writer_that_fills_the_source_between_two_rounds_waits_for_the_next(sh
         assert not re.search("its leases are gone|discards", logged)
         wait_in_sync(source, "full", 120)
         assert (target.mount() / "full" / "file").read_bytes() == data * 200
+
+
+@pytest.mark.unsampled
+def test_a_switch_is_cancelled_while_a_mount_has_no_space_for_its_dirty_data(short_folder, cluster):
+    target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(3 * MIB)
+    small = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
+    with small as source, link_to(target) as (_, token):
+        (top := source.up().mount() / "full").mkdir()
+        source.wormfs("share create", "/full")
+        source.wormfs("mirror add", "full", "--to", token, "--every", "1s")
+        with (top / "file").open("wb", buffering=0) as file:
+            wait_in_sync(source, "full")
+            ballast = [take_bytes(source.disk(1, number), leave_bytes=30 * MIB) for number in (1, 2, 3)]
+            wait_until(lambda: not os.statvfs(top).f_bavail, "the master sees full disks")
+            file.write(data)
+            assert "could not flush" in refusal(source, "mirror", "switch", "full")
+            for path in ballast:
+                path.unlink()
+            wait_until(lambda: os.statvfs(top).f_bavail, "the master sees free space")
+            with suppress(OSError):  # the error of the failed flush
+                os.fsync(file)
+            os.fsync(file)
+            source.wormfs("mirror switch", "full")
+        assert (target.mount() / "full" / "file").read_bytes() == data
 
 
 def test_the_target_can_open_the_connection_and_get_all_shares(sites, cluster):

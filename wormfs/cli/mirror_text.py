@@ -59,7 +59,8 @@ def mirrors_text(reply: pb.ListMirrorsReply) -> str:
         else empty
     ]
     for each in reply.mirrors:
-        lines += [f"{each.share}: {escaped(text)}" for text in (each.problem, each.warning) if text]
+        remarks = each.problem, each.warning, each.cancelled
+        lines += [f"{each.share}: {escaped(text)}" for text in remarks if text]
         if each.kept_bytes and each.problem:
             kept, most = human_bytes(each.kept_bytes), human_bytes(each.limits.keep_bytes)
             lines.append(f"{each.share}: keeps {kept} of old data; the limit for an absent target is {most}")

@@ -20,8 +20,8 @@ from wormfs.rpc.v1 import metadata_pb2
 
 log = logging.getLogger(__name__)
 
-UNFLUSHED_S = 30.0
-"""For this long after a failed flush, the mount is assumed to have that dirty data still."""
+UNFLUSHED_S = 45.0
+"""Within this time after a failed flush, a mount with that dirty data asks for the write lease again."""
 _UNFLUSHED_MAX = 10_000
 
 
@@ -161,16 +161,15 @@ class Recalls:
                 self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
 
     def note_flush(self, inode: int, *, has_failed: bool) -> None:
-        """A session has returned a recalled write lease."""
+        """A session has returned a recalled write lease, or was fenced."""
         if has_failed:
             self._unflushed.put(inode, trio.current_time())
         else:
             self._unflushed.pop(inode, None)
 
-    def unflushed(self) -> list[int]:
-        """Files whose dirty data a mount could not flush for a recent recall."""
-        since_s = trio.current_time() - UNFLUSHED_S
-        return [inode for inode, failed_s in self._unflushed.items() if failed_s > since_s]
+    def unflushed(self, since_s: float) -> list[int]:
+        """Files that may have dirty data without a write lease, if no lease was granted after `since_s`."""
+        return [inode for inode, failed_s in self._unflushed.items() if failed_s > since_s - UNFLUSHED_S]
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:
         """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""

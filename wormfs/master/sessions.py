@@ -168,7 +168,9 @@ class SessionService:
                 writes = self._leases.sessions[session].writes
                 self._admission.notes[session].expired_writes = self._changes(writes)
             self._keep_orphans(session)
-            self._leases.expire(session, now_s)
+            for recall in self._leases.expire(session, now_s):
+                if recall.write_lease:
+                    self._recalls.note_flush(recall.inode, has_failed=True)
             self.locks.table.expire(session)
             self.locks.wake()
             self._recalls.wake()

@@ -11,12 +11,14 @@ import trio
 import trio.testing
 
 from tests.unit.workers.mirror_world import SHARE, mirrored, mock_connection
+from wormfs.cli.mirror_text import mirrors_text
 from wormfs.core.errors import BusyError, NoSpaceError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.master import placing
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer
+from wormfs.rpc.v1.mirrors_pb2 import ListMirrorsReply
 from wormfs.workers.mirroring import roles
 
 NEW = os.urandom(300_000)
@@ -92,7 +94,7 @@ async def switch(it):
         return LinkAnswer(instant=list(it.site.instants(SHARE))[-1])
 
     it.keeper.source.ask, it.link.lane = ask, lambda: nullcontext(mock_connection())
-    it.site.update(SHARE, role=MirrorRole.FREEZING)
+    roles.make_read_only(it.site, SHARE, MirrorRole.FREEZING)
     await it.keeper.source.round(SHARE)
 
 
@@ -116,16 +118,49 @@ async def test_a_mount_that_cannot_flush_cancels_a_change_of_roles(tmp_path, cha
             handle = await with_dirty_data(it)
             if has_failed_before:
                 await it.site.master.admit_to_content(SHARE)
-            with pytest.raises(BusyError, match="cannot flush"):
+            with pytest.raises(BusyError, match="could not flush"):
                 await begin()
         (status,) = it.keeper.statuses(lambda _: True)
-        assert (status.role, "cannot flush" in status.cancelled) == ("source", True)
+        assert status.role == "source"
+        assert "could not flush" in mirrors_text(ListMirrorsReply(mirrors=[status]))
         with suppress(NoSpaceError):  # of an earlier attempt
             await it.world.one.flush(handle)
         await it.world.one.flush(handle)
         await begin()
-        assert it.site.mirror(SHARE).role == MirrorRole.TARGET
+        assert (it.site.mirror(SHARE).role, it.site.progress[SHARE].cancelled) == (MirrorRole.TARGET, "")
         assert await read(it, number_in(it.site.shown(SHARE).number, handle.inode)) == NEW
+
+
+@pytest.mark.parametrize(("is_frozen", "goes_on"), [(True, False), (False, True)])
+async def test_a_failed_flush_is_not_forgotten_while_its_mount_cannot_try_again(
+    tmp_path, monkeypatch, is_frozen, goes_on
+):
+    async with mirrored(tmp_path) as it:
+        if is_frozen:
+            roles.make_read_only(it.site, SHARE, MirrorRole.FREEZING)
+        it.site.master.recalls.note_flush(list(it.world.files)[2], has_failed=True)
+        later = Mock(return_value=trio.current_time() + 3600)
+        monkeypatch.setattr(roles, "trio", Mock(current_time=later))
+        with nullcontext() if goes_on else pytest.raises(BusyError, match="could not flush"):
+            await switch(it)
+        assert it.site.mirror(SHARE).role == (MirrorRole.TARGET if goes_on else MirrorRole.SOURCE)
+
+
+async def test_a_mount_that_is_fenced_in_its_flush_cancels_a_switch(tmp_path):
+    async def stall(*arguments, **options):
+        await goes_on.wait()
+        return await place(*arguments, **options)
+
+    goes_on, place = trio.Event(), placing.place
+    async with mirrored(tmp_path) as it:
+        it.site.master.leases.recall_limit_s = 0.1
+        with patch.object(placing, "place", stall):
+            handle = await with_dirty_data(it)
+            with pytest.raises(BusyError, match="could not flush"):
+                await switch(it)
+            goes_on.set()
+        await it.world.one.flush(handle)
+        assert await read(it, handle.inode) == NEW
 
 
 async def test_a_failed_flush_in_another_share_does_not_cancel_a_switch(tmp_path):
@@ -134,7 +169,7 @@ async def test_a_failed_flush_in_another_share_does_not_cancel_a_switch(tmp_path
             _, handle = await it.world.one.create(ROOT_INODE, b"outside", 0o644, 0, 0, os.O_WRONLY)
             await it.world.one.write(handle, 0, NEW)
             await it.site.master.admit_to_content()
-            assert it.site.master.recalls.unflushed() == [handle.inode]
+            assert it.site.master.recalls.unflushed(trio.current_time()) == [handle.inode]
             await switch(it)
         assert it.site.mirror(SHARE).role == MirrorRole.TARGET
 

@@ -385,7 +385,7 @@ async def switch(cluster: Cluster, principal: Principal, request: pb.MirrorReque
             raise BusyError(
                 f"the share {request.share} would be read-only for too long, so nothing has changed: {why}"
             )
-        keeper.site.update(mirror.share, role=MirrorRole.FREEZING)
+        roles.make_read_only(keeper.site, mirror.share, MirrorRole.FREEZING)
     keeper.hurry(mirror.share)
     return await _changed(keeper, principal)
 

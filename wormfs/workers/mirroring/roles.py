@@ -6,6 +6,8 @@ from contextlib import aclosing
 from functools import partial
 from typing import Any
 
+import trio
+
 from wormfs.core.errors import BusyError
 from wormfs.core.events import MirrorSet
 from wormfs.core.model.mirrors import MirrorRole
@@ -64,21 +66,27 @@ async def show(site: Site, snapshot: Snapshot, **fields: Any) -> None:
     )
 
 
+def make_read_only(site: Site, share: int, role: MirrorRole) -> None:
+    """Begin a switch or a failback, or go on with it."""
+    if site.mirror(share).role == MirrorRole.SOURCE:
+        site.progress[share].frozen_s, site.progress[share].cancelled = trio.current_time(), ""
+    site.update(share, role=role)
+
+
 async def freeze(site: Site, share: int, role: MirrorRole) -> None:
     """Make a source read-only, and return when the state has all that mounts have answered.
 
     If a mount cannot flush, the share becomes writable again, and InterruptedWorkError is raised.
     """
-    site.progress[share].cancelled = ""
-    site.update(share, role=role)
+    make_read_only(site, share, role)
     await site.master.end_exclusive(share)
     await site.master.admit_to_content(share)
-    unflushed = site.master.recalls.unflushed()
+    unflushed = site.master.recalls.unflushed(site.progress[share].frozen_s)
     if site.machine.read(lambda state: any(share_with(state, each) == share for each in unflushed)):
         site.update(share, role=MirrorRole.SOURCE)  # a target would refuse that data for good
         site.progress[share].cancelled = why = (
-            "a mount cannot flush its dirty data, so the roles are unchanged: "
-            "free space or mend what `wormfs status` shows, and try again in half a minute"
+            "the roles have not changed, because a mount could not flush its dirty data: "
+            "mend what `wormfs status` shows, or stop its writers, and try again in a minute"
         )
         raise InterruptedWorkError(why)
 

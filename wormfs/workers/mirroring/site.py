@@ -63,6 +63,7 @@ class MirrorProgress:
     refusals: int = 0  # the failures there that were not the link's
     kept_as: Snapshot | None = None  # by a failback
     warning: str = ""
+    frozen_s: float = -math.inf  # when a switch or failback made the source read-only
     cancelled: str = ""  # why the master has cancelled the last switch or failback
     is_transferring: bool = False
     is_ending: bool = False  # a nearly full source counts the old data of a finished transfer
