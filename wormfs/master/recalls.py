@@ -161,14 +161,14 @@ class Recalls:
                 self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
 
     def note_flush(self, inode: int, *, has_failed: bool) -> None:
-        """A session has returned a recalled write lease, or was fenced."""
+        """A session has returned a recalled write lease, or has expired with a write or exclusive lease."""
         if has_failed:
             self._unflushed.put(inode, trio.current_time())
         else:
             self._unflushed.pop(inode, None)
 
     def unflushed(self, since_s: float) -> list[int]:
-        """Files that may have dirty data without a write lease, if no lease was granted after `since_s`."""
+        """The inodes whose flush has failed after `since_s`, or up to UNFLUSHED_S before it."""
         return [inode for inode, failed_s in self._unflushed.items() if failed_s > since_s - UNFLUSHED_S]
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:

@@ -168,9 +168,9 @@ class SessionService:
                 writes = self._leases.sessions[session].writes
                 self._admission.notes[session].expired_writes = self._changes(writes)
             self._keep_orphans(session)
-            for recall in self._leases.expire(session, now_s):
-                if recall.write_lease:
-                    self._recalls.note_flush(recall.inode, has_failed=True)
+            for inode in (*self._leases.sessions[session].writes, *self._leases.exclusive.of(session)):
+                self._recalls.note_flush(inode, has_failed=True)
+            self._leases.expire(session, now_s)
             self.locks.table.expire(session)
             self.locks.wake()
             self._recalls.wake()

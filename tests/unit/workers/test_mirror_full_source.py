@@ -163,6 +163,22 @@ async def test_a_mount_that_is_fenced_in_its_flush_cancels_a_switch(tmp_path):
         assert await read(it, handle.inode) == NEW
 
 
+@pytest.mark.parametrize("lease", ["write", "exclusive", "none"])
+async def test_a_mount_whose_leases_have_just_expired_cancels_a_switch(tmp_path, lease):
+    async with mirrored(tmp_path) as it:
+        leases, inode = it.site.master.leases, next(iter(it.world.files))
+        silent = leases.open_session(999, trio.current_time() - leases.lease_s)
+        if lease == "write":
+            silent.writes.add(inode)
+            leases.writers[inode] = 999
+        if lease == "exclusive":
+            leases.exclusive.grant(999, [inode])
+        it.site.master.sessions._expire(trio.current_time())
+        with nullcontext() if lease == "none" else pytest.raises(BusyError, match="did not answer"):
+            await switch(it)
+        assert it.site.mirror(SHARE).role == (MirrorRole.TARGET if lease == "none" else MirrorRole.SOURCE)
+
+
 async def test_a_failed_flush_in_another_share_does_not_cancel_a_switch(tmp_path):
     async with mirrored(tmp_path) as it:
         with patch.object(placing, "place", side_effect=NoSpaceError("full")):

@@ -85,8 +85,8 @@ async def freeze(site: Site, share: int, role: MirrorRole) -> None:
     if site.machine.read(lambda state: any(share_with(state, each) == share for each in unflushed)):
         site.update(share, role=MirrorRole.SOURCE)  # a target would refuse that data for good
         site.progress[share].cancelled = why = (
-            "the roles have not changed, because a mount could not flush its dirty data: "
-            "mend what `wormfs status` shows, or stop its writers, and try again in a minute"
+            "the last switch or failback was cancelled, because a mount did not answer or could not flush: "
+            "see `wormfs status` and `wormfs client list`, and try again after a minute"
         )
         raise InterruptedWorkError(why)
 
