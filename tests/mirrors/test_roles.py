@@ -2,6 +2,7 @@
 
 import errno
 import json
+import mmap
 import os
 import re
 import threading
@@ -108,6 +109,22 @@ def test_a_switch_loses_nothing_that_a_writer_was_told_is_written(sites):
     assert errnos == [errno.EROFS] * 2
     assert [(there / str(number)).read_bytes() for number in closed] == [b"%d" % number for number in closed]
     assert (there / "log").stat().st_size == len(appended)
+
+
+@pytest.mark.parametrize("has_quota", [False, True])
+def test_a_switch_takes_stores_into_a_mapping_along(sites, has_quota):
+    here, there = sites.share(name := f"mapped{has_quota:d}")
+    if has_quota:
+        sites.a.wormfs("quota set", f"/{name}", "--bytes", "20MiB")
+    sites.a.wormfs("mirror add", name, "--to", sites.token, "--every", "1h", "--max-lag", "2h")
+    sites.sync(name)
+    data = os.urandom(8 * MIB)
+    with (here / "file").open("w+b") as file:
+        file.truncate(len(data))
+        with mmap.mmap(file.fileno(), len(data)) as mapping:
+            mapping[:] = data
+            sites.a.wormfs("mirror switch", name)
+            assert (there / "file").read_bytes() == data
 
 
 def test_a_failback_takes_back_locks_and_gets_past_a_file_that_only_this_site_has_sealed(sites):

@@ -100,7 +100,8 @@ class MirrorGate:
     ) -> bool:
         """Raise ReadOnlyError or StaleError for a request that may not use a working tree.
 
-        `is_answered`: it is a delegated command. Returns whether the request is a user's.
+        `is_answered`: it is for a change that a mount has accepted already, as a delegated command is.
+        Returns whether the request is a user's.
         """
         if is_receiver() or operation in _MAINTENANCE or session in self.receivers.values():
             return False

@@ -43,6 +43,7 @@ from wormfs.master.recalls import Recalls
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Outcome
 from wormfs.metadata.operations import names
+from wormfs.metadata.operations.content import ACQUIRE_WRITE_LEASE
 from wormfs.metadata.operations.record import Operation
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
@@ -124,8 +125,12 @@ class Requests:
         self, operation: Operation[Any, Any], session: int, request: Any, exclusive: int
     ) -> tuple[Any, Iterable[int]]:
         """Step 3, without a task switch. Returns the reply, and the recalls that it must wait for."""
-        self._unpaid.check(operation, request)
-        for_user = self._mirrors.is_used and self._mirrors.check(operation, request, session)
+        # A holder asks for its lease again when its kernel writes mapped pages back for a recall.
+        renews = operation is ACQUIRE_WRITE_LEASE and self._leases.writers.get(request.inode) == session
+        self._unpaid.check(operation, request, is_answered=renews)
+        for_user = self._mirrors.is_used and self._mirrors.check(
+            operation, request, session, is_answered=renews
+        )
         if operation.needs_write_lease:
             self._check_lease(session, request)
         self._formats.widen_mode(session, request)

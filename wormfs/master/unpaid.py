@@ -71,7 +71,7 @@ class UnpaidShares:
     def check(self, operation: Operation[Any, Any], request: Any, *, is_answered: bool = False) -> None:
         """Raise ReadOnlyError if a client's request would change a read-only share.
 
-        `is_answered`: it is a delegated command, which only step 2 refuses.
+        `is_answered`: it is for a change that a mount has accepted already. Only step 2 refuses it.
         """
         if not self.reasons or not operation.changes(request) or operation in _ALLOWED:
             return

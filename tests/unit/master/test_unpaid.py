@@ -26,6 +26,7 @@ async def test_a_writer_saves_its_bytes_and_then_nobody_commits(tmp_path: Path) 
         mount.nursery.start_soon(served.master.watch_unpaid)
         served.master.set_unpaid({1: "not paid"})
         recall = await mount.recalled()
+        await mount.take_lease(inode)  # as for mapped pages that its kernel writes back
         assert (await mount.commit(inode, b"taken before")).size_bytes == 12
         await mount.answer(recall)
         await trio.testing.wait_all_tasks_blocked()
