@@ -163,7 +163,8 @@ def test_a_switch_is_cancelled_while_a_mount_has_no_space_for_its_dirty_data(sho
             ballast = [take_bytes(source.disk(1, number), leave_bytes=30 * MIB) for number in (1, 2, 3)]
             wait_until(lambda: not os.statvfs(top).f_bavail, "the master sees full disks")
             file.write(data)
-            assert "could not flush" in refusal(source, "mirror", "switch", "full")
+            done = run("mirror", "switch", "full", "--cluster", source.addresses)
+            assert (done.returncode, "could not flush" in done.stderr) == (1, True), done
             for path in ballast:
                 path.unlink()
             wait_until(lambda: os.statvfs(top).f_bavail, "the master sees free space")

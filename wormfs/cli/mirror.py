@@ -24,7 +24,7 @@ from wormfs.cli.paths import argument_text
 from wormfs.cli.progress import Progress
 from wormfs.client.calls import Target, call_master, master_map
 from wormfs.client.gateway import open_gateway
-from wormfs.core.errors import InvalidError, NotFoundError, UnavailableError, WormError
+from wormfs.core.errors import BusyError, InvalidError, NotFoundError, UnavailableError, WormError
 from wormfs.core.features import Feature, check_enabled
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.wording import counted, escaped, human_bytes
@@ -357,13 +357,14 @@ def _set(arguments: argparse.Namespace) -> int:
 
 
 def _wait_for(target: Target, share: str, role: str, remedy: str) -> pb.MirrorStatus:
-    """The master goes on if the command ends. Raises UnavailableError."""
+    """The master goes on if the command ends. Raises BusyError, UnavailableError."""
     well_s, has_told = time.monotonic(), False
     with Progress(f"waiting for {share}", unit="changes") as progress:
         while (status := _status(target, share)).role != role:
             if status.role not in ("switching", "promoting"):
-                why = escaped(status.cancelled) or "somebody has cancelled the change"
-                raise UnavailableError(f"{share} is a {status.role} again: {why}")
+                if status.cancelled:
+                    raise BusyError(f"{share}: {escaped(status.cancelled)}")
+                raise UnavailableError(f"{share} is a {status.role} again: somebody has cancelled the change")
             well_s = well_s if status.failures else time.monotonic()
             if time.monotonic() > well_s + _FAILING_S:
                 raise UnavailableError(f"{share}: {escaped(status.problem)}; {remedy}")
