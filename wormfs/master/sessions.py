@@ -18,7 +18,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.leases import hard_sessions
-from wormfs.core.shares.membership import share_named
+from wormfs.core.shares.membership import share_named, share_with
 from wormfs.core.wording import printable
 from wormfs.master.admission import MIRROR_LABEL, Notes, SessionAdmission
 from wormfs.master.delegated_queue import DelegatedQueues
@@ -168,13 +168,22 @@ class SessionService:
                 writes = self._leases.sessions[session].writes
                 self._admission.notes[session].expired_writes = self._changes(writes)
             self._keep_orphans(session)
-            for inode in (*self._leases.sessions[session].writes, *self._leases.exclusive.of(session)):
-                self._recalls.note_flush(inode, has_failed=True)
+            self._note_unflushed(session)
             self._leases.expire(session, now_s)
             self.locks.table.expire(session)
             self.locks.wake()
             self._recalls.wake()
             self._admission.grace_changed()
+
+    def _note_unflushed(self, session: int) -> None:
+        """An expiring session may have dirty data under its leases. A mirror's switch must know that."""
+        held = (*self._leases.sessions[session].writes, *self._leases.exclusive.of(session))
+        identity = self._machine.keeper.identity
+        if held and identity.mirrors.all:
+            with suppress(WormError):
+                shares = self._machine.read(lambda state: {share_with(state, each) for each in held})
+                for share in shares & identity.mirrors.all.keys():  # its top stands for any number of inodes
+                    self._recalls.note_flush(identity.shares.all[share].inode, has_failed=True)
 
     def _keep_orphans(self, number: int) -> None:
         """Until a hard mount reports its open files, assume that it uses all that are removed by now."""

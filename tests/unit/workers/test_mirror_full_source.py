@@ -4,7 +4,7 @@ import math
 import os
 from contextlib import nullcontext, suppress
 from functools import partial
-from unittest.mock import Mock, patch
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 import trio
@@ -12,6 +12,8 @@ import trio.testing
 
 from tests.unit.workers.mirror_world import SHARE, mirrored, mock_connection
 from wormfs.cli.mirror_text import mirrors_text
+from wormfs.client.content.kernel_pages import KernelPages
+from wormfs.client.leases import page_leases
 from wormfs.core.errors import BusyError, NoSpaceError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.mirrors import MirrorRole
@@ -41,9 +43,9 @@ async def fill_with_old_data(it, monkeypatch):
     return note
 
 
-async def with_dirty_data(it):
+async def with_dirty_data(it, data=NEW):
     handle = await it.world.one.open(list(it.world.files)[1], os.O_WRONLY)
-    await it.world.one.write(handle, 0, NEW)
+    await it.world.one.write(handle, 0, data)
     return handle
 
 
@@ -177,6 +179,41 @@ async def test_a_mount_whose_leases_have_just_expired_cancels_a_switch(tmp_path,
         with nullcontext() if lease == "none" else pytest.raises(BusyError, match="did not answer"):
             await switch(it)
         assert it.site.mirror(SHARE).role == (MirrorRole.TARGET if lease == "none" else MirrorRole.SOURCE)
+
+
+async def test_a_switch_recalls_a_write_lease_that_came_back_during_its_round(tmp_path):
+    async with mirrored(tmp_path) as it:
+        catch_up, handles = it.keeper.source._catch_up, []
+
+        async def with_a_new_writer(*arguments):
+            if not handles:
+                it.site.update(SHARE, role=MirrorRole.SOURCE)
+                handles.append(await with_dirty_data(it, NEW[:100]))
+                it.site.update(SHARE, role=MirrorRole.FREEZING)
+                with patch.object(it.site.master, "admit_to_content", AsyncMock()):
+                    return await catch_up(*arguments)
+            return await catch_up(*arguments)
+
+        it.keeper.source._catch_up = with_a_new_writer
+        await switch(it)
+        assert (await read(it, number_in(it.site.shown(SHARE).number, handles[0].inode)))[:100] == NEW[:100]
+
+
+@pytest.mark.parametrize("is_in_time", [True, False])
+async def test_mapped_pages_that_the_kernel_keeps_too_long_cancel_a_switch(tmp_path, monkeypatch, is_in_time):
+    async def invalidate(*_):
+        await trio.sleep(0 if is_in_time else math.inf)
+
+    monkeypatch.setattr(page_leases.PageLeases, "_invalidate", invalidate)
+    monkeypatch.setattr(page_leases, "DROP_S", 10 if is_in_time else 0.05)
+    async with mirrored(tmp_path) as it:
+        handle = await with_dirty_data(it)
+        handle.state.kernel_pages = KernelPages(lambda _: None)
+        handle.state.kernel_pages.add(handle)
+        with nullcontext() if is_in_time else pytest.raises(BusyError, match="switch was cancelled"):
+            await switch(it)
+        assert it.site.mirror(SHARE).role == (MirrorRole.TARGET if is_in_time else MirrorRole.SOURCE)
+        handle.state.kernel_pages = None
 
 
 async def test_a_failed_flush_in_another_share_does_not_cancel_a_switch(tmp_path):

@@ -86,6 +86,7 @@ class KernelPages:
         "filled_s",
         "fills",
         "is_mapped",
+        "is_overdue",
         "late",
         "leftovers",
         "refilled",
@@ -108,6 +109,7 @@ class KernelPages:
         self.filled_s = -inf  # when the last of them ended
         self.returns = 0  # recalls of the write lease that drop the pages now
         self.dropped = False  # the kernel has dropped the pages for such a recall
+        self.is_overdue = False  # it had not handed all of them over when the last recall was answered
         self.refilled = False  # it may have got new pages since it began to drop them
         self.leftovers = 0  # leases that ended while the kernel had pages, until these are dropped
         self.base_change = 0  # the file's `change` when the last of these leases ended

@@ -77,7 +77,11 @@ class RecallHandler:
             return ()
         await self._give_back(recall)
         state = self._inodes.states.get(recall.inode)
-        return (recall.inode,) if recall.write_lease and state is not None and state.has_dirty else ()
+        if not recall.write_lease or state is None:
+            return ()
+        pages = state.kernel_pages
+        has_pages = pages is not None and pages.may_be_mapped and pages.is_overdue
+        return (recall.inode,) if state.has_dirty or has_pages else ()
 
     async def _give_back(self, recall: metadata_pb2.Recall) -> None:
         """Flush dirty data, wait for reads of the old map, take pages and names from the kernel."""

@@ -190,6 +190,7 @@ class PageLeases:
                 with trio.move_on_after(DROP_S):
                     await self._drop(state, pages)
                     pages.dropped = True
+                pages.is_overdue = not pages.dropped or pages.late is not None
             await self._leases.give_back(state)
             return pages.dropped and not pages.leftovers
         finally:

@@ -84,8 +84,9 @@ async def freeze(site: Site, share: int, role: MirrorRole) -> None:
     unflushed = site.master.recalls.unflushed(site.progress[share].frozen_s)
     if site.machine.read(lambda state: any(share_with(state, each) == share for each in unflushed)):
         site.update(share, role=MirrorRole.SOURCE)  # a target would refuse that data for good
+        change = "switch" if role == MirrorRole.FREEZING else "failback"
         site.progress[share].cancelled = why = (
-            "the last switch or failback was cancelled, because a mount did not answer or could not flush: "
+            f"the {change} was cancelled, because a mount did not answer or could not flush: "
             "see `wormfs status` and `wormfs client list`, and try again after a minute"
         )
         raise InterruptedWorkError(why)

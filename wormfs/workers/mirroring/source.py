@@ -113,7 +113,9 @@ class MirrorSource:
                 shown = await self._catch_up(share, connection, answer)
                 if role == MirrorRole.SOURCE:
                     return
-                if is_frozen and self.is_unchanged(share, shown.number):
+                # A mount's new process may have got an expired write lease back meanwhile.
+                is_flushed = is_frozen and share not in self.written_shares()
+                if is_flushed and self.is_unchanged(share, shown.number):
                     await roles.demote(site, self._settings, shown, MirrorRole.HANDING_OVER)
             else:
                 return await self._hand_over(share, connection)
