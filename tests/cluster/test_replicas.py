@@ -175,12 +175,18 @@ def test_verify_names_the_replica_that_differs(cluster: ClusterFactory) -> None:
     wait_until(lambda: whole(three), "three replicas hold the log")
     assert verified(three)
     tampered = next(node for node in (1, 2, 3) if node != three.master())
-    three.stop(tampered)
     path = three.disk(tampered) / "metadata" / "state" / "state.db"
-    with closing(connect(path, writable=True)) as state:
-        state.execute("UPDATE inodes SET uid = 4711 WHERE inode > 1")
-        state.commit()
-    three.start(tampered)
+
+    def tamper():
+        """A stopped replica may have the file only in the log, and would replay it without the change."""
+        three.stop(tampered)
+        with closing(connect(path, writable=True)) as state:
+            count = state.execute("UPDATE inodes SET uid = 4711 WHERE inode > 1 AND size_bytes = 1").rowcount
+            state.commit()
+        three.start(tampered)
+        return count
+
+    wait_until(tamper, "the replica's state has the file")
     wait_until(lambda: whole(three), "three replicas hold the log")
     done = run("metadata", "verify", "--cluster", three.addresses)
     assert done.returncode == 1
