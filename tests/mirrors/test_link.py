@@ -11,7 +11,7 @@ import pytest
 
 from benches.mirror.wan import free_port
 from tests.cluster.trees import describe
-from tests.mirrors.sites import MIB, link_to, refusal, status, wait_in_sync, write
+from tests.mirrors.sites import MIB, Sites, link_to, refusal, status, wait_in_sync, write
 from tests.support.clusters.harness import run, wait_until
 from tests.support.clusters.small_disks import cluster_on_small_disks, take_bytes
 from wormfs.workers.mirroring.tokens import parse_token, token_text
@@ -106,6 +106,21 @@ def test_an_absent_target_raises_an_alert_and_fills_nothing(sites):
     assert ("MirrorBehind", "mirror of absent") not in alerts()
 
 
+@pytest.fixture
+def small(short_folder, cluster):
+    """Two sites. The source has three disks of 400 MiB, and the empty share `full`."""
+    target = cluster(nodes=1, disks=3, policy="2+1")
+    on_small_disks = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
+    with on_small_disks as source, link_to(target) as (wan, token):
+        sites = Sites(source, target, source.up().mount(), target.mount(), wan, token)
+        sites.share("full")
+        yield sites
+
+
+def leave_free(source, size_mib):
+    return [take_bytes(source.disk(1, number), leave_bytes=size_mib * MIB) for number in (1, 2, 3)]
+
+
 def write_over(path, data, count):
     with path.open("r+b", buffering=0) as file:
         for _ in range(count):
@@ -114,65 +129,51 @@ def write_over(path, data, count):
 
 
 @pytest.mark.unsampled
-def test_a_writer_that_outruns_the_discard_of_old_data_waits_for_it(short_folder, cluster):
-    target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(MIB)
-    small = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
-    with small as source, link_to(target) as (wan, token):
-        (top := source.up().mount() / "full").mkdir()
-        source.wormfs("share create", "/full")
-        write(top / "file", os.urandom(300 * MIB))
-        source.wormfs("mirror add", "full", "--to", token, "--every", "1s")
-        wait_in_sync(source, "full", 120)
-        for number in (1, 2, 3):
-            take_bytes(source.disk(1, number), leave_bytes=150 * MIB)
-        wan.cut()
-        write_over(top / "file", data, 300)
-        assert "discarded" in status(source, "full").problem
-        assert (source.remount(top.parent) / "full" / "file").read_bytes() == data * 300
+def test_a_writer_that_outruns_the_discard_of_old_data_waits_for_it(small):
+    source, top, data = small.a, small.at_a / "full", os.urandom(MIB)
+    write(top / "file", os.urandom(300 * MIB))
+    small.add("full")
+    wait_in_sync(source, "full", 120)
+    leave_free(source, 150)
+    small.wan.cut()
+    write_over(top / "file", data, 300)
+    assert "discarded" in status(source, "full").problem
+    assert (source.remount(top.parent) / "full" / "file").read_bytes() == data * 300
 
 
 @pytest.mark.unsampled
-def test_a_writer_that_fills_the_source_between_two_rounds_waits_for_the_next(short_folder, cluster):
-    target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(MIB)
-    small = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
-    with small as source, link_to(target) as (_, token):
-        (top := source.up().mount() / "full").mkdir()
-        source.wormfs("share create", "/full")
-        write(top / "file", os.urandom(200 * MIB))
-        source.wormfs("mirror add", "full", "--to", token, "--every", "1h", "--max-lag", "2h")
-        wait_in_sync(source, "full", 120)
-        for number in (1, 2, 3):
-            take_bytes(source.disk(1, number), leave_bytes=100 * MIB)
-        write_over(top / "file", data, 200)
-        logged = (source.folder / "node-1" / "log").read_text()
-        assert not re.search("its leases are gone|discards", logged)
-        wait_in_sync(source, "full", 120)
-        assert (target.mount() / "full" / "file").read_bytes() == data * 200
+def test_a_writer_that_fills_the_source_between_two_rounds_waits_for_the_next(small):
+    source, top, data = small.a, small.at_a / "full", os.urandom(MIB)
+    write(top / "file", os.urandom(200 * MIB))
+    source.wormfs("mirror add", "full", "--to", small.token, "--every", "1h", "--max-lag", "2h")
+    wait_in_sync(source, "full", 120)
+    leave_free(source, 100)
+    write_over(top / "file", data, 200)
+    logged = (source.folder / "node-1" / "log").read_text()
+    assert not re.search("its leases are gone|discards", logged)
+    wait_in_sync(source, "full", 120)
+    assert (small.at_b / "full" / "file").read_bytes() == data * 200
 
 
 @pytest.mark.unsampled
-def test_a_switch_is_cancelled_while_a_mount_has_no_space_for_its_dirty_data(short_folder, cluster):
-    target, data = cluster(nodes=1, disks=3, policy="2+1"), os.urandom(3 * MIB)
-    small = cluster_on_small_disks(short_folder(), nodes=1, sizes_mib=lambda _: [400] * 3)
-    with small as source, link_to(target) as (_, token):
-        (top := source.up().mount() / "full").mkdir()
-        source.wormfs("share create", "/full")
-        source.wormfs("mirror add", "full", "--to", token, "--every", "1s")
-        with (top / "file").open("wb", buffering=0) as file:
-            wait_in_sync(source, "full")
-            ballast = [take_bytes(source.disk(1, number), leave_bytes=30 * MIB) for number in (1, 2, 3)]
-            wait_until(lambda: not os.statvfs(top).f_bavail, "the master sees full disks")
-            file.write(data)
-            done = run("mirror", "switch", "full", "--cluster", source.addresses)
-            assert (done.returncode, "could not flush" in done.stderr) == (1, True), done
-            for path in ballast:
-                path.unlink()
-            wait_until(lambda: os.statvfs(top).f_bavail, "the master sees free space")
-            with suppress(OSError):  # the error of the failed flush
-                os.fsync(file)
+def test_a_switch_is_cancelled_while_a_mount_has_no_space_for_its_dirty_data(small):
+    source, top, data = small.a, small.at_a / "full", os.urandom(3 * MIB)
+    small.add("full")
+    with (top / "file").open("wb", buffering=0) as file:
+        wait_in_sync(source, "full")
+        ballast = leave_free(source, 30)
+        wait_until(lambda: not os.statvfs(top).f_bavail, "the master sees full disks")
+        file.write(data)
+        done = run("mirror", "switch", "full", "--cluster", source.addresses)
+        assert (done.returncode, "could not flush" in done.stderr) == (1, True), done
+        for path in ballast:
+            path.unlink()
+        wait_until(lambda: os.statvfs(top).f_bavail, "the master sees free space")
+        with suppress(OSError):  # the error of the failed flush
             os.fsync(file)
-            source.wormfs("mirror switch", "full")
-        assert (target.mount() / "full" / "file").read_bytes() == data
+        os.fsync(file)
+        source.wormfs("mirror switch", "full")
+    assert (small.at_b / "full" / "file").read_bytes() == data
 
 
 def test_the_target_can_open_the_connection_and_get_all_shares(sites, cluster):
