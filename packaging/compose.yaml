@@ -5,7 +5,7 @@
 name: wormfs
 
 x-node: &node
-  image: &image wormfs:0.6.0
+  image: &image wormfs:0.7.0
   pull_policy: never
   environment:
     WORMFS_SERVERS: node-1,node-2,node-3

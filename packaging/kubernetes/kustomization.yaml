@@ -10,4 +10,4 @@ resources:
 images:
   - name: wormfs
     newName: localhost/wormfs  # replace localhost by the registry to which you pushed the image
-    newTag: 0.6.0
+    newTag: 0.7.0

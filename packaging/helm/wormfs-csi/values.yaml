@@ -9,7 +9,7 @@ root: /kubernetes
 clientOptions: {}
 
 # Replace localhost by the registry to which you pushed the image.
-image: localhost/wormfs:0.6.0
+image: localhost/wormfs:0.7.0
 imagePullSecrets: []
 sidecars:
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
