@@ -146,6 +146,11 @@ def _disk_labelled(state: State, event: ev.DiskLabelled, _at: At) -> None:
     state.cluster.label_disk(event.number, event.disk_class)
 
 
+@_applies(ev.DriveFound)
+def _drive_found(state: State, event: ev.DriveFound, _at: At) -> None:
+    state.cluster.set_drive(event.number, event.drive)
+
+
 @_applies(ev.SessionOpened)
 def _session_opened(state: State, event: ev.SessionOpened, _at: At) -> None:
     if state.sessions.has(event.session_id):

@@ -134,6 +134,14 @@ class DiskLabelled(Independent):
 
 
 @dataclass(frozen=True, slots=True)
+class DriveFound(Independent):
+    """A disk shares its drive with other disks than before: see placement/hardware.py."""
+
+    number: int
+    drive: int
+
+
+@dataclass(frozen=True, slots=True)
 class SessionOpened(Independent):
     """A session began. Of a session that lives: its client has this identity now, and had none before."""
 

@@ -85,6 +85,8 @@ class Feature(StrEnum):
     SHARE_SNAPSHOTS = "share-snapshots", (0, 6), Needs.FINALIZE, "snapshots of one share"
     MIRRORS = "mirrors", (0, 6), Needs.FINALIZE, "mirrors"
 
+    HARDWARE = "hardware", (0, 7), Needs.FINALIZE, "disks that share a drive, and containers on one machine"
+
 
 ALL_FEATURES = frozenset(Feature)
 _BY_NAME = {feature.value: feature for feature in Feature}

@@ -645,6 +645,9 @@ class ClusterTable(ClusterView, Protocol):
     def label_disk(self, disk: int, disk_class: str) -> None:
         """Set a disk's class."""
 
+    def set_drive(self, disk: int, drive: int) -> None:
+        """Set the number that a disk shares with the others on its drive."""
+
     def delete_node(self, node: int) -> None:
         """Remove a node's row."""
 

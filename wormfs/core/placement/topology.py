@@ -14,7 +14,7 @@ While all nodes that are online share one kernel, nothing changes. Either the ot
 whole cluster is a trial on one machine, whose nodes stand for servers.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
@@ -62,6 +62,10 @@ class DiskFacts(Protocol):
     def disk_class(self) -> str:
         """Such as "ssd" or "hdd"; empty if it is unknown."""
 
+    @property
+    def drive(self) -> int:
+        """Equal for the disks that were found on one drive; 0 if it was found with no other."""
+
 
 class Inventory(Protocol):
     """Nodes and disks. The cluster map is one."""
@@ -92,6 +96,7 @@ class TopologyDisk(NamedTuple):
     number: int
     node: int
     disk_class: str = ""
+    drive: int = 0
 
 
 class Place(NamedTuple):
@@ -102,6 +107,7 @@ class Place(NamedTuple):
     zone: int = 0
     disk_class: str = ""
     owner: str = ""
+    drive: int = 0
 
 
 class Topology:
@@ -129,6 +135,11 @@ class Topology:
             disk: each.zone for disk, each in self.places.items() if each.zone
         }
         """The zone of each trusted disk; empty while zones do not count."""
+        drives = Counter(each.drive for each in self.places.values())
+        self.disk_drives: Mapping[int, int] = {
+            disk: each.drive for disk, each in self.places.items() if each.drive and drives[each.drive] > 1
+        }
+        """The drive of each disk that shares one with other disks."""
         self.untrusted_disks = frozenset(disk for disk, each in self.places.items() if each.owner)
         """Those that have an owner. They may lie, and they come and go all the time."""
 
@@ -138,16 +149,17 @@ class Topology:
         return cls(cluster.nodes, cluster.disks)
 
     def _place(self, disk: DiskFacts) -> Place:
-        owner = self.node(disk.node).owner
-        return Place(disk.node, self.server_of(disk.node), self.zone_of(disk.node), disk.disk_class, owner)
+        node, owner = disk.node, self.node(disk.node).owner
+        return Place(node, self.server_of(node), self.zone_of(node), disk.disk_class, owner, disk.drive)
 
     def node(self, number: int) -> NodeFacts:
         """A node as it registered."""
         return self._nodes.get(number) or KnownNode(number)
 
     def counts_like(self, other: "Topology", disks: Collection[int]) -> bool:
-        """Whether both divide these disks into the same servers and zones, whatever their numbers are."""
+        """Whether both divide these disks into the same drives, servers and zones, by whatever numbers."""
         pairs = [
+            {(self.drive_of(disk), other.drive_of(disk)) for disk in disks},
             {(self.server_of_disk(disk), other.server_of_disk(disk)) for disk in disks},
             {(self.zone_of_disk(disk), other.zone_of_disk(disk)) for disk in disks},
         ]
@@ -165,6 +177,10 @@ class Topology:
     def server_of_disk(self, disk: int) -> int:
         """A forgotten disk is a server of its own."""
         return self.disk_servers.get(disk, -disk)
+
+    def drive_of(self, disk: int) -> int:
+        """A number that only the disks of one drive share."""
+        return self.disk_drives.get(disk, -disk)
 
     def zone_of_disk(self, disk: int) -> int:
         """For a disk without a zone, its server."""

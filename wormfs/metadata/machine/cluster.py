@@ -17,7 +17,7 @@ from wormfs.core.model.records import DiskRecord, NodeRecord, Restored
 from wormfs.core.model.trash import NO_SHARE
 from wormfs.core.namespace.changes import directory, existing_inode
 from wormfs.core.placement.policies import decide_set_policy, file_policy
-from wormfs.core.placement.topology import Topology
+from wormfs.core.placement.topology import Place, Topology
 from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.metadata.keeper import StateKeeper
@@ -165,16 +165,18 @@ class ClusterRegistry:
         """Every disk as it registered, by number. While there is no state: as they were read last."""
         with suppress(UnavailableError):
             self._disks = self._read(lambda state: state.cluster.disks())
-        classes = {disk: place.disk_class for disk, place in self.topology().places.items()}
+        places = self.topology().places
         return [
             cluster_pb2.DiskInfo(
                 number=row.number,
                 uuid=row.uuid,
                 node=row.node,
                 path=row.path,
-                disk_class=classes.get(row.number),
+                disk_class=place.disk_class,
+                drive=place.drive,
             )
             for row in self._disks
+            for place in [places.get(row.number) or Place(row.node, 0)]
         ]
 
     def register_node(self, node: cluster_pb2.NodeInfo) -> int:

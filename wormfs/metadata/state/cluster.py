@@ -123,6 +123,11 @@ class SqliteCluster:
         self._execute("INSERT OR REPLACE INTO disk_labels VALUES (?, ?)", (disk, disk_class))
         self._index.note_topology()
 
+    def set_drive(self, disk: int, drive: int) -> None:
+        """Set the number that a disk shares with the others on its drive."""
+        self._execute("INSERT OR REPLACE INTO disk_drives VALUES (?, ?)", (disk, drive))
+        self._index.note_topology()
+
     def topology(self) -> Topology:
         """The zones and servers of all nodes and disks."""
         return self._index.topology
@@ -150,6 +155,7 @@ class SqliteCluster:
         self._disks = None
         self._execute("DELETE FROM disks WHERE number = ?", (disk,))
         self._execute("DELETE FROM disk_labels WHERE number = ?", (disk,))
+        self._execute("DELETE FROM disk_drives WHERE number = ?", (disk,))
         self._index.note_topology()
 
 

@@ -561,6 +561,14 @@ CREATE TABLE IF NOT EXISTS policy_classes ( -- more columns for some rows of `po
 );
 """
 
+SCHEMA_HARDWARE = """
+-- This runs at each start, and is empty without the feature hardware. See core/placement/hardware.py.
+CREATE TABLE IF NOT EXISTS disk_drives (
+    number INTEGER PRIMARY KEY,
+    drive  INTEGER NOT NULL                -- equal for disks that were found on one drive; 0: with no other
+);
+"""
+
 SCHEMA_TRASH = """
 -- These run at each start, and are empty without the feature trash. core/model/trash.py has the fields.
 CREATE TABLE IF NOT EXISTS trash (
@@ -783,6 +791,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM unchecked_stripes ORDER BY stripe_id"),
     ("", "SELECT * FROM node_labels ORDER BY number"),
     ("", "SELECT * FROM disk_labels ORDER BY number"),
+    ("", "SELECT * FROM disk_drives ORDER BY number"),
     ("", "SELECT * FROM policy_classes ORDER BY number"),
 )
 """The queries for the digest, with names: all tables but head.
@@ -816,6 +825,7 @@ def migrate(connection: sqlite3.Connection) -> None:
         SCHEMA_RETENTION,
         SCHEMA_S3_RIGHTS,
         SCHEMA_TOPOLOGY,
+        SCHEMA_HARDWARE,
         SCHEMA_CONFIG,
         SCHEMA_TRASH,
         SCHEMA_UNCHECKED,

@@ -51,7 +51,8 @@ def read_topology(connection: sqlite3.Connection) -> Topology:
         "FROM nodes LEFT JOIN node_labels USING (number)"
     ).fetchall()
     disks = connection.execute(
-        "SELECT number, node, coalesce(disk_class, '') FROM disks LEFT JOIN disk_labels USING (number)"
+        "SELECT number, node, coalesce(disk_class, ''), coalesce(drive, 0) "
+        "FROM disks LEFT JOIN disk_labels USING (number) LEFT JOIN disk_drives USING (number)"
     ).fetchall()
     return Topology(
         [KnownNode(number, name, owner_of(name), *labels) for number, name, *labels in nodes],

@@ -29,7 +29,7 @@ DISK_STATE_ONLINE: DiskState
 DISK_STATE_OFFLINE: DiskState
 
 class DiskInfo(_message.Message):
-    __slots__ = ("number", "uuid", "node", "path", "state", "total_bytes", "free_bytes", "problem", "file_system", "slow", "spins", "slowness", "disk_class")
+    __slots__ = ("number", "uuid", "node", "path", "state", "total_bytes", "free_bytes", "problem", "file_system", "slow", "spins", "slowness", "disk_class", "drive", "hardware")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     UUID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
@@ -43,6 +43,8 @@ class DiskInfo(_message.Message):
     SPINS_FIELD_NUMBER: _ClassVar[int]
     SLOWNESS_FIELD_NUMBER: _ClassVar[int]
     DISK_CLASS_FIELD_NUMBER: _ClassVar[int]
+    DRIVE_FIELD_NUMBER: _ClassVar[int]
+    HARDWARE_FIELD_NUMBER: _ClassVar[int]
     number: int
     uuid: str
     node: int
@@ -56,7 +58,27 @@ class DiskInfo(_message.Message):
     spins: bool
     slowness: float
     disk_class: str
-    def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., spins: _Optional[bool] = ..., slowness: _Optional[float] = ..., disk_class: _Optional[str] = ...) -> None: ...
+    drive: int
+    hardware: DiskHardware
+    def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., spins: _Optional[bool] = ..., slowness: _Optional[float] = ..., disk_class: _Optional[str] = ..., drive: _Optional[int] = ..., hardware: _Optional[_Union[DiskHardware, _Mapping]] = ...) -> None: ...
+
+class DiskHardware(_message.Message):
+    __slots__ = ("drives", "trial_drives", "file_systems")
+    DRIVES_FIELD_NUMBER: _ClassVar[int]
+    TRIAL_DRIVES_FIELD_NUMBER: _ClassVar[int]
+    FILE_SYSTEMS_FIELD_NUMBER: _ClassVar[int]
+    drives: _containers.RepeatedScalarFieldContainer[str]
+    trial_drives: _containers.RepeatedScalarFieldContainer[str]
+    file_systems: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, drives: _Optional[_Iterable[str]] = ..., trial_drives: _Optional[_Iterable[str]] = ..., file_systems: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class MachineHardware(_message.Message):
+    __slots__ = ("boot_times_ns", "is_simulated")
+    BOOT_TIMES_NS_FIELD_NUMBER: _ClassVar[int]
+    IS_SIMULATED_FIELD_NUMBER: _ClassVar[int]
+    boot_times_ns: _containers.RepeatedScalarFieldContainer[int]
+    is_simulated: bool
+    def __init__(self, boot_times_ns: _Optional[_Iterable[int]] = ..., is_simulated: _Optional[bool] = ...) -> None: ...
 
 class NodeInfo(_message.Message):
     __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load", "owner", "silent_s", "zone", "server", "machine")
@@ -121,16 +143,18 @@ class ClusterMap(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeInfo, _Mapping]]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., policy: _Optional[_Union[_types_pb2.Policy, _Mapping]] = ..., features: _Optional[_Iterable[str]] = ..., closing: _Optional[bool] = ..., closed: _Optional[bool] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class RegisterNodeRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "features")
+    __slots__ = ("cluster_id", "node", "disks", "hardware", "features")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
+    HARDWARE_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: NodeInfo
     disks: _containers.RepeatedCompositeFieldContainer[DiskInfo]
+    hardware: MachineHardware
     features: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[_Union[NodeInfo, _Mapping]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[_Union[NodeInfo, _Mapping]] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., hardware: _Optional[_Union[MachineHardware, _Mapping]] = ..., features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RegisterNodeReply(_message.Message):
     __slots__ = ("cluster_id", "node", "disks")
@@ -143,7 +167,7 @@ class RegisterNodeReply(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers", "metadata_place", "zone", "server", "config")
+    __slots__ = ("cluster_id", "node", "disks", "damaged", "load", "version", "features", "missing", "may_be_master", "cluster_keys", "identity", "knows_identities", "authority", "plain", "metadata_damage", "access_version", "shortages", "s3", "failing_workers", "metadata_place", "zone", "server", "hardware", "config")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DISKS_FIELD_NUMBER: _ClassVar[int]
@@ -166,6 +190,7 @@ class HeartbeatRequest(_message.Message):
     METADATA_PLACE_FIELD_NUMBER: _ClassVar[int]
     ZONE_FIELD_NUMBER: _ClassVar[int]
     SERVER_FIELD_NUMBER: _ClassVar[int]
+    HARDWARE_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node: int
@@ -189,8 +214,9 @@ class HeartbeatRequest(_message.Message):
     metadata_place: MetadataPlace
     zone: str
     server: str
+    hardware: MachineHardware
     config: _config_pb2.ConfigReport
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ..., metadata_place: _Optional[_Union[MetadataPlace, _Mapping]] = ..., zone: _Optional[str] = ..., server: _Optional[str] = ..., config: _Optional[_Union[_config_pb2.ConfigReport, _Mapping]] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ..., metadata_place: _Optional[_Union[MetadataPlace, _Mapping]] = ..., zone: _Optional[str] = ..., server: _Optional[str] = ..., hardware: _Optional[_Union[MachineHardware, _Mapping]] = ..., config: _Optional[_Union[_config_pb2.ConfigReport, _Mapping]] = ...) -> None: ...
 
 class MetadataPlace(_message.Message):
     __slots__ = ("node", "folders", "state_folder", "is_fast", "problem", "remedy", "has_failed", "is_full")
@@ -287,7 +313,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusReply(_message.Message):
-    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "trash_entry_count", "trash_bytes", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "stripes_accepted_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc", "maintenance", "repair_held", "webhooks", "mirrors", "metadata_places", "inline", "classes", "members_activity")
+    __slots__ = ("map", "master", "engine", "sequence", "durable_sequence", "session_count", "sessions_without_acls", "waiting_features", "inode_count", "stripe_count", "trash_entry_count", "trash_bytes", "garbage_chunk_count", "missing_chunk_count", "stripes_one_loss_from_loss", "stripes_lost", "stripes_accepted_lost", "savings", "metadata_disks", "metadata_copies_wanted", "warnings", "health", "repair", "replicas", "replicas_needed", "replicas_holding", "log_floor", "log_bytes", "write_disks_needed", "write_disks_usable", "survival", "weak_points", "problems", "room_bytes", "encrypted_room_bytes", "log_members", "policies", "catalog", "disk_health", "jobs", "growth_bytes_per_day", "full_in_s", "backup_ns", "backup_stale", "backup_kept_until_ns", "s3_gateways", "retention", "oidc", "maintenance", "repair_held", "webhooks", "mirrors", "metadata_places", "inline", "classes", "trial", "members_activity")
     MAP_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
     ENGINE_FIELD_NUMBER: _ClassVar[int]
@@ -343,6 +369,7 @@ class StatusReply(_message.Message):
     METADATA_PLACES_FIELD_NUMBER: _ClassVar[int]
     INLINE_FIELD_NUMBER: _ClassVar[int]
     CLASSES_FIELD_NUMBER: _ClassVar[int]
+    TRIAL_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_ACTIVITY_FIELD_NUMBER: _ClassVar[int]
     map: ClusterMap
     master: str
@@ -399,8 +426,9 @@ class StatusReply(_message.Message):
     metadata_places: _containers.RepeatedCompositeFieldContainer[MetadataPlace]
     inline: InlineStatus
     classes: _containers.RepeatedCompositeFieldContainer[ClassStatus]
+    trial: str
     members_activity: str
-    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., trash_entry_count: _Optional[int] = ..., trash_bytes: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., stripes_accepted_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ..., maintenance: _Optional[_Iterable[_Union[_maintenance_pb2.MaintenanceStatus, _Mapping]]] = ..., repair_held: _Optional[bool] = ..., webhooks: _Optional[_Iterable[_Union[WebhookStatus, _Mapping]]] = ..., mirrors: _Optional[_Iterable[_Union[_mirrors_pb2.MirrorStatus, _Mapping]]] = ..., metadata_places: _Optional[_Iterable[_Union[MetadataPlace, _Mapping]]] = ..., inline: _Optional[_Union[InlineStatus, _Mapping]] = ..., classes: _Optional[_Iterable[_Union[ClassStatus, _Mapping]]] = ..., members_activity: _Optional[str] = ...) -> None: ...
+    def __init__(self, map: _Optional[_Union[ClusterMap, _Mapping]] = ..., master: _Optional[str] = ..., engine: _Optional[str] = ..., sequence: _Optional[int] = ..., durable_sequence: _Optional[int] = ..., session_count: _Optional[int] = ..., sessions_without_acls: _Optional[int] = ..., waiting_features: _Optional[_Iterable[str]] = ..., inode_count: _Optional[int] = ..., stripe_count: _Optional[int] = ..., trash_entry_count: _Optional[int] = ..., trash_bytes: _Optional[int] = ..., garbage_chunk_count: _Optional[int] = ..., missing_chunk_count: _Optional[int] = ..., stripes_one_loss_from_loss: _Optional[int] = ..., stripes_lost: _Optional[int] = ..., stripes_accepted_lost: _Optional[int] = ..., savings: _Optional[_Union[_space_pb2.ClusterSavings, _Mapping]] = ..., metadata_disks: _Optional[_Iterable[str]] = ..., metadata_copies_wanted: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., health: _Optional[str] = ..., repair: _Optional[_Union[RepairStatus, _Mapping]] = ..., replicas: _Optional[_Iterable[_Union[ReplicaStatus, _Mapping]]] = ..., replicas_needed: _Optional[int] = ..., replicas_holding: _Optional[int] = ..., log_floor: _Optional[int] = ..., log_bytes: _Optional[int] = ..., write_disks_needed: _Optional[int] = ..., write_disks_usable: _Optional[int] = ..., survival: _Optional[_Union[Survival, _Mapping]] = ..., weak_points: _Optional[_Iterable[_Union[WeakPoint, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[Problem, _Mapping]]] = ..., room_bytes: _Optional[int] = ..., encrypted_room_bytes: _Optional[int] = ..., log_members: _Optional[_Union[LogMembersReply, _Mapping]] = ..., policies: _Optional[_Iterable[_Union[PolicyStatus, _Mapping]]] = ..., catalog: _Optional[_Union[_disk_care_pb2.CatalogStatus, _Mapping]] = ..., disk_health: _Optional[_Iterable[_Union[_disk_care_pb2.DiskVerdict, _Mapping]]] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.JobReport, _Mapping]]] = ..., growth_bytes_per_day: _Optional[int] = ..., full_in_s: _Optional[int] = ..., backup_ns: _Optional[int] = ..., backup_stale: _Optional[str] = ..., backup_kept_until_ns: _Optional[int] = ..., s3_gateways: _Optional[_Iterable[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]]] = ..., retention: _Optional[_Union[_retention_pb2.RetentionFigures, _Mapping]] = ..., oidc: _Optional[_Union[_oidc_pb2.OidcStatus, _Mapping]] = ..., maintenance: _Optional[_Iterable[_Union[_maintenance_pb2.MaintenanceStatus, _Mapping]]] = ..., repair_held: _Optional[bool] = ..., webhooks: _Optional[_Iterable[_Union[WebhookStatus, _Mapping]]] = ..., mirrors: _Optional[_Iterable[_Union[_mirrors_pb2.MirrorStatus, _Mapping]]] = ..., metadata_places: _Optional[_Iterable[_Union[MetadataPlace, _Mapping]]] = ..., inline: _Optional[_Union[InlineStatus, _Mapping]] = ..., classes: _Optional[_Iterable[_Union[ClassStatus, _Mapping]]] = ..., trial: _Optional[str] = ..., members_activity: _Optional[str] = ...) -> None: ...
 
 class InlineStatus(_message.Message):
     __slots__ = ("total_bytes", "waiting_bytes", "bound_bytes", "held_ms")
