@@ -4,11 +4,35 @@ import stat
 from typing import Any
 
 from wormfs.client.filesystem import FileSystem
-from wormfs.core.model.inline_xattrs import INLINE_FIELDS
+from wormfs.core.auth.acls import checked_acl, split_acl
+from wormfs.core.auth.unfinished_copies import narrowed, rights_of
+from wormfs.core.model.inline_xattrs import ACCESS_ACL, INLINE_FIELDS
 from wormfs.core.namespace.xattrs import inline_values
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.rpc.v1.snapshots_pb2 import PathChange, Xattr
 from wormfs.rpc.v1.types_pb2 import Attributes
+
+
+def _new_attributes(change: PathChange) -> Attributes:
+    """With the real mode: that of the stream is for a receiver without ACLs."""
+    wanted = Attributes()
+    wanted.CopyFrom(change.new)
+    for each in change.xattrs if wanted.inline_xattrs else ():
+        if each.name == ACCESS_ACL:
+            wanted.mode, _ = split_acl(wanted.mode, checked_acl(each.value))
+    return wanted
+
+
+def keeps_rights(change: PathChange) -> bool:
+    """Whether a path has the same mode, owner and ACL as before."""
+    return rights_of(change.old) == rights_of(_new_attributes(change))
+
+
+async def narrow_rights(fs: FileSystem, found: Attributes, change: PathChange) -> Attributes:
+    """Before the content of an inode changes, take away the rights that it will not have afterwards."""
+    if (rights := narrowed(found, _new_attributes(change), has_moved=bool(change.moved))) is None:
+        return found
+    return (await fs.setattr(found.inode, mode=rights.mode, uid=rights.uid)).attributes
 
 
 async def complete_inode(fs: FileSystem, found: Attributes, change: PathChange, *, is_new: bool) -> None:

@@ -15,7 +15,7 @@ LookUp = Callable[[int, bytes], Awaitable[Attributes]]
 @dataclass(slots=True)
 class _Directory:
     name: bytes
-    inode: int = 0  # 0: not looked up yet
+    found: Attributes | None = None  # None: not looked up yet
     lock: trio.Lock = field(default_factory=trio.Lock)
 
 
@@ -27,11 +27,11 @@ class DirectoryPath:
     """
 
     top: int
-    _directories: tuple[_Directory, ...] = ()
+    _directories: tuple[_Directory, ...] = field(default_factory=lambda: (_Directory(b"."),))
 
     def to(self, path: bytes) -> "DirectoryPath":
         """Another path below the top. It shares the directories that both begin with."""
-        names, common = path.split(b"/") if path else [], 0
+        names, common = [b".", *(path.split(b"/") if path else ())], 0
         for known, name in zip(self._directories, names, strict=False):
             if known.name != name:
                 break
@@ -40,13 +40,14 @@ class DirectoryPath:
             return self
         return DirectoryPath(self.top, (*self._directories[:common], *map(_Directory, names[common:])))
 
-    async def inode(self, look_up: LookUp) -> int:
-        """Of the last directory. Raises WormError."""
-        above = self.top
-        for each in self._directories:
-            if not each.inode:
-                check_name(each.name)
+    async def attributes(self, look_up: LookUp) -> Attributes:
+        """Of the last directory, as they were at its lookup. Raises WormError."""
+        above = Attributes(inode=self.top)
+        for each in self._directories[1:] or self._directories:
+            if each.found is None:
+                if each is not self._directories[0]:
+                    check_name(each.name)
                 async with each.lock:
-                    each.inode = each.inode or (await look_up(above, each.name)).inode
-            above = each.inode
+                    each.found = each.found or await look_up(above.inode, each.name)
+            above = each.found
         return above

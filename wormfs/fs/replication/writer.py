@@ -16,6 +16,7 @@ from typing import Protocol
 import trio
 
 from wormfs.client.filesystem import FileSystem, Handle
+from wormfs.core.auth.unfinished_copies import first_mode
 from wormfs.core.errors import (
     BusyError,
     DataLossError,
@@ -36,7 +37,7 @@ from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.fs.namespace import DirectoryReader
-from wormfs.fs.replication.attributes import complete_inode, set_xattr
+from wormfs.fs.replication.attributes import complete_inode, keeps_rights, narrow_rights, set_xattr
 from wormfs.fs.replication.directory_path import DirectoryPath
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
@@ -220,11 +221,18 @@ class TreeWriter:
         if is_held != departs:
             places = await self._place(change.path), (holding, held)
             (parent, name), (new_parent, new_name) = places if departs else places[::-1]
+            if not departs:
+                await self._narrow_held(self._overrides, holding, held, change)
             try:
                 await self._fs.rename(parent, name, new_parent, new_name, RENAME_NOREPLACE)
             except NotPermittedError:
                 await self._overrides.move(parent, name, new_parent, new_name)
         self._directory = DirectoryPath(self._top)
+
+    async def _narrow_held(self, overrides: Overrides, holding: int, name: bytes, change: PathChange) -> None:
+        if (found := await self._look_up(holding, name)).flags:
+            await overrides.free(holding, name, replaces=False)
+        await narrow_rights(self._fs, found, change)
 
     async def sync(self) -> None:
         """Make durable what the records so far have done."""
@@ -265,8 +273,11 @@ class TreeWriter:
     async def _place(self, path: bytes) -> tuple[int, bytes]:
         above, _, name = path.rpartition(b"/")
         check_name(name)
-        self._directory = self._directory.to(above)
-        return await self._directory.inode(self._look_up), name
+        return (await self._directory_at(above)).inode, name
+
+    async def _directory_at(self, path: bytes) -> Attributes:
+        self._directory = self._directory.to(path)
+        return await self._directory.attributes(self._look_up)
 
     async def close(self) -> None:
         """Flush and release the file that is being written."""
@@ -296,13 +307,9 @@ class TreeWriter:
                 )
             self._directory = DirectoryPath(self._top)
             return
-        if not change.path:
-            return
+        if stat.S_ISDIR(new.mode) or not change.path:
+            return await self._begin_directory(change)
         parent, name = await self._place(change.path)
-        if stat.S_ISDIR(new.mode):
-            with suppress(ExistsError):
-                await fs.make_node(parent, name, new.mode, new.uid, new.gid)
-            return
         if (found := await self._file_in_place(begin)) is not None:
             self._open = change.path, await fs.open(found.inode, os.O_WRONLY)
             return
@@ -312,22 +319,43 @@ class TreeWriter:
         if begin.link:
             await fs.link(await self._find(self._top, begin.link), parent, name)
         elif stat.S_ISREG(new.mode):
-            mode = new.mode & 0o777  # no set-id bits before the content is whole
-            _, handle = await fs.create(parent, name, mode, new.uid, new.gid, os.O_WRONLY | os.O_EXCL)
-            self._open = change.path, handle
-            if begin.base:
-                await self._copy_base(begin.base, handle, new.size_bytes)
-            if self._overrides is not None and new.flags & SEALED and begin.base not in (b"", change.path):
-                await self._overrides.note_copy(change.path, begin.base)
+            await self._make_file(begin, parent, name)
         else:
-            await fs.make_node(parent, name, new.mode, new.uid, new.gid, rdev=new.rdev, target=change.target)
+            mode = await self._first_mode(change)
+            await fs.make_node(parent, name, mode, new.uid, new.gid, rdev=new.rdev, target=change.target)
+
+    async def _first_mode(self, change: PathChange) -> int:
+        above = await self._directory_at(change.path.rpartition(b"/")[0])
+        return first_mode(above, change.new.mode, change.new.gid)
+
+    async def _begin_directory(self, change: PathChange) -> None:
+        if change.path:
+            with suppress(ExistsError):
+                mode, new = await self._first_mode(change), change.new
+                await self._fs.make_node(*await self._place(change.path), mode, new.uid, new.gid)
+                return
+        await narrow_rights(self._fs, await self._directory_at(change.path), change)
+
+    async def _make_file(self, begin: StreamChange, parent: int, name: bytes) -> None:
+        change, new = begin.change, begin.change.new
+        mode, uid = await self._first_mode(change) & 0o777, new.uid  # no set-id bits before it is whole
+        if begin.base and (begin.base != change.path or not keeps_rights(change)):
+            mode, uid = mode & stat.S_IRWXU, 0  # the bytes of the base were for other users
+        _, handle = await self._fs.create(parent, name, mode, uid, new.gid, os.O_WRONLY | os.O_EXCL)
+        self._open = change.path, handle
+        if begin.base:
+            await self._copy_base(begin.base, handle, new.size_bytes)
+        if self._overrides is not None and new.flags & SEALED and begin.base not in (b"", change.path):
+            await self._overrides.note_copy(change.path, begin.base)
 
     async def _file_in_place(self, begin: StreamChange) -> Attributes | None:
-        """The file that the following records change. None if they make a new one."""
+        """The file that the following records change, ready for them. None if they make a new one."""
         if not begin.in_place:
             return None
         parent, name = await self._place(begin.change.path)
-        return await self._look_up(parent, name) if await self._has_base(parent, name, begin.base) else None
+        if not await self._has_base(parent, name, begin.base):
+            return None
+        return await narrow_rights(self._fs, await self._look_up(parent, name), begin.change)
 
     async def _has_base(self, parent: int, name: bytes, base: bytes) -> bool:
         """An earlier receive may have begun to replace the file, and then it can lack bytes of the base."""

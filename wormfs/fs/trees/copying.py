@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from wormfs.core.auth.acls import access_of_copy, inherited, joined_acl, mode_without_acl
+from wormfs.core.auth.unfinished_copies import Narrowed, narrowed
 from wormfs.core.errors import (
     ExistsError,
     InvalidError,
@@ -116,7 +117,7 @@ class TreeCopier:
     def _copy_directory(self, source: Directory, entry: TreeEntry, target: Directory, name: bytes) -> Visit:
         """Merges into a directory that is there. Its mode comes last: it may forbid writing."""
         self._refuse_own_copy(source, entry)
-        made = target.persist(lambda: _writable_directory(target, name))
+        made = target.persist(lambda: _writable_directory(target, name, entry, self._sets_owners))
         self._top = self._top or (target, made)
         with source.enter(entry) as inside, target.enter(made) as into:
             uploads, short = into.is_remote and not inside.is_remote, list[TreeEntry]()
@@ -168,14 +169,20 @@ def copy_once(copy: Callable[[], None], target: Directory, name: bytes) -> None:
         )
 
 
-def _writable_directory(target: Directory, name: bytes) -> TreeEntry:
-    there = target.lookup(name) or target.make_directory(name)
+def _writable_directory(target: Directory, name: bytes, source: TreeEntry, sets_owners: bool) -> TreeEntry:
+    """A directory that the caller can fill, and that allows others no more than `source` does."""
+    there = (old := target.lookup(name)) or target.make_directory(name)
     if not there.is_directory:
         what = "a symlink, which a copy does not follow" if stat.S_ISLNK(there.mode) else "no directory"
         raise NotDirectoryError(f"{target.shown(name)}: is there already and {what}: remove it first")
-    if there.mode & stat.S_IRWXU != stat.S_IRWXU:  # by an earlier copy, or by a default ACL
+    present = Narrowed(stat.S_IMODE(there.mode), there.uid)
+    mode, uid = (old and narrowed(old, source)) or present
+    mode |= stat.S_IRWXU  # an earlier copy or a default ACL may have left it without
+    if (mode, uid) != present:
         with suppress(NotPermittedError, PermissionError), target.changing(there) as directory:
-            directory.set_mode_and_times(stat.S_IMODE(there.mode) | stat.S_IRWXU, None, {})
+            directory.set_mode_and_times(mode, None, {})
+            if sets_owners and uid != there.uid:
+                directory.set_owner(uid, there.gid)
     return there
 
 

@@ -12,6 +12,7 @@ from functools import partial
 
 import trio
 
+from wormfs.core.auth.unfinished_copies import narrowed
 from wormfs.core.content.cloning import check_clonable, check_restorable
 from wormfs.core.errors import NoSpaceError, NotPermittedError, QuotaError, UnavailableError, WormError
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
@@ -23,7 +24,7 @@ from wormfs.master.service import MasterService
 from wormfs.master.snapshots.changed_names import ChangedNames
 from wormfs.master.snapshots.comparing import PathPair, is_unchanged, pairs
 from wormfs.metadata.machine.machine import Machine
-from wormfs.metadata.operations import names
+from wormfs.metadata.operations import attributes, names
 from wormfs.metadata.operations.internal import CLONE_STEP
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -164,6 +165,7 @@ class TreeCopy:
             self._machine.read(lambda state: check_restorable(state, parent, old, new))
         if enters and parent and old is not None:
             self._directories[-1] = real_inode(old.inode)
+            await self._narrow(old, new)
         elif enters and parent and new is not None:
             self._directories[-1] = await self._clone(new, parent, name, replace=False)
         elif not parent or (pair.leaves and not left) or not (pair.leaves or pair.differs):
@@ -176,6 +178,13 @@ class TreeCopy:
             made = await self._clone(new, parent, name, replace=old is not None)
             if new.nlink > 1:
                 self._copies[new.inode] = made
+
+    async def _narrow(self, old: Inode, new: Inode | None) -> None:
+        """A directory gets its attributes after its entries, and until then must not give them away."""
+        if new is not None and (rights := narrowed(old, new)) is not None:
+            request = fs.SetAttrRequest(inode=real_inode(old.inode), mode=rights.mode, uid=rights.uid)
+            with suppress(NotPermittedError):  # its flags keep its rights, which the last step reports
+                await self._perform(attributes.SET_ATTR, request)
 
     async def _remove(self, parent: int, name: bytes, directory: int) -> None:
         """`directory`: its inode, if the name is that of one."""

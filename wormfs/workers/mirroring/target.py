@@ -190,8 +190,8 @@ class MirrorTarget:
                 )
             at, number = site.machine.next_place(), state.shares.next_number
             made = decide_make_node(
-                state, at, parent=parent, name=name.encode(), mode=stat.S_IFDIR | 0o755, uid=0, gid=0
-            )
+                state, at, parent=parent, name=name.encode(), mode=stat.S_IFDIR | 0o700, uid=0, gid=0
+            )  # it gets the source's rights with the first copy
             assert made.inode is not None
             draft = Draft(state, at)
             draft.add(made)
