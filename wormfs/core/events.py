@@ -164,6 +164,8 @@ class SessionClosed(Independent):
     """A session ended; the stripes allocated to it become garbage."""
 
     session_id: int
+    keeps_replies: bool = False
+    """Its client may return, and ask which of its commands were performed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -661,6 +663,7 @@ class SnapshotTaken(Event):
     note: str = ""
     like: int = 0
     """It shows the same as the snapshot with this number, which is the next higher one. 0: the present."""
+    is_incomplete: bool = False
 
 
 @dataclass(frozen=True, slots=True)

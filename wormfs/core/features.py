@@ -86,6 +86,8 @@ class Feature(StrEnum):
     MIRRORS = "mirrors", (0, 6), Needs.FINALIZE, "mirrors"
 
     HARDWARE = "hardware", (0, 7), Needs.FINALIZE, "disks that share a drive, and containers on one machine"
+    ENDED_SESSIONS = "ended-sessions", (0, 7), Needs.FINALIZE, "replies for clients that return late"
+    SNAPSHOT_MARKS = "snapshot-marks", (0, 7), Needs.FINALIZE, "marks of incomplete snapshots"
 
 
 ALL_FEATURES = frozenset(Feature)

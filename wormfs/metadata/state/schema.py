@@ -608,6 +608,25 @@ CREATE TABLE IF NOT EXISTS share_snapshots ( -- core/model/snapshot_sets.py has 
 );
 """
 
+SCHEMA_SNAPSHOT_LISTS = """
+-- These run at each start.
+CREATE TABLE IF NOT EXISTS snapshot_times (    -- the times of `.snapshots`
+    share      INTEGER PRIMARY KEY,            -- 0: the cluster's snapshots, which all shares list, too
+    changed_ns INTEGER NOT NULL                -- when a listed snapshot last came or went
+);
+CREATE TABLE IF NOT EXISTS incomplete_snapshots ( -- empty without the feature snapshot-marks
+    number INTEGER PRIMARY KEY                 -- of a snapshot for which a client could not flush
+);
+"""
+
+SCHEMA_ENDED_SESSIONS = """
+-- This runs at each start, and is empty without the feature ended-sessions.
+CREATE TABLE IF NOT EXISTS ended_sessions (    -- those that still have rows in `replies`
+    number     INTEGER PRIMARY KEY,            -- in the order of their ends
+    session_id INTEGER NOT NULL
+);
+"""
+
 SCHEMA_MIRRORS = """
 -- These run at each start, and are empty without the feature mirrors. See core/model/mirrors.py.
 CREATE TABLE IF NOT EXISTS mirrors (
@@ -775,6 +794,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM snapshots ORDER BY number"),
     ("", "SELECT * FROM snapshot_details ORDER BY number"),
     ("", "SELECT * FROM share_snapshots ORDER BY share"),
+    ("", "SELECT * FROM incomplete_snapshots ORDER BY number"),
+    ("", "SELECT * FROM ended_sessions ORDER BY number"),
     ("", "SELECT * FROM mirrors ORDER BY share"),
     ("", "SELECT * FROM mirror_peers ORDER BY id"),
     ("", "SELECT * FROM kept_inodes ORDER BY 1, 2"),
@@ -796,7 +817,8 @@ DIGESTED: tuple[tuple[str, str], ...] = (
 )
 """The queries for the digest, with names: all tables but head.
 
-Birth times of inodes are left out, because replicas with an older program did not store them.
+Birth times of inodes and `snapshot_times` are left out, because replicas with an older program did not store
+them.
 """
 
 
@@ -831,5 +853,7 @@ def migrate(connection: sqlite3.Connection) -> None:
         SCHEMA_UNCHECKED,
         SCHEMA_SHARE_SNAPSHOTS,
         SCHEMA_MIRRORS,
+        SCHEMA_SNAPSHOT_LISTS,
+        SCHEMA_ENDED_SESSIONS,
     )
     connection.executescript(f"BEGIN; {''.join(scripts)} COMMIT;")

@@ -1491,6 +1491,7 @@ COMMENTS = {
     'Snapshot.note': 'of its maker',
     'Snapshot.frees_bytes': 'with `with_sizes`: what deleting only this one would free, without parity.',
     'Snapshot.counted_ns': 'when that was counted',
+    'Snapshot.incomplete': 'a client could not flush for it, or did not answer: it may lack data that was not synced',
     'CreateSnapshotRequest': 'Asks for a snapshot.',
     'CreateSnapshotRequest.name': 'up to 128 letters, digits and _.:+@-; empty: by the time',
     'CreateSnapshotRequest.lock': 'only administrators may give it one',

@@ -501,10 +501,12 @@ class SessionRelabelled(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ...) -> None: ...
 
 class SessionClosed(_message.Message):
-    __slots__ = ("session_id",)
+    __slots__ = ("session_id", "keeps_replies")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_REPLIES_FIELD_NUMBER: _ClassVar[int]
     session_id: int
-    def __init__(self, session_id: _Optional[int] = ...) -> None: ...
+    keeps_replies: bool
+    def __init__(self, session_id: _Optional[int] = ..., keeps_replies: _Optional[bool] = ...) -> None: ...
 
 class InodeMade(_message.Message):
     __slots__ = ("inode", "parent", "name", "mode", "uid", "gid", "rdev", "target", "stripe_size_bytes", "policy_number", "share", "inline_xattrs")
@@ -749,20 +751,22 @@ class FileWritten(_message.Message):
     def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ...) -> None: ...
 
 class SnapshotTaken(_message.Message):
-    __slots__ = ("number", "name", "period", "share", "note", "like")
+    __slots__ = ("number", "name", "period", "share", "note", "like", "is_incomplete")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PERIOD_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     LIKE_FIELD_NUMBER: _ClassVar[int]
+    IS_INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     period: str
     share: int
     note: str
     like: int
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., share: _Optional[int] = ..., note: _Optional[str] = ..., like: _Optional[int] = ...) -> None: ...
+    is_incomplete: bool
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., share: _Optional[int] = ..., note: _Optional[str] = ..., like: _Optional[int] = ..., is_incomplete: _Optional[bool] = ...) -> None: ...
 
 class SnapshotDeleted(_message.Message):
     __slots__ = ("number",)

@@ -87,8 +87,15 @@ class OpenSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., label: _Optional[str] = ..., open_inodes: _Optional[_Iterable[int]] = ..., write_leases: _Optional[_Iterable[int]] = ..., cached_ms: _Optional[int] = ..., keeps_entries: _Optional[bool] = ..., kept_entries: _Optional[_Iterable[bytes]] = ..., keeps_others: _Optional[bool] = ..., gives_way: _Optional[bool] = ..., attempt: _Optional[int] = ..., has_kernel: _Optional[bool] = ..., locks: _Optional[_Iterable[_Union[HeldLocks, _Mapping]]] = ..., features: _Optional[_Iterable[str]] = ..., reads_holes: _Optional[bool] = ..., reads_sealed: _Optional[bool] = ..., reads_patches: _Optional[bool] = ..., knows_acls: _Optional[bool] = ..., reads_shared: _Optional[bool] = ..., share: _Optional[str] = ..., identity: _Optional[str] = ..., unsaved: _Optional[_Union[Unsaved, _Mapping]] = ..., answers_itself: _Optional[bool] = ..., exclusive_leases: _Optional[_Iterable[int]] = ..., answers_in_share: _Optional[bool] = ..., is_relayed: _Optional[bool] = ..., number_grants: _Optional[_Iterable[_Union[NumberGrant, _Mapping]]] = ..., is_supervised: _Optional[bool] = ..., takes_over: _Optional[bool] = ..., is_hard: _Optional[bool] = ...) -> None: ...
 
 class OpenSessionReply(_message.Message):
-    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive", "cache_ms", "disks_expected_ms", "outlives_process", "expired_writes", "trusts_claims")
+    __slots__ = ("session_id", "lease_ms", "resumed", "granted_write_leases", "cluster_id", "entries_lost", "time_ns", "lost_locks", "share", "has_quotas", "grants_exclusive", "cache_ms", "disks_expected_ms", "outlives_process", "expired_writes", "trusts_claims", "performed")
     class ExpiredWritesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    class PerformedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -111,6 +118,7 @@ class OpenSessionReply(_message.Message):
     OUTLIVES_PROCESS_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_WRITES_FIELD_NUMBER: _ClassVar[int]
     TRUSTS_CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    PERFORMED_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     lease_ms: int
     resumed: bool
@@ -127,7 +135,8 @@ class OpenSessionReply(_message.Message):
     outlives_process: bool
     expired_writes: _containers.ScalarMap[int, int]
     trusts_claims: bool
-    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., has_quotas: _Optional[bool] = ..., grants_exclusive: _Optional[bool] = ..., cache_ms: _Optional[int] = ..., disks_expected_ms: _Optional[int] = ..., outlives_process: _Optional[bool] = ..., expired_writes: _Optional[_Mapping[int, int]] = ..., trusts_claims: _Optional[bool] = ...) -> None: ...
+    performed: _containers.ScalarMap[int, int]
+    def __init__(self, session_id: _Optional[int] = ..., lease_ms: _Optional[int] = ..., resumed: _Optional[bool] = ..., granted_write_leases: _Optional[_Iterable[int]] = ..., cluster_id: _Optional[str] = ..., entries_lost: _Optional[bool] = ..., time_ns: _Optional[int] = ..., lost_locks: _Optional[_Iterable[int]] = ..., share: _Optional[_Union[MountedShare, _Mapping]] = ..., has_quotas: _Optional[bool] = ..., grants_exclusive: _Optional[bool] = ..., cache_ms: _Optional[int] = ..., disks_expected_ms: _Optional[int] = ..., outlives_process: _Optional[bool] = ..., expired_writes: _Optional[_Mapping[int, int]] = ..., trusts_claims: _Optional[bool] = ..., performed: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class MountedShare(_message.Message):
     __slots__ = ("name", "root", "read_only", "uid", "gid")

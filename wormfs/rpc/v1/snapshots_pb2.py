@@ -26,7 +26,7 @@ from wormfs.rpc.v1 import retention_pb2 as wormfs_dot_v1_dot_retention__pb2
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/snapshots.proto\x12\twormfs.v1\x1a\x19wormfs/v1/retention.proto\x1a\x15wormfs/v1/types.proto\"\xdf\x01\n\x08Snapshot\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06period\x18\x03 \x01(\t\x12\x10\n\x08taken_ns\x18\x04 \x01(\x03\x12\x10\n\x08sequence\x18\x05 \x01(\x04\x12&\n\x04lock\x18\x06 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\r\n\x05share\x18\x07 \x01(\t\x12\x0c\n\x04note\x18\x08 \x01(\t\x12\x18\n\x0b\x66rees_bytes\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x12\n\ncounted_ns\x18\n \x01(\x03\x42\x0e\n\x0c_frees_bytes\"\x93\x01\n\x15\x43reateSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\x11\n\tconfirmed\x18\x03 \x01(\x08\x12\r\n\x05share\x18\x04 \x01(\t\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x14\n\x0c\x62\x65yond_limit\x18\x06 \x01(\x08\"r\n\x14ListSnapshotsRequest\x12\r\n\x05share\x18\x01 \x01(\t\x12\x12\n\nall_shares\x18\x02 \x01(\x08\x12\x13\n\x0b\x66irst_share\x18\x03 \x01(\r\x12\x0e\n\x06prefix\x18\x04 \x01(\t\x12\x12\n\nwith_sizes\x18\x05 \x01(\x08\"\x95\x01\n\x12ListSnapshotsReply\x12&\n\tsnapshots\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Snapshot\x12\x10\n\x08schedule\x18\x02 \x01(\t\x12\x0f\n\x07purging\x18\x03 \x01(\r\x12\r\n\x05limit\x18\x04 \x01(\r\x12\x12\n\nnext_share\x18\x05 \x01(\r\x12\x11\n\tof_shares\x18\x06 \x01(\r\"4\n\x15\x44\x65leteSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\"5\n\x12SetScheduleRequest\x12\x10\n\x08schedule\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\"7\n\x17SetSnapshotLimitRequest\x12\r\n\x05share\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\"\xb0\x01\n\x0b\x44iffRequest\x12\x0b\n\x03old\x18\x01 \x01(\t\x12\x0b\n\x03new\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\x0c\x12\x0f\n\x07\x64\x65tails\x18\x04 \x01(\x08\x12\x1c\n\x14may_leave_out_xattrs\x18\x05 \x01(\x08\x12\x11\n\tretention\x18\x06 \x01(\x08\x12\r\n\x05share\x18\x07 \x01(\t\x12\x14\n\x0c\x66ollow_moves\x18\x08 \x01(\x08\x12\x12\n\nfor_mirror\x18\t \x01(\x08\"$\n\x05Xattr\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\"\xac\x02\n\nPathChange\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\"\n\x03old\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\"\n\x03new\x18\x03 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\x0e\n\x06target\x18\x04 \x01(\x0c\x12 \n\x06xattrs\x18\x05 \x03(\x0b\x32\x10.wormfs.v1.Xattr\x12\x17\n\x0fxattrs_left_out\x18\n \x01(\x08\x12\r\n\x05stays\x18\x07 \x01(\x08\x12\x14\n\x0ckeeps_xattrs\x18\r \x01(\x08\x12\x0e\n\x06leaves\x18\x06 \x01(\x08\x12\x14\n\x0csame_content\x18\x08 \x01(\x08\x12\x11\n\trewritten\x18\t \x01(\x08\x12\r\n\x05moved\x18\x0b \x01(\x04\x12\x10\n\x08old_path\x18\x0c \x01(\x0c\"y\n\tDiffReply\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.PathChange\x12\x10\n\x08\x63ompared\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x08\x12%\n\x08retained\x18\x04 \x03(\x0b\x32\x13.wormfs.v1.Retained\"M\n\x0f\x44iffFileRequest\x12\x11\n\told_inode\x18\x01 \x01(\x04\x12\x11\n\tnew_inode\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\"K\n\tByteRange\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x02 \x01(\x04\x12\x12\n\nis_written\x18\x03 \x01(\x08\"I\n\rDiffFileReply\x12$\n\x06ranges\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ByteRange\x12\x12\n\nnext_bytes\x18\x02 \x01(\x04\";\n\x0eRestoreRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\r\n\x05share\x18\x03 \x01(\t\".\n\x0c\x43loneRequest\x12\x0e\n\x06source\x18\x01 \x01(\x0c\x12\x0e\n\x06target\x18\x02 \x01(\x0c\"`\n\x0c\x43opyProgress\x12\x10\n\x08\x63ompared\x18\x01 \x01(\x04\x12\x0f\n\x07\x63hanged\x18\x02 \x01(\x04\x12\x10\n\x08problems\x18\x03 \x03(\t\x12\x0e\n\x06\x62\x65\x66ore\x18\x04 \x01(\t\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x08\"\xae\x01\n\x10\x43loneStepRequest\x12!\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Caller\x12\x0e\n\x06source\x18\x02 \x01(\x04\x12\x0e\n\x06parent\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x04 \x01(\x0c\x12\x0f\n\x07replace\x18\x05 \x01(\x08\x12\r\n\x05inode\x18\x06 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x07 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x08 \x01(\x0c\"I\n\x0e\x43loneStepReply\x12\r\n\x05inode\x18\x01 \x01(\x04\x12\x12\n\nnext_index\x18\x02 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x03 \x01(\x0c\x32\xff\x04\n\tSnapshots\x12G\n\x0e\x43reateSnapshot\x12 .wormfs.v1.CreateSnapshotRequest\x1a\x13.wormfs.v1.Snapshot\x12O\n\rListSnapshots\x12\x1f.wormfs.v1.ListSnapshotsRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x44\n\x0e\x44\x65leteSnapshot\x12 .wormfs.v1.DeleteSnapshotRequest\x1a\x10.wormfs.v1.Empty\x12K\n\x0bSetSchedule\x12\x1d.wormfs.v1.SetScheduleRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12M\n\x08SetLimit\x12\".wormfs.v1.SetSnapshotLimitRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x36\n\x04\x44iff\x12\x16.wormfs.v1.DiffRequest\x1a\x14.wormfs.v1.DiffReply0\x01\x12@\n\x08\x44iffFile\x12\x1a.wormfs.v1.DiffFileRequest\x1a\x18.wormfs.v1.DiffFileReply\x12?\n\x07Restore\x12\x19.wormfs.v1.RestoreRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x12;\n\x05\x43lone\x12\x17.wormfs.v1.CloneRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19wormfs/v1/snapshots.proto\x12\twormfs.v1\x1a\x19wormfs/v1/retention.proto\x1a\x15wormfs/v1/types.proto\"\xf3\x01\n\x08Snapshot\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06period\x18\x03 \x01(\t\x12\x10\n\x08taken_ns\x18\x04 \x01(\x03\x12\x10\n\x08sequence\x18\x05 \x01(\x04\x12&\n\x04lock\x18\x06 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\r\n\x05share\x18\x07 \x01(\t\x12\x0c\n\x04note\x18\x08 \x01(\t\x12\x18\n\x0b\x66rees_bytes\x18\t \x01(\x04H\x00\x88\x01\x01\x12\x12\n\ncounted_ns\x18\n \x01(\x03\x12\x12\n\nincomplete\x18\x0b \x01(\x08\x42\x0e\n\x0c_frees_bytes\"\x93\x01\n\x15\x43reateSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12&\n\x04lock\x18\x02 \x01(\x0b\x32\x18.wormfs.v1.RetentionLock\x12\x11\n\tconfirmed\x18\x03 \x01(\x08\x12\r\n\x05share\x18\x04 \x01(\t\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x14\n\x0c\x62\x65yond_limit\x18\x06 \x01(\x08\"r\n\x14ListSnapshotsRequest\x12\r\n\x05share\x18\x01 \x01(\t\x12\x12\n\nall_shares\x18\x02 \x01(\x08\x12\x13\n\x0b\x66irst_share\x18\x03 \x01(\r\x12\x0e\n\x06prefix\x18\x04 \x01(\t\x12\x12\n\nwith_sizes\x18\x05 \x01(\x08\"\x95\x01\n\x12ListSnapshotsReply\x12&\n\tsnapshots\x18\x01 \x03(\x0b\x32\x13.wormfs.v1.Snapshot\x12\x10\n\x08schedule\x18\x02 \x01(\t\x12\x0f\n\x07purging\x18\x03 \x01(\r\x12\r\n\x05limit\x18\x04 \x01(\r\x12\x12\n\nnext_share\x18\x05 \x01(\r\x12\x11\n\tof_shares\x18\x06 \x01(\r\"4\n\x15\x44\x65leteSnapshotRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\"5\n\x12SetScheduleRequest\x12\x10\n\x08schedule\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\"7\n\x17SetSnapshotLimitRequest\x12\r\n\x05share\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\r\"\xb0\x01\n\x0b\x44iffRequest\x12\x0b\n\x03old\x18\x01 \x01(\t\x12\x0b\n\x03new\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\x0c\x12\x0f\n\x07\x64\x65tails\x18\x04 \x01(\x08\x12\x1c\n\x14may_leave_out_xattrs\x18\x05 \x01(\x08\x12\x11\n\tretention\x18\x06 \x01(\x08\x12\r\n\x05share\x18\x07 \x01(\t\x12\x14\n\x0c\x66ollow_moves\x18\x08 \x01(\x08\x12\x12\n\nfor_mirror\x18\t \x01(\x08\"$\n\x05Xattr\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\"\xac\x02\n\nPathChange\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\"\n\x03old\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\"\n\x03new\x18\x03 \x01(\x0b\x32\x15.wormfs.v1.Attributes\x12\x0e\n\x06target\x18\x04 \x01(\x0c\x12 \n\x06xattrs\x18\x05 \x03(\x0b\x32\x10.wormfs.v1.Xattr\x12\x17\n\x0fxattrs_left_out\x18\n \x01(\x08\x12\r\n\x05stays\x18\x07 \x01(\x08\x12\x14\n\x0ckeeps_xattrs\x18\r \x01(\x08\x12\x0e\n\x06leaves\x18\x06 \x01(\x08\x12\x14\n\x0csame_content\x18\x08 \x01(\x08\x12\x11\n\trewritten\x18\t \x01(\x08\x12\r\n\x05moved\x18\x0b \x01(\x04\x12\x10\n\x08old_path\x18\x0c \x01(\x0c\"y\n\tDiffReply\x12&\n\x07\x63hanges\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.PathChange\x12\x10\n\x08\x63ompared\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x08\x12%\n\x08retained\x18\x04 \x03(\x0b\x32\x13.wormfs.v1.Retained\"M\n\x0f\x44iffFileRequest\x12\x11\n\told_inode\x18\x01 \x01(\x04\x12\x11\n\tnew_inode\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\x04\"K\n\tByteRange\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\x04\x12\x14\n\x0clength_bytes\x18\x02 \x01(\x04\x12\x12\n\nis_written\x18\x03 \x01(\x08\"I\n\rDiffFileReply\x12$\n\x06ranges\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ByteRange\x12\x12\n\nnext_bytes\x18\x02 \x01(\x04\";\n\x0eRestoreRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\r\n\x05share\x18\x03 \x01(\t\".\n\x0c\x43loneRequest\x12\x0e\n\x06source\x18\x01 \x01(\x0c\x12\x0e\n\x06target\x18\x02 \x01(\x0c\"`\n\x0c\x43opyProgress\x12\x10\n\x08\x63ompared\x18\x01 \x01(\x04\x12\x0f\n\x07\x63hanged\x18\x02 \x01(\x04\x12\x10\n\x08problems\x18\x03 \x03(\t\x12\x0e\n\x06\x62\x65\x66ore\x18\x04 \x01(\t\x12\x0b\n\x03\x65nd\x18\x05 \x01(\x08\"\xae\x01\n\x10\x43loneStepRequest\x12!\n\x06\x63\x61ller\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.Caller\x12\x0e\n\x06source\x18\x02 \x01(\x04\x12\x0e\n\x06parent\x18\x03 \x01(\x04\x12\x0c\n\x04name\x18\x04 \x01(\x0c\x12\x0f\n\x07replace\x18\x05 \x01(\x08\x12\r\n\x05inode\x18\x06 \x01(\x04\x12\x13\n\x0b\x66irst_index\x18\x07 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x08 \x01(\x0c\"I\n\x0e\x43loneStepReply\x12\r\n\x05inode\x18\x01 \x01(\x04\x12\x12\n\nnext_index\x18\x02 \x01(\x04\x12\x14\n\x0cxattrs_after\x18\x03 \x01(\x0c\x32\xff\x04\n\tSnapshots\x12G\n\x0e\x43reateSnapshot\x12 .wormfs.v1.CreateSnapshotRequest\x1a\x13.wormfs.v1.Snapshot\x12O\n\rListSnapshots\x12\x1f.wormfs.v1.ListSnapshotsRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x44\n\x0e\x44\x65leteSnapshot\x12 .wormfs.v1.DeleteSnapshotRequest\x1a\x10.wormfs.v1.Empty\x12K\n\x0bSetSchedule\x12\x1d.wormfs.v1.SetScheduleRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12M\n\x08SetLimit\x12\".wormfs.v1.SetSnapshotLimitRequest\x1a\x1d.wormfs.v1.ListSnapshotsReply\x12\x36\n\x04\x44iff\x12\x16.wormfs.v1.DiffRequest\x1a\x14.wormfs.v1.DiffReply0\x01\x12@\n\x08\x44iffFile\x12\x1a.wormfs.v1.DiffFileRequest\x1a\x18.wormfs.v1.DiffFileReply\x12?\n\x07Restore\x12\x19.wormfs.v1.RestoreRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x12;\n\x05\x43lone\x12\x17.wormfs.v1.CloneRequest\x1a\x17.wormfs.v1.CopyProgress0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,43 +34,43 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.snapshots_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SNAPSHOT']._serialized_start=91
-  _globals['_SNAPSHOT']._serialized_end=314
-  _globals['_CREATESNAPSHOTREQUEST']._serialized_start=317
-  _globals['_CREATESNAPSHOTREQUEST']._serialized_end=464
-  _globals['_LISTSNAPSHOTSREQUEST']._serialized_start=466
-  _globals['_LISTSNAPSHOTSREQUEST']._serialized_end=580
-  _globals['_LISTSNAPSHOTSREPLY']._serialized_start=583
-  _globals['_LISTSNAPSHOTSREPLY']._serialized_end=732
-  _globals['_DELETESNAPSHOTREQUEST']._serialized_start=734
-  _globals['_DELETESNAPSHOTREQUEST']._serialized_end=786
-  _globals['_SETSCHEDULEREQUEST']._serialized_start=788
-  _globals['_SETSCHEDULEREQUEST']._serialized_end=841
-  _globals['_SETSNAPSHOTLIMITREQUEST']._serialized_start=843
-  _globals['_SETSNAPSHOTLIMITREQUEST']._serialized_end=898
-  _globals['_DIFFREQUEST']._serialized_start=901
-  _globals['_DIFFREQUEST']._serialized_end=1077
-  _globals['_XATTR']._serialized_start=1079
-  _globals['_XATTR']._serialized_end=1115
-  _globals['_PATHCHANGE']._serialized_start=1118
-  _globals['_PATHCHANGE']._serialized_end=1418
-  _globals['_DIFFREPLY']._serialized_start=1420
-  _globals['_DIFFREPLY']._serialized_end=1541
-  _globals['_DIFFFILEREQUEST']._serialized_start=1543
-  _globals['_DIFFFILEREQUEST']._serialized_end=1620
-  _globals['_BYTERANGE']._serialized_start=1622
-  _globals['_BYTERANGE']._serialized_end=1697
-  _globals['_DIFFFILEREPLY']._serialized_start=1699
-  _globals['_DIFFFILEREPLY']._serialized_end=1772
-  _globals['_RESTOREREQUEST']._serialized_start=1774
-  _globals['_RESTOREREQUEST']._serialized_end=1833
-  _globals['_CLONEREQUEST']._serialized_start=1835
-  _globals['_CLONEREQUEST']._serialized_end=1881
-  _globals['_COPYPROGRESS']._serialized_start=1883
-  _globals['_COPYPROGRESS']._serialized_end=1979
-  _globals['_CLONESTEPREQUEST']._serialized_start=1982
-  _globals['_CLONESTEPREQUEST']._serialized_end=2156
-  _globals['_CLONESTEPREPLY']._serialized_start=2158
-  _globals['_CLONESTEPREPLY']._serialized_end=2231
-  _globals['_SNAPSHOTS']._serialized_start=2234
-  _globals['_SNAPSHOTS']._serialized_end=2873
+  _globals['_SNAPSHOT']._serialized_end=334
+  _globals['_CREATESNAPSHOTREQUEST']._serialized_start=337
+  _globals['_CREATESNAPSHOTREQUEST']._serialized_end=484
+  _globals['_LISTSNAPSHOTSREQUEST']._serialized_start=486
+  _globals['_LISTSNAPSHOTSREQUEST']._serialized_end=600
+  _globals['_LISTSNAPSHOTSREPLY']._serialized_start=603
+  _globals['_LISTSNAPSHOTSREPLY']._serialized_end=752
+  _globals['_DELETESNAPSHOTREQUEST']._serialized_start=754
+  _globals['_DELETESNAPSHOTREQUEST']._serialized_end=806
+  _globals['_SETSCHEDULEREQUEST']._serialized_start=808
+  _globals['_SETSCHEDULEREQUEST']._serialized_end=861
+  _globals['_SETSNAPSHOTLIMITREQUEST']._serialized_start=863
+  _globals['_SETSNAPSHOTLIMITREQUEST']._serialized_end=918
+  _globals['_DIFFREQUEST']._serialized_start=921
+  _globals['_DIFFREQUEST']._serialized_end=1097
+  _globals['_XATTR']._serialized_start=1099
+  _globals['_XATTR']._serialized_end=1135
+  _globals['_PATHCHANGE']._serialized_start=1138
+  _globals['_PATHCHANGE']._serialized_end=1438
+  _globals['_DIFFREPLY']._serialized_start=1440
+  _globals['_DIFFREPLY']._serialized_end=1561
+  _globals['_DIFFFILEREQUEST']._serialized_start=1563
+  _globals['_DIFFFILEREQUEST']._serialized_end=1640
+  _globals['_BYTERANGE']._serialized_start=1642
+  _globals['_BYTERANGE']._serialized_end=1717
+  _globals['_DIFFFILEREPLY']._serialized_start=1719
+  _globals['_DIFFFILEREPLY']._serialized_end=1792
+  _globals['_RESTOREREQUEST']._serialized_start=1794
+  _globals['_RESTOREREQUEST']._serialized_end=1853
+  _globals['_CLONEREQUEST']._serialized_start=1855
+  _globals['_CLONEREQUEST']._serialized_end=1901
+  _globals['_COPYPROGRESS']._serialized_start=1903
+  _globals['_COPYPROGRESS']._serialized_end=1999
+  _globals['_CLONESTEPREQUEST']._serialized_start=2002
+  _globals['_CLONESTEPREQUEST']._serialized_end=2176
+  _globals['_CLONESTEPREPLY']._serialized_start=2178
+  _globals['_CLONESTEPREPLY']._serialized_end=2251
+  _globals['_SNAPSHOTS']._serialized_start=2254
+  _globals['_SNAPSHOTS']._serialized_end=2893
 # @@protoc_insertion_point(module_scope)

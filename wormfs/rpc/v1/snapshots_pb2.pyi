@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Snapshot(_message.Message):
-    __slots__ = ("number", "name", "period", "taken_ns", "sequence", "lock", "share", "note", "frees_bytes", "counted_ns")
+    __slots__ = ("number", "name", "period", "taken_ns", "sequence", "lock", "share", "note", "frees_bytes", "counted_ns", "incomplete")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PERIOD_FIELD_NUMBER: _ClassVar[int]
@@ -20,6 +20,7 @@ class Snapshot(_message.Message):
     NOTE_FIELD_NUMBER: _ClassVar[int]
     FREES_BYTES_FIELD_NUMBER: _ClassVar[int]
     COUNTED_NS_FIELD_NUMBER: _ClassVar[int]
+    INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     period: str
@@ -30,7 +31,8 @@ class Snapshot(_message.Message):
     note: str
     frees_bytes: int
     counted_ns: int
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., share: _Optional[str] = ..., note: _Optional[str] = ..., frees_bytes: _Optional[int] = ..., counted_ns: _Optional[int] = ...) -> None: ...
+    incomplete: bool
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., period: _Optional[str] = ..., taken_ns: _Optional[int] = ..., sequence: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ..., share: _Optional[str] = ..., note: _Optional[str] = ..., frees_bytes: _Optional[int] = ..., counted_ns: _Optional[int] = ..., incomplete: _Optional[bool] = ...) -> None: ...
 
 class CreateSnapshotRequest(_message.Message):
     __slots__ = ("name", "lock", "confirmed", "share", "note", "beyond_limit")
