@@ -169,7 +169,7 @@ def _session_relabelled(state: State, event: ev.SessionRelabelled, _at: At) -> N
 def _session_closed(state: State, event: ev.SessionClosed, _at: At) -> None:
     for allocation in state.allocations.of_session(event.session_id):
         _to_garbage(state, allocation)
-    state.sessions.delete(event.session_id)
+    state.sessions.delete(event.session_id, keeps_replies=event.keeps_replies)
 
 
 def _to_garbage(state: State, allocation: Allocation) -> None:

@@ -306,8 +306,8 @@ class Sessions(SessionsView, Protocol):
     def identify(self, session_id: int, identity: str) -> None:
         """Set the identity of a session."""
 
-    def delete(self, session_id: int) -> None:
-        """Remove a session and its remembered replies."""
+    def delete(self, session_id: int, *, keeps_replies: bool = False) -> None:
+        """Remove a session and, unless `keeps_replies`, its remembered replies."""
 
 
 class PoliciesView(Protocol):

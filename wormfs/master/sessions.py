@@ -18,6 +18,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.leases import hard_sessions
+from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.shares.membership import share_named, share_with
 from wormfs.core.wording import printable
 from wormfs.master.admission import MIRROR_LABEL, Notes, SessionAdmission
@@ -233,6 +234,7 @@ class SessionService:
             self._machine.sessions.identify(request.session_id, request.label, principal.short)
         else:
             self._check_number(principal)
+            reply.performed.update(self._performed(request))
             self._begin(request, reply, principal.short)
         number = reply.session_id
         log.info(
@@ -337,6 +339,19 @@ class SessionService:
             return {row.inode: row.change for row in rows if row is not None}
         return {}
 
+    def _performed(self, request: metadata_pb2.OpenSessionRequest) -> dict[int, int]:
+        """The log entries of an ended session's delegated commands, whose confirmation the client lacks.
+
+        Empty if one of their files has a stripe that is not durable: the client cannot write that again.
+        """
+        inodes = set(request.exclusive_leases)
+        if not inodes or request.session_id > NUMBER_MAX:
+            return {}
+        if any(each.inode in inodes for each in self._queues.unflushed.not_durable()):
+            return {}
+        replies = self._machine.read(lambda state: state.sessions.replies(request.session_id))
+        return {key: metadata_pb2.OwnResult.FromString(each).sequence for key, each in replies.items()}
+
     def _begin(
         self, request: metadata_pb2.OpenSessionRequest, reply: metadata_pb2.OpenSessionReply, identity: str
     ) -> None:
@@ -423,7 +438,7 @@ class SessionService:
         self._admission.check_own(request.session_id, context.connection)
         if request.session_id in self._leases.sessions:
             log.info("session %d closed", request.session_id)
-            self.end(request.session_id)
+            self.end(request.session_id, may_return=False)
         return types_pb2.Empty()
 
     async def recall_done(
@@ -493,8 +508,8 @@ class SessionService:
         rows = self._machine.sessions.all()
         return next((row.label for row in rows if hosts.get(row.session_id) == host), "")
 
-    def end(self, session: int) -> None:
-        """End a session, with its leases, locks and unfinished writes."""
+    def end(self, session: int, *, may_return: bool = True) -> None:
+        """End a session, with its leases, locks and unfinished writes. `may_return`: its client may live."""
         self._queues.finish(session)
         self._leases.end_session(session)
         self.locks.table.end_session(session)
@@ -503,14 +518,14 @@ class SessionService:
         self._admission.notes.pop(session, None)
         self._speculative.end(session)
         self.removed.end(session)
-        self._close_in_log(session)
+        self._close_in_log(session, may_return=may_return)
         self._recalls.wake()
         self._admission.grace_changed()
 
-    def _close_in_log(self, session: int) -> None:
+    def _close_in_log(self, session: int, *, may_return: bool = True) -> None:
         """End the session in the log, too, because it holds stripes; if that fails, `run` tries again."""
         try:
-            self._machine.sessions.close(session)
+            self._machine.sessions.close(session, may_return=may_return)
         except WormError as error:
             if session not in self._unclosed:
                 log.error("session %d cannot be closed in the log yet: %s", session, error.message)
@@ -541,4 +556,4 @@ class SessionService:
                 await self._queues.wait_flushed(session)
                 if self._admission.connections.get(session) is connection:
                     log.info("session %d ended: its process %d is gone", session, pid)
-                    self.end(session)
+                    self.end(session, may_return=False)

@@ -318,6 +318,8 @@ class DelegatedCommands:
         """The session was opened or resumed."""
         self._connection = connection if reply.grants_exclusive else None
         if not reply.resumed:
+            while self._sent and (sequence := reply.performed.get(self._sent[0].operation)):
+                self._link.owner.on_confirmed(self._take_first().inodes, sequence)
             self._lose("the mount was cut off for too long")
         elif reply.entries_lost:
             self._lose("earlier changes are lost")

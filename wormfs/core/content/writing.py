@@ -22,6 +22,7 @@ from wormfs.core.events import (
     StripesAbandoned,
     StripesAllocated,
 )
+from wormfs.core.features import Feature
 from wormfs.core.layout.file_map import (
     WrittenStripe,
     check_inline_data,
@@ -254,9 +255,10 @@ def decide_open_session(view: StateView, label: str, identity: str = "") -> Deci
     return Decision((SessionOpened(view.sessions.next_id, label, identity),))
 
 
-def decide_close_session(view: StateView, session_id: int) -> Decision:
-    """End a session; closing one that ended already changes nothing."""
-    return Decision((SessionClosed(session_id),) if view.sessions.has(session_id) else ())
+def decide_close_session(view: StateView, session_id: int, *, may_return: bool = False) -> Decision:
+    """End a session; closing one that ended already changes nothing. `may_return`: its client may live on."""
+    keeps_replies = may_return and view.features.has(Feature.ENDED_SESSIONS)
+    return Decision((SessionClosed(session_id, keeps_replies),) if view.sessions.has(session_id) else ())
 
 
 def decide_collected(disk: int, stripe_ids: Sequence[int]) -> Decision:

@@ -59,9 +59,12 @@ class SessionRegistry:
         if new != old and self._read(lambda state: state.features.has(Feature.HARD_SESSIONS)):
             self._change(lambda _: Decision((SessionRelabelled(session_id, new),)))
 
-    def close(self, session_id: int) -> None:
-        """End a session: its allocated stripes become garbage. Idempotent."""
-        self._change(lambda state: decide_close_session(state, session_id))
+    def close(self, session_id: int, *, may_return: bool = False) -> None:
+        """End a session: its allocated stripes become garbage. Idempotent.
+
+        `may_return`: its client may live on, so the state keeps its remembered replies.
+        """
+        self._change(lambda state: decide_close_session(state, session_id, may_return=may_return))
 
     def close_labelled(self, *labels: str) -> None:
         """End all sessions that have one of these labels."""

@@ -9,6 +9,9 @@ from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import SessionRow
 from wormfs.metadata.state.head import StateHead
 
+ENDED_MAX = 1000
+"""The replies of so many ended sessions are kept. Part of the format: all replicas must drop the same."""
+
 
 class SqliteSessions:
     """Implements wormfs.core.state.Sessions."""
@@ -27,7 +30,9 @@ class SqliteSessions:
         self._new_replies.clear()
         self._dirty.clear()
         self._acknowledged = dict(self._execute("SELECT session_id, acknowledged FROM sessions").fetchall())
-        rows = self._execute("SELECT session_id, max(operation) FROM replies GROUP BY session_id")
+        rows = self._execute(
+            "SELECT session_id, max(operation) FROM sessions JOIN replies USING (session_id) GROUP BY 1"
+        )
         self._highest = dict(rows.fetchall())
 
     def flush(self) -> None:
@@ -93,14 +98,28 @@ class SqliteSessions:
         """Set the identity of a session."""
         self._execute("UPDATE sessions SET identity = ? WHERE session_id = ?", (identity, session_id))
 
-    def delete(self, session_id: int) -> None:
-        """Remove a session and its remembered replies."""
+    def delete(self, session_id: int, *, keeps_replies: bool = False) -> None:
+        """Remove a session and, unless `keeps_replies`, its remembered replies."""
         self.flush()
         self._execute("DELETE FROM sessions WHERE session_id = ?", (session_id,))
-        self._execute("DELETE FROM replies WHERE session_id = ?", (session_id,))
+        if keeps_replies and self.replies(session_id):
+            self._keep_replies(session_id)
+        else:
+            self._execute("DELETE FROM replies WHERE session_id = ?", (session_id,))
         self._acknowledged.pop(session_id, None)
         self._highest.pop(session_id, None)
         self._head.count("sessions", -1)
+
+    def _keep_replies(self, session_id: int) -> None:
+        self._execute("INSERT INTO ended_sessions (session_id) VALUES (?)", (session_id,))
+        oldest = f"ended_sessions WHERE number <= (SELECT max(number) FROM ended_sessions) - {ENDED_MAX}"
+        self._execute(f"DELETE FROM replies WHERE session_id IN (SELECT session_id FROM {oldest})")
+        self._execute(f"DELETE FROM {oldest}")
+
+    def replies(self, session_id: int) -> dict[int, bytes]:
+        """All remembered replies of a session, by operation. The session may have ended."""
+        self.flush()
+        return dict(self._execute("SELECT operation, reply FROM replies WHERE session_id = ?", (session_id,)))
 
     def acknowledged(self, session_id: int) -> int:
         """Operations of a session up to this one are forgotten."""
