@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import sys
 from collections.abc import Sequence
 from functools import partial
 
@@ -26,6 +27,7 @@ from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 
 _SIGNS = {"added": "+", "removed": "-", "modified": "M", "renamed": "R"}
+_INCOMPLETE = "it may lack data that was not synced, because a client could not flush or did not answer"
 
 
 def add_parsers(subparsers: Subparsers) -> None:
@@ -142,6 +144,9 @@ def _create(arguments: argparse.Namespace) -> int:
     snapshot = call_master(target, methods.SNAPSHOTS_CREATE_SNAPSHOT, request)
     where = f"every directory{f' of {share}' if share else ''}"
     text = f"took {snapshot.name}; {where} shows it in .snapshots/{snapshot.name}"
+    if snapshot.incomplete:
+        remedy = "see `wormfs status` and `wormfs client list`, and take another one"
+        print(f"wormfs: warning: {snapshot.name} is incomplete: {_INCOMPLETE}; {remedy}", file=sys.stderr)
     return report(arguments, to_plain(snapshot), text)
 
 
@@ -198,6 +203,8 @@ def _table(snapshots: Sequence[pb.Snapshot]) -> str:
         columns["LOCK"] = [lock_text(each.lock) for each in snapshots]
     if any(each.share for each in snapshots):
         columns["SHARE"] = [each.share or "-" for each in snapshots]
+    if any(each.incomplete for each in snapshots):
+        columns["STATE"] = ["incomplete" if each.incomplete else "-" for each in snapshots]
     columns["FREES"] = [
         human_bytes(each.frees_bytes) if each.HasField("frees_bytes") else "?" for each in snapshots
     ]
@@ -205,6 +212,8 @@ def _table(snapshots: Sequence[pb.Snapshot]) -> str:
     if any(each.note for each in snapshots):
         columns["NOTE"] = [escaped(each.note) for each in snapshots]
     text = table(list(columns), list(map(list, zip(*columns.values(), strict=True))), right=right)
+    if "STATE" in columns:
+        text += f"\nincomplete: {_INCOMPLETE}"
     return text + ("\n?: still being counted; list them again later" if "?" in columns["FREES"] else "")
 
 

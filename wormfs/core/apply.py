@@ -48,6 +48,7 @@ from wormfs.core.namespace.changes import (
     relinked,
     root_inode,
 )
+from wormfs.core.namespace.snapshots import HIDDEN
 from wormfs.core.namespace.space_settings import hand_to_file
 from wormfs.core.namespace.unnamed import unnamed_inode
 from wormfs.core.retention.effects import apply_retention
@@ -536,12 +537,18 @@ def _snapshot_taken(state: State, event: ev.SnapshotTaken, at: At) -> None:
         state.snapshots.by_number[event.like].last_inode if event.like else state.inodes.next_number - 1
     )
     instant = at.time_ns, at.sequence, last_inode
-    state.snapshots.put(Snapshot(event.number, event.name, event.period, *instant, event.share, event.note))
+    details = event.share, event.note, event.is_incomplete
+    state.snapshots.put(Snapshot(event.number, event.name, event.period, *instant, *details))
+    if event.period not in HIDDEN:
+        state.snapshots.list_changed(event.share, at.time_ns)
 
 
 @_applies(ev.SnapshotDeleted)
-def _snapshot_deleted(state: State, event: ev.SnapshotDeleted, _at: At) -> None:
+def _snapshot_deleted(state: State, event: ev.SnapshotDeleted, at: At) -> None:
+    gone = state.snapshots.by_number[event.number]
     state.snapshots.delete(event.number)
+    if gone.period not in HIDDEN:
+        state.snapshots.list_changed(gone.share, at.time_ns)
 
 
 @_applies(ev.SnapshotPurged)
@@ -562,8 +569,10 @@ def _snapshot_limit_set(state: State, event: ev.SnapshotLimitSet, _at: At) -> No
 
 
 @_applies(ev.ShareMade)
-def _share_made(state: State, event: ev.ShareMade, _at: At) -> None:
+def _share_made(state: State, event: ev.ShareMade, at: At) -> None:
     state.shares.put(Share(event.number, event.name, event.inode))
+    if state.snapshots.by_name:  # its directories list these no more
+        state.snapshots.list_changed(event.number, at.time_ns)
 
 
 @_applies(ev.ShareRenamed)

@@ -431,6 +431,9 @@ class Snapshots(SnapshotsView, Protocol):
     def delete(self, number: int) -> None:
         """Hide a snapshot."""
 
+    def list_changed(self, share: int, time_ns: int) -> None:
+        """Raise the times of `.snapshots` in a share, or with 0 everywhere."""
+
     def set_schedule(self, schedule: str, share: int = 0) -> None:
         """Replace a schedule."""
 

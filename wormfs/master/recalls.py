@@ -99,7 +99,8 @@ class Recalls:
         self.gates = Gates(admission.leases)
         self.sent_count = 0
         self._answered: dict[int, trio.Event] = {}  # recalls that requests wait for
-        self._unflushed = LruDict[int, float](_UNFLUSHED_MAX)  # by inode: when its flush failed
+        self._unflushed = LruDict[tuple[int, int], float](_UNFLUSHED_MAX)
+        """By session and inode: when the flush failed."""
 
     def push(
         self,
@@ -160,16 +161,31 @@ class Recalls:
             for recall in leases.recall_readers(session, touch, now_s, operation=operation, changed=changed):
                 self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
 
-    def note_flush(self, inode: int, *, has_failed: bool) -> None:
+    def note_flush(self, inode: int, *, has_failed: bool, session: int = 0) -> None:
         """A session has returned a recalled write lease, or has expired with a write or exclusive lease."""
         if has_failed:
-            self._unflushed.put(inode, trio.current_time())
+            self._unflushed.put((session, inode), trio.current_time())
         else:
-            self._unflushed.pop(inode, None)
+            self._unflushed.pop((session, inode), None)
 
     def unflushed(self, since_s: float) -> list[int]:
         """The inodes whose flush has failed after `since_s`, or up to UNFLUSHED_S before it."""
-        return [inode for inode, failed_s in self._unflushed.items() if failed_s > since_s - UNFLUSHED_S]
+        return [inode for (_, inode), failed_s in self._unflushed.items() if failed_s > since_s - UNFLUSHED_S]
+
+    def still_dirty(self, since_s: float) -> list[tuple[int, int]]:
+        """Session and inode of the failed flushes whose data a client may still have.
+
+        Call this after all write leases were recalled, from `since_s` on. A client that answers has dirty
+        data only in open files, and would have asked for their leases again. A silent one cannot ask.
+        """
+        found = []
+        for (session, inode), failed_s in self._unflushed.items():
+            held = self._leases.sessions.get(session)
+            is_open, is_recent = held is not None and inode in held.opens, failed_s > since_s - UNFLUSHED_S
+            is_silent = held is None or session in self._leases.expired_sessions
+            if (is_open or is_recent) if is_silent else (is_open and is_recent):
+                found.append((session, inode))
+        return found
 
     async def wait_answered(self, recalls: Iterable[int]) -> None:
         """Return when these recalls are answered, or their sessions have ended. Raises NotMasterError."""

@@ -18,8 +18,8 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.leases import hard_sessions
-from wormfs.core.limits import NUMBER_MAX
-from wormfs.core.shares.membership import share_named, share_with
+from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
+from wormfs.core.shares.membership import share_named, shares_with
 from wormfs.core.wording import printable
 from wormfs.master.admission import MIRROR_LABEL, Notes, SessionAdmission
 from wormfs.master.delegated_queue import DelegatedQueues
@@ -177,14 +177,15 @@ class SessionService:
             self._admission.grace_changed()
 
     def _note_unflushed(self, session: int) -> None:
-        """An expiring session may have dirty data under its leases. A mirror's switch must know that."""
-        held = (*self._leases.sessions[session].writes, *self._leases.exclusive.of(session))
-        identity = self._machine.keeper.identity
-        if held and identity.mirrors.all:
-            with suppress(WormError):
-                shares = self._machine.read(lambda state: {share_with(state, each) for each in held})
-                for share in shares & identity.mirrors.all.keys():  # its top stands for any number of inodes
-                    self._recalls.note_flush(identity.shares.all[share].inode, has_failed=True)
+        """An expiring session may have dirty data under its leases. Snapshots and switches must know that."""
+        written, tops = list(self._leases.sessions[session].writes), []
+        if held := [*written, *self._leases.exclusive.of(session)]:
+            known = self._machine.keeper.identity.shares.all
+            with suppress(WormError):  # the top of a share stands for any number of inodes
+                shares = self._machine.read(lambda state: shares_with(state, held))
+                tops = [known[each].inode if each else ROOT_INODE for each in shares]
+        for inode in (*written, *tops):
+            self._recalls.note_flush(inode, has_failed=True, session=session)
 
     def _keep_orphans(self, number: int) -> None:
         """Until a hard mount reports its open files, assume that it uses all that are removed by now."""
@@ -450,7 +451,9 @@ class SessionService:
         for key in request.recall_ids[:] or (request.recall_id,):
             recall = self._leases.answered(session, key, request.kept)
             if recall is not None and recall.write_lease:
-                self._recalls.note_flush(recall.inode, has_failed=recall.inode in request.kept)
+                self._recalls.note_flush(
+                    recall.inode, has_failed=recall.inode in request.kept, session=session
+                )
             if recall is not None and recall.exclusive is not None:
                 held = self._leases.exclusive.of(session)
                 if any(each not in held for each in self._queues.inodes(session)):

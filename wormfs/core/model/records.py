@@ -257,6 +257,7 @@ class Snapshot(NamedTuple):
     last_inode: int  # inodes with higher numbers are not in it
     share: int = 0  # its number; 0: the snapshot is one of the whole cluster
     note: str = ""  # whatever its maker wants to remember
+    is_incomplete: bool = False  # a client could not flush for it, so it may lack data that was not synced
 
 
 class Restored(NamedTuple):

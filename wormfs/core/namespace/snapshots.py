@@ -29,6 +29,7 @@ from wormfs.core.events import (
     SnapshotPurged,
     SnapshotTaken,
 )
+from wormfs.core.features import Feature
 from wormfs.core.model.mirrors import MIRRORED, MirrorRole
 from wormfs.core.model.records import Share, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock, StoredLock, with_date
@@ -132,6 +133,7 @@ def decide_take(
     lock: Lock = NO_LOCK,
     now_ns: int = 0,
     wanted: Wanted = PLAIN,
+    is_incomplete: bool = False,
 ) -> Decision:
     """Take a snapshot. `period`: of the schedule that takes it, and later deletes it.
 
@@ -157,7 +159,8 @@ def decide_take(
     like = 0 if wanted.of_working_tree else view.mirrors.shown(share)
     after = like - SLOTS if like else view.snapshots.last_number + (SLOTS if period == MIRRORED else 0)
     number = number_with(_free_slot(view, share), after)
-    events = NewFormatUsed(), SnapshotTaken(number, name, period, share, wanted.note, like)
+    is_marked = is_incomplete and view.features.has(Feature.SNAPSHOT_MARKS)
+    events = NewFormatUsed(), SnapshotTaken(number, name, period, share, wanted.note, like, is_marked)
     if lock == NO_LOCK:
         return Decision(events)
     release_ns = with_date(StoredLock(), view.retention.tick, now_ns, lock.mode, lock.until_ns).release_ns

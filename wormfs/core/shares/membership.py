@@ -15,6 +15,8 @@ stays marked when its last name there is removed: to find that out, the master w
 A removed share leaves its number on its inodes. Numbers are never used again: this one means no share.
 """
 
+from collections.abc import Iterable
+
 from wormfs.core.auth.identities import check_name
 from wormfs.core.errors import BusyError, CrossShareError, ExistsError, InvalidError, NotFoundError
 from wormfs.core.events import Event, InodesMarked, ShareMade, ShareRemoved, ShareRenamed
@@ -35,6 +37,11 @@ def share_with(view: StateView, inode: int) -> int:
     """The number of the share that an inode is in; 0: it is in no share, or was freed."""
     row = view.inodes.get(inode)
     return share_of(view, row) if row is not None else 0
+
+
+def shares_with(view: StateView, inodes: Iterable[int]) -> set[int]:
+    """The `share_with` of each of these inodes."""
+    return {share_with(view, each) for each in inodes}
 
 
 def is_share_directory(view: StateView, row: Inode) -> bool:

@@ -29,6 +29,7 @@ from wormfs.core.namespace.snapshots import (
     snapshot_named,
     turns,
 )
+from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Touch
 from wormfs.master.service import MasterService
 from wormfs.master.snapshots.space import SnapshotSpace
@@ -70,6 +71,7 @@ class SnapshotKeeper:
     ) -> Snapshot:
         """Take a durable snapshot. It has every change that any mount answered before this call.
 
+        If a mount cannot flush, the snapshot is taken all the same, and `is_incomplete`.
         Without `flushes` it has only what mounts have committed, and none of their dirty data.
         Raises as decide_take; NotSupportedError during an upgrade.
         """
@@ -84,12 +86,31 @@ class SnapshotKeeper:
             decide_take, name=name, period=period, lock=lock, now_ns=machine.now_ns(), wanted=wanted
         )
         machine.read(decide)  # a bad name disturbs no mount
+        unflushed: set[int] = set()
         if flushes and (wanted.of_working_tree or not machine.keeper.identity.mirrors.shown(wanted.share)):
-            await self._master.admit_to_content(wanted.share)
-        machine.change(decide)
+            unflushed = await self._flush_clients(wanted.share)
+        machine.change(partial(decide, is_incomplete=bool(unflushed)))
         taken = machine.read(lambda state: snapshot_named(state, name, wanted.share))
+        if unflushed:
+            log.warning(
+                "the snapshot %s of %s may lack data that was not synced: these clients could not flush: %s",
+                name,
+                self._describe(wanted.share),
+                ", ".join(map(str, sorted(unflushed))),
+            )
         await self._settle(taken)
-        return taken
+        return taken._replace(is_incomplete=bool(unflushed))  # during an upgrade the state has no mark
+
+    async def _flush_clients(self, share: int) -> set[int]:
+        """Have all dirty data of a share, or of the cluster, committed. Returns the sessions that cannot."""
+        began_s = trio.current_time()
+        await self._master.admit_to_content(share)
+        dirty = self._master.recalls.still_dirty(began_s)
+        return self._machine.read(
+            lambda state: {
+                session for session, inode in dirty if share in (CLUSTER, share_with(state, inode))
+            }
+        )
 
     async def delete(self, name: str, share: int = CLUSTER) -> None:
         """Delete a snapshot, durably. Raises NotFoundError, RetainedError."""

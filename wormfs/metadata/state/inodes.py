@@ -66,10 +66,12 @@ def _row_of_slot_0(kept: SqliteUndoRecords, shown: Shown) -> Inode | None:
         # The mover needs the policy and the stripe size of a file's kept stripes. No share may read them.
         return row._replace(inode=shown.number, share=0) if row is not None and row.is_file else None
     # Nothing here follows the directory, so no change of it must recall this row. Link count 1: unknown.
-    times = (row.birth_ns,) * 3
+    times = (max(row.birth_ns, kept.snapshots.changed_ns(row.share)),) * 3
     mode = stat.S_IFDIR | 0o555
     parent = Shown(row.inode).number if shown.depth else row.inode
-    return Inode(shown.number, parent, mode, 1, 0, 0, 0, 0, 0, *times, 0, 1, b"", times[0], 0, 0, row.share)
+    return Inode(
+        shown.number, parent, mode, 1, 0, 0, 0, 0, 0, *times, 0, 1, b"", row.birth_ns, 0, 0, row.share
+    )
 
 
 def top_of(kept: SqliteUndoRecords, directory: int, snapshot: Snapshot | None) -> int | None:

@@ -14,8 +14,10 @@ from wormfs.metadata.state.head import StateHead
 _NONE = SnapshotSet()
 _ALL = (
     "SELECT number, name, period, taken_ns, sequence, last_inode, coalesce(share, 0), coalesce(note, ''), "
-    "deleted FROM snapshots LEFT JOIN snapshot_details USING (number) ORDER BY number"
+    "number IN incomplete_snapshots, deleted "
+    "FROM snapshots LEFT JOIN snapshot_details USING (number) ORDER BY number"
 )
+_SMB_TICK_NS = 100
 
 
 class SnapshotRows:
@@ -31,6 +33,8 @@ class SnapshotRows:
         """Changes when a snapshot comes or goes."""
         self.last_inode = 0
         """No snapshot has an inode with a higher number."""
+        self._times_ns: dict[int, int] = {}  # by share: when its list last changed
+        self._last_ns = 0  # the latest of them
         self._changed_at = NUMBER_MAX  # the last log entry that has changed the tables
 
     def load(self) -> None:
@@ -45,10 +49,12 @@ class SnapshotRows:
         }
         for share, last_number, schedule, limit in self._execute("SELECT * FROM share_snapshots"):
             self.sets[share] = SnapshotSet(last_number=last_number, schedule=schedule, limit=limit)
+        self._times_ns = dict(self._execute("SELECT * FROM snapshot_times"))
+        self._last_ns = max(self._times_ns.values(), default=0)
         self.by_number, self.deleted = {}, []
         alive = defaultdict[int, list[Snapshot]](list)
-        for *fields, is_deleted in self._execute(_ALL):
-            snapshot = Snapshot._make(fields)
+        for *fields, is_incomplete, is_deleted in self._execute(_ALL):
+            snapshot = Snapshot._make((*fields, bool(is_incomplete)))
             if is_deleted:
                 self._add_deleted(snapshot)
             else:
@@ -104,6 +110,15 @@ class SnapshotRows:
         """Whether undo records of a share's inodes may be on their way to older snapshots."""
         return bool(self.sets[CLUSTER].deleted or self.of(share).deleted)
 
+    def changed_ns(self, share: int) -> int:
+        """When the snapshots that a share's directories list last changed; 0: not known."""
+        return max(self._times_ns.get(CLUSTER, 0), self._times_ns.get(share, 0))
+
+    def list_changed(self, share: int, time_ns: int) -> None:
+        """Raise `changed_ns` of a share, or with 0 of all. It rises even if the clock was set back."""
+        self._times_ns[share] = self._last_ns = max(time_ns, self._last_ns + _SMB_TICK_NS)
+        self._change("INSERT OR REPLACE INTO snapshot_times VALUES (?, ?)", (share, self._last_ns))
+
     def _store(self, share: int, new: SnapshotSet) -> None:
         self.sets[share] = new
         if share:
@@ -134,6 +149,8 @@ class SnapshotRows:
         self._change("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, 0)", snapshot[:6])
         if share or snapshot.note:
             self._change("INSERT INTO snapshot_details VALUES (?, ?, ?)", (number, share, snapshot.note))
+        if snapshot.is_incomplete:
+            self._change("INSERT INTO incomplete_snapshots VALUES (?)", (number,))
         self._head.raise_to("last_share_snapshot" if share else "last_snapshot", number)
         self._store(share, old.holding(sorted([*old.in_order, snapshot]))._replace(last_number=number))
         self.by_number[number] = snapshot
@@ -160,8 +177,8 @@ class SnapshotRows:
 
     def forget(self, number: int) -> None:
         """Remove a deleted snapshot that has no undo records left."""
-        self._change("DELETE FROM snapshots WHERE number = ?", (number,))
-        self._change("DELETE FROM snapshot_details WHERE number = ?", (number,))
+        for table in ("snapshots", "snapshot_details", "incomplete_snapshots"):
+            self._change(f"DELETE FROM {table} WHERE number = ?", (number,))
         gone = next(each for each in self.deleted if each.number == number)
         self.deleted.remove(gone)
         old = self.sets[share := self._purged_in(gone)]

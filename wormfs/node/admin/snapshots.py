@@ -299,7 +299,7 @@ def _row_at(cluster: Cluster, snapshot: Snapshot, path: bytes, share: int) -> In
 
 
 def _message(snapshot: Snapshot, lock: Lock, share: str) -> pb.Snapshot:
-    number, name, period, taken_ns, sequence, _, _, note = snapshot
+    number, name, period, taken_ns, sequence, _, _, note, is_incomplete = snapshot
     return pb.Snapshot(
         number=number,
         name=name,
@@ -309,6 +309,7 @@ def _message(snapshot: Snapshot, lock: Lock, share: str) -> pb.Snapshot:
         lock=lock_message(lock),
         share=share,
         note=note,
+        incomplete=is_incomplete,
     )
 
 

@@ -13,7 +13,7 @@ from wormfs.core.events import MirrorSet
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_inodes import MIRROR_SLOT
-from wormfs.core.shares.membership import share_with
+from wormfs.core.shares.membership import shares_with
 from wormfs.core.state import StateView
 from wormfs.master.mirror_gate import Changed
 from wormfs.master.pacer import Pacer
@@ -82,7 +82,7 @@ async def freeze(site: Site, share: int, role: MirrorRole) -> None:
     await site.master.end_exclusive(share)
     await site.master.admit_to_content(share)
     unflushed = site.master.recalls.unflushed(site.progress[share].frozen_s)
-    if site.machine.read(lambda state: any(share_with(state, each) == share for each in unflushed)):
+    if share in site.machine.read(lambda state: shares_with(state, unflushed)):
         site.update(share, role=MirrorRole.SOURCE)  # a target would refuse that data for good
         change = "switch" if role == MirrorRole.FREEZING else "failback"
         site.progress[share].cancelled = why = (

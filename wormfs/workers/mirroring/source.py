@@ -11,7 +11,7 @@ from wormfs.core.errors import BusyError, DataLossError
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.shares.membership import share_with
+from wormfs.core.shares.membership import shares_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import printable
 from wormfs.fs.replication.content_source import WHOLE_BYTES
@@ -56,9 +56,7 @@ class MirrorSource:
 
     def written_shares(self) -> set[int]:
         """Those in which a mount may have dirty data."""
-        return self._machine.read(
-            lambda state: {share_with(state, each) for each in self._site.master.leases.writers}
-        )
+        return self._machine.read(lambda state: shares_with(state, self._site.master.leases.writers))
 
     def is_unchanged(self, share: int, number: int) -> bool:
         """Whether the state of a share is known to equal its snapshot with this number."""

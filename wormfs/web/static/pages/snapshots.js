@@ -3,16 +3,19 @@ import { api, session, useGet } from "../core/api.js";
 import { ago, bytes, counted, date, filesLink, joinPath, number } from "../core/format.js";
 import { html } from "../core/view.js";
 import { ask } from "../ui/dialogs.js";
-import { Button, Card, Loaded, Notice, Page, Table } from "../ui/parts.js";
+import { Badge, Button, Card, Loaded, Notice, Page, Table } from "../ui/parts.js";
 import { Remove } from "./access-parts.js";
 import { isLocked, LockButtons, LockText } from "./retention.js";
 import { TrashCard } from "./trash.js";
+
+const INCOMPLETE = "may lack data that was not synced, because a client could not flush or did not answer.";
 
 const take = (own) => ask("Take a snapshot", {
   text: `It keeps ${own.share ? "the share's" : "all"} files as they are now, and takes space only for what changes later.`,
   fields: { name: { label: "Name", optional: true, hint: "Empty: a name with the time." } },
   verb: "Take",
-  run: (values) => api.post("/snapshots", { ...values, ...own }).then(({ name }) => `The snapshot ${name} is taken.`),
+  run: (values) => api.post("/snapshots", { ...values, ...own }).then(({ name, incomplete }) =>
+    `The snapshot ${name} is taken${incomplete ? `, but it ${INCOMPLETE}` : "."}`),
 });
 
 const plan = (own, schedule) => ask("Schedule of snapshots", {
@@ -38,8 +41,9 @@ const setLimit = (share, limit) => ask(`Limit of ${share}`, {
 });
 
 const columnsFor = (top) => ({
-  Name: ({ name, note }) => html`
+  Name: ({ name, note, incomplete }) => html`
     ${session.value.all_files && top ? html`<a href=${filesLink(joinPath(top, `.snapshots/${name}`))}>${name}</a>` : html`<b>${name}</b>`}
+    ${incomplete && html` <${Badge} tone="warn">incomplete<//>`}
     ${note && html` <span class="muted">${note}</span>`}`,
   Taken: ({ taken_ns }) => html`${date(taken_ns)} <span class="muted">${ago(taken_ns)}</span>`,
   Period: ({ period }) => period || "by hand",
@@ -71,6 +75,7 @@ export function Snapshots({ rest: [share = ""] }) {
           hint="Every folder shows them in its hidden folder .snapshots."
           actions=${html`<${Button} needs="operate" icon="plus" onClick=${() => take(own)}>Take a snapshot<//>`}>
           ${purging > 0 && html`<${Notice} tone="info" text="The space of ${counted(purging, "deleted snapshot")} is being freed." />`}
+          ${snapshots.some(({ incomplete }) => incomplete) && html`<${Notice} tone="warn" text="An incomplete snapshot ${INCOMPLETE}" />`}
           <${Table} label="Snapshots" rows=${snapshots.toReversed()} columns=${columnsFor(top)} empty="There are no snapshots."
             actions=${({ name, lock }) => html`
               <${LockButtons} of=${name} subject=${{ snapshot: name, ...own }} lock=${lock} />
