@@ -14,7 +14,7 @@ from wormfs.core.errors import AccessDeniedError, BucketChangedError, RefusedErr
 from wormfs.core.objects.access import AccessReason, Requester, is_managing
 from wormfs.core.objects.acl import BY_OBJECT_ACL
 from wormfs.core.objects.changes import no_such_key
-from wormfs.core.objects.policy import REQUEST_TAG
+from wormfs.core.objects.policy import COPY_SOURCE, REQUEST_TAG, BucketNames
 from wormfs.core.objects.records import NULL_VERSION, ObjectRecord, unpack_record
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.metadata.operations.objects import needs_admin
@@ -63,7 +63,7 @@ def check_creating(call: Call, bucket: str) -> None:
         raise denied(NO_CREATING)
 
 
-def is_listed(call: Call, bucket: str) -> bool:
+def is_listed(call: Call, bucket: BucketNames) -> bool:
     """Whether the caller's policies let ListBuckets show a bucket of its user."""
     policies = () if call.caller is None else call.caller.policies
     return all(each.shows(call.account, bucket, condition_keys(call)) for each in policies)
@@ -88,7 +88,7 @@ def condition_keys(call: Call, key: str = "", version_id: str = "") -> dict[str,
         **{f"s3:{name}": call.query.get(name) for name in ("prefix", "delimiter", "max-keys") if is_listing},
         **{f"s3:{name}": text for name, text in headers.items() if name.startswith(("x-amz-", "if-"))},
         **{REQUEST_TAG + name.lower(): text for name, text in parse_pairs(headers.get("x-amz-tagging", ""))},
-        "s3:x-amz-copy-source": decoded(headers.get("x-amz-copy-source", "")).removeprefix("/") or None,
+        COPY_SOURCE: decoded(headers.get("x-amz-copy-source", "")).removeprefix("/") or None,
     }
     return {name: value for name, value in found.items() if value is not None}
 
@@ -134,9 +134,8 @@ class Permit:
             return denied("this needs a key")
         if is_managing(action, self.key) and who.may_write and not who.may_manage:
             return denied(NO_MANAGING)
-        if not all(
-            each.allows(who.account, action, self._name, self.key, self._context()) for each in who.policies
-        ):
+        names, context = self.bucket.names, self._context()
+        if not all(each.allows(who.account, action, names, self.key, context) for each in who.policies):
             return denied(f"the policy of this key does not allow s3:{action} here")
         return denied()
 

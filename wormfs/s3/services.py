@@ -12,6 +12,7 @@ from wormfs.core.errors import S3Error
 from wormfs.core.lru import LruDict
 from wormfs.core.objects.access import BucketAccess
 from wormfs.core.objects.acl import NO_OWNER
+from wormfs.core.objects.bucket_names import names_in
 from wormfs.core.objects.buckets import no_such_bucket
 from wormfs.core.objects.grantees import Grantees
 from wormfs.core.objects.lifecycle import LifecycleRule, parse_lifecycle
@@ -57,10 +58,11 @@ class Bucket:
         self.until_s = 0.0
         self.places = LruDict[bytes, tuple[float, FindObjectReply]](_PLACES_MAX)
         """How directories took packs lately, and until when to believe that. The master checks each PUT."""
+        self.names = names_in(self.record, name, self.share)
         try:
-            self.access = BucketAccess(name, details.documents)
+            self.access = BucketAccess(self.names, details.documents)
         except S3Error:  # it may have been meant to keep somebody out
-            self.access = BucketAccess(name, {"policy": _DENY_ALL})
+            self.access = BucketAccess(self.names, {"policy": _DENY_ALL})
 
     def _parsed(self, name: str, parse: Callable[[bytes], list[T]]) -> list[T]:
         with suppress(S3Error):

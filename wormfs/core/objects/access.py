@@ -7,7 +7,14 @@ from typing import NamedTuple
 from wormfs.core.objects.acl import BY_BUCKET_ACL, BY_OBJECT_ACL, acl_allows, is_public_acl
 from wormfs.core.objects.documents import boolean, check_children, malformed, parse_xml
 from wormfs.core.objects.grantees import name_in
-from wormfs.core.objects.policy import EXISTING_TAG, KeyPolicy, parse_policy
+from wormfs.core.objects.policy import (
+    EXISTING_TAG,
+    BucketNames,
+    KeyPolicy,
+    Resource,
+    parse_policy,
+    restricted_names,
+)
 from wormfs.core.objects.records import ObjectRecord
 
 OWNER_ENFORCED, OWNER_PREFERRED = "BucketOwnerEnforced", "BucketOwnerPreferred"
@@ -88,10 +95,12 @@ def parse_ownership(document: bytes) -> str:
 class BucketAccess:
     """The documents of a bucket that concern access. Raises S3Error if one cannot be read."""
 
-    def __init__(self, name: str, documents: Mapping[str, bytes]) -> None:
-        self._name = name
+    def __init__(self, name: BucketNames | str, documents: Mapping[str, bytes]) -> None:
+        self.names = BucketNames(name) if isinstance(name, str) else name
         policy, block, ownership = map(documents.get, ("policy", "publicAccessBlock", "ownershipControls"))
         self._statements = parse_policy(policy) if policy else []
+        meant = self.names.in_policy or self.names.name
+        self._policy_names = (meant,), (meant, *restricted_names(self._statements, meant))
         self.blocks = parse_public_access_block(block) if block else frozenset()
         self.ownership = parse_ownership(ownership) if ownership else ""
         self.acl = documents.get("acl", b"").decode(errors="replace")
@@ -126,10 +135,10 @@ class BucketAccess:
         is_member &= who.may_manage or not is_managing(action, key)
         if is_member and not self._statements and not who.policies:
             return AccessReason.MEMBER
-        values, resource = context(), (f"{self._name}/{key}" if key else self._name,)
+        values, resource = context(), self._resource(key)
         if record is not None:
             values |= {EXISTING_TAG + name.lower(): value for name, value in record.tags.items()}
-        if not all(each.allows(who.account, action, self._name, key, values) for each in who.policies):
+        if not all(each.allows(who.account, action, self.names, key, values) for each in who.policies):
             return AccessReason.DENIED
         if action in _NEVER_DENIED and who.may_write and who.may_manage:
             return AccessReason.MEMBER
@@ -159,10 +168,13 @@ class BucketAccess:
             else AccessReason.DENIED
         )
 
+    def _resource(self, key: str) -> Resource:
+        return Resource(self.names.name, (key and f"/{key}",), *self._policy_names)
+
     def _denies_reading(self, who: Requester, action: str, key: str, values: Mapping[str, str]) -> bool:
-        reading, resource = _PUBLISHING[action], (f"{self._name}/{key}",)
+        reading, resource = _PUBLISHING[action], self._resource(key)
         return any(each.denies(who.account, reading, resource, values) for each in self._statements) or any(
-            each.denies(who.account, reading, self._name, key, values) for each in who.policies
+            each.denies(who.account, reading, self.names, key, values) for each in who.policies
         )
 
     def allows_by_acl(self, who: Requester, action: str, record: ObjectRecord | None = None) -> bool:

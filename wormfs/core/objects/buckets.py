@@ -38,6 +38,7 @@ from wormfs.core.namespace.changes import check_removable, decide_make_node, dec
 from wormfs.core.namespace.snapshots import deleted_with
 from wormfs.core.objects.access import BucketAccess
 from wormfs.core.objects.acl import pack_acl, unpack_acl
+from wormfs.core.objects.bucket_names import named_record
 from wormfs.core.objects.editor import BucketEditor, Draft
 from wormfs.core.objects.grantees import grantee_id
 from wormfs.core.objects.records import (
@@ -52,7 +53,7 @@ from wormfs.core.objects.records import (
 )
 from wormfs.core.objects.tree import entries
 from wormfs.core.retention.rules import decide_set_rule, own_rule
-from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_of
+from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_numbered, share_of
 from wormfs.core.shares.share_access import decide_grant, grant_for, revoked_with
 from wormfs.core.state import At, Decision, StateView, Touch
 
@@ -167,7 +168,8 @@ def decide_create_bucket(
     draft, inode, number = Draft(view, at), made.inode.inode, view.shares.next_number
     draft.add(made)
     draft.append(decide_make_share(draft.view, name, made.inode).events)
-    record = BucketRecord(at.sequence, account.partition("/")[2], ENABLED if object_lock else "", object_lock)
+    creator = account.partition("/")[2]
+    record = BucketRecord(at.sequence, creator, ENABLED if object_lock else "", object_lock, name)
     draft.append((InodesMarked(number, (), inode, b""), XattrSet(inode, BUCKET_XATTR, pack_record(record))))
     rights = view.access.table.rights.get(account)
     if rights is not None and not rights.all_files:
@@ -226,8 +228,12 @@ def check_configurable(root: Inode, user: User | None) -> None:
 
 def configure_bucket(editor: BucketEditor, wanted: Configuration) -> None:
     """Raises S3Error, and as `check_configurable`."""
-    root, record = editor.root, editor.bucket._replace(revision=editor.at.sequence)
+    root, view = editor.root, editor.view
     check_configurable(root, editor.user)
+    share = share_numbered(view, root.share)
+    record = named_record(view, share)._replace(revision=editor.at.sequence)
+    if "policy" in wanted.documents:
+        record = record._replace(policy_name=share.name if wanted.documents["policy"] else "")
     if wanted.versioning not in ("", ENABLED, SUSPENDED) or wanted.documents.keys() - DOCUMENT_XATTRS.keys():
         raise S3Error.of("MalformedXML", f"versioning is {ENABLED} or {SUSPENDED}")
     record = record._replace(

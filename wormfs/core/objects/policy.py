@@ -2,6 +2,8 @@
 
 The policy of an S3 key or of a session only narrows what the key's user may do. It is read as MinIO reads it,
 except that no statement about objects allows deleting their versions.
+
+A policy names buckets, and a bucket can get another name. `Resource` says how that is decided.
 """
 
 import json
@@ -17,7 +19,10 @@ from wormfs.core.objects.documents import not_implemented
 
 POLICY_MAX_BYTES = 20 * 1024
 USER_ARN_END = ":user/"
-_BUCKET_ARN = "arn:aws:s3:::"
+BUCKET_ARN = "arn:aws:s3:::"
+COPY_SOURCE = "s3:x-amz-copy-source"
+ALIASES = "WormFSAliases"
+"""The member of a key's stored policy that has its `Aliases`. Older releases ignore it."""
 _USERNAME = "${aws:username}"
 _VERSIONS = re.compile("Versions?")
 _FIELDS = {"Sid", "Effect", "Principal", "Action", "NotAction", "Resource", "NotResource", "Condition"}
@@ -39,6 +44,52 @@ _READING = ("s3:get", "s3:list")
 def is_like(text: str, pattern: str) -> bool:
     """Match with the wildcards `*` and `?`. fnmatch does not backtrack exponentially."""
     return fnmatchcase(text, pattern.replace("[", "[[]"))
+
+
+def may_match_bucket(pattern: str, bucket: str) -> bool:
+    """Whether a pattern of resources matches the bucket itself, for some user."""
+    return is_like(bucket, pattern.replace(_USERNAME, "*"))
+
+
+def may_match_objects(pattern: str, bucket: str) -> bool:
+    """Whether it matches any key in the bucket, for some user. A `*` also matches slashes."""
+    fixed, star, _ = pattern.replace(_USERNAME, "*").partition("*")
+    start = f"{bucket}/"
+    common = min(len(fixed), len(start))
+    return is_like(start[:common], fixed[:common]) and (bool(star) or len(fixed) > len(start))
+
+
+def is_foreign(pattern: str, bucket: str) -> bool:
+    """Whether it is about other buckets only."""
+    return not (may_match_bucket(pattern.removesuffix("/"), bucket) or may_match_objects(pattern, bucket))
+
+
+class BucketNames(NamedTuple):
+    """What a bucket is and was called (bucket_names.py)."""
+
+    name: str
+    share: int = 0
+    former: tuple[str, ...] = ()
+    """Of its directory, and of those that it is a copy of."""
+    in_policy: str = ""
+    """The name for which its policy was written; empty: `name`."""
+
+
+class Resource(NamedTuple):
+    """What a request is about, under the names by which one policy knows the bucket.
+
+    A pattern that gives rights (in Resource of an Allow, or NotResource of a Deny) counts only under a name
+    that the policy's author meant. One that takes rights away counts under every name in question.
+    """
+
+    bucket: str
+    suffixes: tuple[str, ...]  # `/key`; empty for the bucket itself
+    meant: tuple[str, ...]
+    all_names: tuple[str, ...]
+
+    def names(self, *, gives_rights: bool) -> tuple[str, ...]:
+        """Those under which a pattern counts."""
+        return self.meant if gives_rights else self.all_names
 
 
 def _is_in_network(text: str, network: str) -> bool:
@@ -80,14 +131,18 @@ class _Test(NamedTuple):
             for network in (ip_network(each, strict=False) for each in self.values)
         )
 
-    def holds(self, context: Mapping[str, str], account: str) -> bool:
+    def holds(self, context: Mapping[str, str], account: str, resource: Resource, *, allows: bool) -> bool:
         found, is_negated = context.get(self.key), "Not" in self.operator
         if self.operator == "Null":
             found = str(found is None)
         if found is None:
             return self.if_exists or is_negated
-        compare = _OPERATORS[self.operator]
-        return any(compare(found, each) for each in _for_account(self.values, account)) != is_negated
+        texts, compare = [found], _OPERATORS[self.operator]
+        if self.key == COPY_SOURCE and found.startswith(f"{resource.bucket}/"):
+            names = resource.names(gives_rights=allows != is_negated)
+            texts = [name + found.removeprefix(resource.bucket) for name in names]
+        values = _for_account(self.values, account)
+        return any(compare(text, each) for each in values for text in texts) != is_negated
 
 
 class Statement(NamedTuple):
@@ -116,6 +171,11 @@ class Statement(NamedTuple):
         """Whether it lets users in by name."""
         return self.allows and any(each != "*" for each in self.principals)
 
+    @property
+    def resources_give_rights(self) -> bool:
+        """Whether a request gains by matching one of its resources."""
+        return self.allows != self.other_resources
+
     def names(self, action: str) -> bool:
         """Whether it is about an action, such as `s3:getobject`."""
         return any(is_like(action, each) for each in self.actions) != self.other_actions
@@ -129,11 +189,11 @@ class Statement(NamedTuple):
         self,
         account: str,
         action: str,
-        resources: Sequence[str],
+        resource: Resource,
         context: Mapping[str, str],
         grantee: str = "",
     ) -> bool:
-        """`account`: empty if anonymous. `resources`: `bucket` or `bucket/key`. `context`: lowercase keys.
+        """`account`: empty if anonymous. `context`: the condition keys, in lowercase.
 
         `grantee`: the account's id, by which a bucket's Allow names it (grantees.py).
         """
@@ -141,18 +201,31 @@ class Statement(NamedTuple):
             ("*" in self.principals or (grantee or account) in self.principals)
             and self.names(f"s3:{action.lower()}")
             and any(
-                is_like(name, each) for each in _for_account(self.resources, account) for name in resources
+                is_like(name + suffix, each)
+                for each in _for_account(self.resources, account)
+                for name in resource.names(gives_rights=self.resources_give_rights)
+                for suffix in resource.suffixes
             )
             != self.other_resources
-            and all(each.holds(context, account) for each in self.tests)
+            and all(each.holds(context, account, resource, allows=self.allows) for each in self.tests)
         )
 
-    def denies(self, account: str, action: str, resources: Sequence[str], context: Mapping[str, str]) -> bool:
+    def denies(self, account: str, action: str, resource: Resource, context: Mapping[str, str]) -> bool:
         """As `applies`, for a Deny. It covers versions, too: else a version id would evade it."""
         if self.allows:
             return False
         actions = {action} if self.other_actions else {action, _VERSIONS.sub("", action)}
-        return any(self.applies(account, each, resources, context) for each in actions)
+        return any(self.applies(account, each, resource, context) for each in actions)
+
+
+def restricted_names(statements: Sequence[Statement], bucket: str) -> tuple[str, ...]:
+    """For each other bucket in which a bucket's policy takes rights away, a name that its pattern matches.
+
+    A copy that an older release has made does not know its original's name: only the policy has it.
+    """
+    patterns = [each for one in statements if not one.resources_give_rights for each in one.resources]
+    heads = {each.partition("/")[0] for each in patterns if is_foreign(each, bucket)}
+    return tuple(sorted(each.replace("*", "") for each in heads))
 
 
 def _for_account(patterns: Sequence[str], account: str) -> list[str]:
@@ -213,14 +286,14 @@ def _statement(fields: dict[str, Any], *, of_key: bool) -> Statement:
     if foreign == actions and "NotAction" not in fields:
         return Statement(fields["Effect"] == "Allow", principals, actions, False, [], False, [])
     resources = _texts(fields.get("NotResource") or fields["Resource"])
-    if not all(each == "*" or each.startswith(_BUCKET_ARN) for each in resources):
-        raise _malformed(f"a resource begins with {_BUCKET_ARN}")
+    if not all(each == "*" or each.startswith(BUCKET_ARN) for each in resources):
+        raise _malformed(f"a resource begins with {BUCKET_ARN}")
     return Statement(
         fields["Effect"] == "Allow",
         principals,
         actions,
         "NotAction" in fields,
-        [each.removeprefix(_BUCKET_ARN) for each in resources],
+        [each.removeprefix(BUCKET_ARN) for each in resources],
         "NotResource" in fields,
         [
             _test(operator, key.lower(), _texts(values))
@@ -240,44 +313,91 @@ def _test(operator: str, key: str, values: list[str]) -> _Test:
     return _Test(plain, plain != operator, key, values)
 
 
+class Aliases(NamedTuple):
+    """The names by which a key's policy knows shares, where these are not their present ones."""
+
+    by_share: Mapping[int, tuple[str, ...]] = {}
+    is_mirrored: bool = False
+    """The key was made in another cluster, so the present names of this one mean nothing to its policy."""
+
+    def meant(self, bucket: BucketNames) -> tuple[str, ...]:
+        """The names under which the policy gives rights to a bucket. Only `*` matches the empty one."""
+        present = () if self.is_mirrored else (bucket.name,)
+        return tuple(dict.fromkeys((*self.by_share.get(bucket.share, ()), *present))) or ("",)
+
+
+def split_aliases(stored: str) -> tuple[str, Aliases]:
+    """A key's policy as it was given, and its aliases. Raises S3Error."""
+    if ALIASES not in stored:
+        return stored, Aliases()
+    try:
+        root = json.loads(stored)
+        found = root.pop(ALIASES, {})
+        by_share = {int(share): tuple(map(str, names)) for share, names in found.get("shares", {}).items()}
+    except (ValueError, TypeError, AttributeError, RecursionError):
+        raise _malformed(f"its {ALIASES} cannot be read") from None
+    return _compact(root), Aliases(by_share, bool(found.get("mirrored")))
+
+
+def with_aliases(policy: str, aliases: Aliases) -> str:
+    """The reverse of `split_aliases`."""
+    stored = {"shares": dict(sorted(aliases.by_share.items())), "mirrored": aliases.is_mirrored}
+    return _compact(json.loads(policy) | {ALIASES: stored})
+
+
+def _compact(root: object) -> str:
+    return json.dumps(root, separators=(",", ":"))
+
+
 class KeyPolicy:
-    """Raises S3Error if the text is no policy."""
+    """Raises S3Error if the text is no policy. A bucket is given by its names, or by its only one."""
 
     def __init__(self, text: str) -> None:
-        self.statements = parse_policy(text.encode(), of_key=True)
+        self.text, self.aliases = split_aliases(text)
+        self.statements = parse_policy(self.text.encode(), of_key=True)
 
-    def allows(self, account: str, action: str, bucket: str, key: str, context: Mapping[str, str]) -> bool:
+    def _resource(self, bucket: BucketNames | str, key: str) -> Resource:
+        names = BucketNames(bucket) if isinstance(bucket, str) else bucket
+        meant = self.aliases.meant(names)
+        suffixes = (f"/{key}",) if key else ("", "/")
+        return Resource(names.name, suffixes, meant, tuple({*meant, names.name, *names.former}))
+
+    def allows(
+        self, account: str, action: str, bucket: BucketNames | str, key: str, context: Mapping[str, str]
+    ) -> bool:
         """`key`: empty for an action on the bucket, which `BUCKET/*` covers, too."""
         if self.denies(account, action, bucket, key, context):
             return False
+        resource = self._resource(bucket, key)
         if action in _HARMLESS:
-            return any(each.allows and each.reaches(account, bucket) for each in self.statements)
+            allowing = [each for each in self.statements if each.allows]
+            return any(each.reaches(account, name) for each in allowing for name in resource.meant)
         return any(
-            self._grants(account, each, _resources(bucket, key), context)
+            self._grants(account, each, resource, context)
             for each in {action, _IMPLIED_BY.get(action, action)}
         )
 
     def allows_creating(self, account: str, bucket: str, context: Mapping[str, str]) -> bool:
         """Whether it allows to make a bucket that does not exist yet."""
-        is_granted = self._grants(account, "CreateBucket", _resources(bucket, ""), context)
+        is_granted = self._grants(account, "CreateBucket", self._resource(bucket, ""), context)
         return is_granted and not self.denies(account, "CreateBucket", bucket, "", context)
 
-    def shows(self, account: str, bucket: str, context: Mapping[str, str]) -> bool:
+    def shows(self, account: str, bucket: BucketNames | str, context: Mapping[str, str]) -> bool:
         """Whether ListBuckets has a bucket: all of them, or else those that the policy lets the key use."""
         return self.allows(account, "ListAllMyBuckets", "*", "", context) or self.allows(
             account, "GetBucketLocation", bucket, "", context
         )
 
-    def denies(self, account: str, action: str, bucket: str, key: str, context: Mapping[str, str]) -> bool:
-        """Whether a statement forbids the action."""
-        resources = _resources(bucket, key)
-        return any(each.denies(account, action, resources, context) for each in self.statements)
-
-    def _grants(
-        self, account: str, action: str, resources: tuple[str, ...], context: Mapping[str, str]
+    def denies(
+        self, account: str, action: str, bucket: BucketNames | str, key: str, context: Mapping[str, str]
     ) -> bool:
+        """Whether a statement forbids the action."""
+        resource = self._resource(bucket, key)
+        return any(each.denies(account, action, resource, context) for each in self.statements)
+
+    def _grants(self, account: str, action: str, resource: Resource, context: Mapping[str, str]) -> bool:
         return any(
-            each.allows and each.applies(account, action, resources, context) for each in self.statements
+            each.allows and each.applies(account, action, resource, context) for each in self.statements
         )
 
     @property
@@ -295,10 +415,6 @@ class KeyPolicy:
         If so, a lifecycle rule or a bucket policy could get the key what it is denied.
         """
         return not all(_is_harmless_with_configuration(each) for each in self.statements)
-
-
-def _resources(bucket: str, key: str) -> tuple[str, ...]:
-    return (f"{bucket}/{key}",) if key else (bucket, f"{bucket}/")
 
 
 def _is_harmless_with_configuration(statement: Statement) -> bool:
@@ -328,10 +444,10 @@ def key_policy(text: str) -> KeyPolicy:
 def compact_policy(text: str, most_bytes: int = POLICY_MAX_BYTES) -> str:
     """A policy to store, without white space. Raises InvalidError if it is none, or too long."""
     try:
-        KeyPolicy(text)
+        given = KeyPolicy(text).text
     except S3Error as error:
         raise InvalidError(f"this is no policy for a key: {error.message.partition(': ')[2]}") from None
-    compact = json.dumps(json.loads(text.encode()), separators=(",", ":"))
+    compact = _compact(json.loads(given.encode()))
     if len(compact) > most_bytes:
         raise InvalidError(f"this policy may have {most_bytes} bytes, without white space")
     return compact

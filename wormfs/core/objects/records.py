@@ -92,6 +92,10 @@ class BucketRecord(NamedTuple):
     owner: str = ""
     versioning: str = ""  # ENABLED, SUSPENDED, or never set
     has_object_lock: bool = False
+    names: str = ""
+    """That it and its originals have had as shares, the oldest first, with spaces between them."""
+    policy_name: str = ""
+    """The name for which its policy was written. Releases up to 0.6.0 store neither of these two."""
 
 
 R = TypeVar("R", ObjectRecord, BucketRecord)

@@ -21,6 +21,7 @@ from wormfs.core.content.relocation import decide_merge_packs
 from wormfs.core.events import RangeCopied
 from wormfs.core.model.records import FileStripe
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.objects.bucket_names import with_names_of_original
 from wormfs.core.objects.file_changes import with_cloned_record
 from wormfs.core.retention.actions import decide_due, decide_file_lock
 from wormfs.core.state import At, Decision
@@ -93,17 +94,19 @@ MERGE_STRIPES = Operation(
 def _clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
     source = request.source
     if request.xattrs_after:
-        return decide_clone_attributes(
+        step = decide_clone_attributes(
             state, at, source=source, inode=request.inode, after=request.xattrs_after
         )
+        return with_names_of_original(state, source, step)
     if request.inode and request.parent:
         return decide_clone_link(
             state, at, inode=request.inode, parent=request.parent, name=request.name, replace=request.replace
         )
     if request.inode:
-        return decide_clone_more(
+        step = decide_clone_more(
             state, at, source=source, inode=request.inode, first_index=request.first_index
         )
+        return with_names_of_original(state, source, step)
     made = decide_clone(
         state, at, source=source, parent=request.parent, name=request.name, replace=request.replace
     )

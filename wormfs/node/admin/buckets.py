@@ -9,6 +9,7 @@ from wormfs.core.features import Feature
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.objects.bucket_names import named_record
 from wormfs.core.objects.buckets import (
     check_bucket_count,
     check_configurable,
@@ -20,7 +21,7 @@ from wormfs.core.objects.buckets import (
     is_public,
     no_such_bucket,
 )
-from wormfs.core.objects.records import BUCKET_XATTR, unpack_bucket
+from wormfs.core.objects.records import BUCKET_XATTR, pack_record, unpack_bucket
 from wormfs.core.placement.policies import policy_for
 from wormfs.core.retention.rules import own_rule
 from wormfs.core.shares.membership import share_named
@@ -165,7 +166,7 @@ async def get_bucket(cluster: Cluster, _: Principal, request: pb.BucketRequest) 
         reply = pb.BucketDetails(
             share=share.number,
             root=share.inode,
-            record=state.inodes.xattr(share.inode, BUCKET_XATTR),
+            record=pack_record(named_record(state, share)),
             documents=documents_of(state, share),
             encrypted=newest_key(state, share.number) > 0,
             has_cold_policy=policy_for(state, share.inode).cold is not None,
@@ -204,6 +205,7 @@ def _message(state: SqliteState, share: Share, principal: Principal) -> pb.Bucke
     )
     return pb.Bucket(
         name=share.name,
+        share=share.number,
         path=path_of(state, share.inode) if principal.sees_all_paths else HIDDEN,
         created_ns=existing_inode(state, share.inode).birth_ns,
         versioning=record.versioning,

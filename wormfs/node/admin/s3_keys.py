@@ -20,8 +20,15 @@ from wormfs.core.auth.s3_keys import (
     s3_keys,
 )
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnknownCallerError
+from wormfs.core.objects.bucket_names import with_peers_shares
 from wormfs.core.objects.grantees import grantee_id
-from wormfs.core.objects.policy import POLICY_MAX_BYTES, SHORT_POLICY_MAX_BYTES, compact_policy, key_policy
+from wormfs.core.objects.policy import (
+    POLICY_MAX_BYTES,
+    SHORT_POLICY_MAX_BYTES,
+    compact_policy,
+    key_policy,
+    split_aliases,
+)
 from wormfs.node.admin import accounts, own_account
 from wormfs.node.admin.node_reports import online_gateways
 from wormfs.node.admin.operations import Cluster, operation
@@ -183,7 +190,7 @@ async def find(cluster: Cluster, _: Principal, request: pb.FindS3KeyRequest) -> 
         person=person_message(person),
         is_limited=key.read_only or key.share > 0,
         buckets=bucket_rights_message(bucket_rights(person, table)),
-        policy=key.policy,
+        policy=cluster.machine.read(lambda state: with_peers_shares(state, key)).policy,
         until_ns=key.until_ns,
         grantee_id=cluster.machine.read(lambda state: grantee_id(state, key.account)),
     )
@@ -207,7 +214,7 @@ def _message(cluster: Cluster, key: ApiKey) -> pb.S3Key:
         manage=may_manage(key),
         creates_buckets=bucket_rights(_principal(key, table), table).creates,
         has_policy=bool(key.policy),
-        policy=key.policy,
+        policy=split_aliases(key.policy)[0],
     )
     if key.share:
         share = cluster.machine.read(lambda state: state.shares.all.get(key.share))

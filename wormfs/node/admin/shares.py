@@ -12,6 +12,7 @@ from wormfs.core.features import Feature
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.namespace.snapshots import deleted_with, ended_with, listed_count
+from wormfs.core.objects.bucket_names import decide_keep_name
 from wormfs.core.objects.buckets import creator_of, is_public, reopened
 from wormfs.core.shares.membership import (
     decide_make_share,
@@ -163,19 +164,16 @@ async def remove_share(cluster: Cluster, _: Principal, request: pb.RemoveShareRe
 
     def decide(state: SqliteState) -> Decision:
         share = share_named(state, request.name)
+        kept = decide_keep_name(state, cluster.machine.next_place(), share)
         if request.keep_snapshots and listed_count(state, share.number):
-            return Decision(
-                (
-                    *revoked_with(state, share),
-                    *ended_with(state, share.number),
-                    *decide_retire_share(state, share).events,
-                )
-            )
-        return Decision(
-            (*deleted_with(state, share), *revoked_with(state, share), *decide_remove_share(share).events)
-        )
+            events = (*revoked_with(state, share), *ended_with(state, share.number))
+            events += decide_retire_share(state, share).events
+        else:
+            events = (*deleted_with(state, share), *revoked_with(state, share))
+            events += decide_remove_share(share).events
+        return Decision((*kept.events, *events), touched=kept.touched)
 
-    cluster.machine.change(decide)
+    await cluster.master.recall(cluster.machine.change(decide).touched)
     await _settled(cluster)
     return types_pb2.Empty()
 

@@ -26,7 +26,7 @@ from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 from wormfs.rpc.v1 import objects_pb2 as wormfs_dot_v1_dot_objects__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17wormfs/v1/buckets.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\x1a\x17wormfs/v1/objects.proto\"\xc3\x01\n\x06\x42ucket\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\x12\n\ncreated_ns\x18\x03 \x01(\x03\x12\x12\n\nversioning\x18\x04 \x01(\t\x12\x13\n\x0bobject_lock\x18\x05 \x01(\x08\x12\x11\n\tis_public\x18\x06 \x01(\x08\x12\x12\n\nsize_bytes\x18\x07 \x01(\x04\x12\x12\n\nfile_count\x18\x08 \x01(\x04\x12\x11\n\tencrypted\x18\t \x01(\x08\x12\x12\n\nmay_delete\x18\n \x01(\x08\"\x14\n\x12ListBucketsRequest\"J\n\x10ListBucketsReply\x12\"\n\x07\x62uckets\x18\x01 \x03(\x0b\x32\x11.wormfs.v1.Bucket\x12\x12\n\nmay_create\x18\x02 \x01(\x08\"8\n\x13\x43reateBucketRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bobject_lock\x18\x02 \x01(\x08\"\x1d\n\rBucketRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x8f\x02\n\rBucketDetails\x12\r\n\x05share\x18\x01 \x01(\x04\x12\x0c\n\x04root\x18\x02 \x01(\x04\x12\x0e\n\x06record\x18\x03 \x01(\x0c\x12:\n\tdocuments\x18\x04 \x03(\x0b\x32\'.wormfs.v1.BucketDetails.DocumentsEntry\x12\x36\n\x11\x64\x65\x66\x61ult_retention\x18\x05 \x01(\x0b\x32\x1b.wormfs.v1.DefaultRetention\x12\x11\n\tencrypted\x18\x06 \x01(\x08\x12\x18\n\x0fhas_cold_policy\x18\x90\x03 \x01(\x08\x1a\x30\n\x0e\x44ocumentsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\"W\n\x0b\x45ventSource\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x10\n\x08webhooks\x18\x03 \x03(\t\x12\x10\n\x08obstacle\x18\x04 \x01(\t\"\xcc\x01\n\x11ReadEventsRequest\x12\x0e\n\x06\x62ucket\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06region\x18\x03 \x01(\t\x12%\n\x05scope\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.ObjectScope\x12\x15\n\rsees_versions\x18\x05 \x01(\x08\x12\x0e\n\x06\x65vents\x18\x06 \x03(\t\x12\x0e\n\x06prefix\x18\x07 \x01(\t\x12\x0e\n\x06suffix\x18\x08 \x01(\t\x12\r\n\x05\x61\x66ter\x18\t \x01(\x04\x12\x0c\n\x04skip\x18\n \x01(\x04\"?\n\x0fReadEventsReply\x12\x0f\n\x07records\x18\x01 \x03(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\x04\x12\x0c\n\x04skip\x18\x03 \x01(\x04\x32\xd6\x03\n\x07\x42uckets\x12I\n\x0bListBuckets\x12\x1d.wormfs.v1.ListBucketsRequest\x1a\x1b.wormfs.v1.ListBucketsReply\x12\x41\n\x0c\x43reateBucket\x12\x1e.wormfs.v1.CreateBucketRequest\x1a\x11.wormfs.v1.Bucket\x12:\n\x0c\x44\x65leteBucket\x12\x18.wormfs.v1.BucketRequest\x1a\x10.wormfs.v1.Empty\x12<\n\rEncryptBucket\x12\x18.wormfs.v1.BucketRequest\x1a\x11.wormfs.v1.Bucket\x12?\n\tGetBucket\x12\x18.wormfs.v1.BucketRequest\x1a\x18.wormfs.v1.BucketDetails\x12:\n\x0eGetEventSource\x12\x10.wormfs.v1.Empty\x1a\x16.wormfs.v1.EventSource\x12\x46\n\nReadEvents\x12\x1c.wormfs.v1.ReadEventsRequest\x1a\x1a.wormfs.v1.ReadEventsReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17wormfs/v1/buckets.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\x1a\x17wormfs/v1/objects.proto\"\xd2\x01\n\x06\x42ucket\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\x12\n\ncreated_ns\x18\x03 \x01(\x03\x12\x12\n\nversioning\x18\x04 \x01(\t\x12\x13\n\x0bobject_lock\x18\x05 \x01(\x08\x12\x11\n\tis_public\x18\x06 \x01(\x08\x12\x12\n\nsize_bytes\x18\x07 \x01(\x04\x12\x12\n\nfile_count\x18\x08 \x01(\x04\x12\x11\n\tencrypted\x18\t \x01(\x08\x12\x12\n\nmay_delete\x18\n \x01(\x08\x12\r\n\x05share\x18\x0b \x01(\x04\"\x14\n\x12ListBucketsRequest\"J\n\x10ListBucketsReply\x12\"\n\x07\x62uckets\x18\x01 \x03(\x0b\x32\x11.wormfs.v1.Bucket\x12\x12\n\nmay_create\x18\x02 \x01(\x08\"8\n\x13\x43reateBucketRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bobject_lock\x18\x02 \x01(\x08\"\x1d\n\rBucketRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x8f\x02\n\rBucketDetails\x12\r\n\x05share\x18\x01 \x01(\x04\x12\x0c\n\x04root\x18\x02 \x01(\x04\x12\x0e\n\x06record\x18\x03 \x01(\x0c\x12:\n\tdocuments\x18\x04 \x03(\x0b\x32\'.wormfs.v1.BucketDetails.DocumentsEntry\x12\x36\n\x11\x64\x65\x66\x61ult_retention\x18\x05 \x01(\x0b\x32\x1b.wormfs.v1.DefaultRetention\x12\x11\n\tencrypted\x18\x06 \x01(\x08\x12\x18\n\x0fhas_cold_policy\x18\x90\x03 \x01(\x08\x1a\x30\n\x0e\x44ocumentsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c:\x02\x38\x01\"W\n\x0b\x45ventSource\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x10\n\x08webhooks\x18\x03 \x03(\t\x12\x10\n\x08obstacle\x18\x04 \x01(\t\"\xcc\x01\n\x11ReadEventsRequest\x12\x0e\n\x06\x62ucket\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06region\x18\x03 \x01(\t\x12%\n\x05scope\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.ObjectScope\x12\x15\n\rsees_versions\x18\x05 \x01(\x08\x12\x0e\n\x06\x65vents\x18\x06 \x03(\t\x12\x0e\n\x06prefix\x18\x07 \x01(\t\x12\x0e\n\x06suffix\x18\x08 \x01(\t\x12\r\n\x05\x61\x66ter\x18\t \x01(\x04\x12\x0c\n\x04skip\x18\n \x01(\x04\"?\n\x0fReadEventsReply\x12\x0f\n\x07records\x18\x01 \x03(\t\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\x04\x12\x0c\n\x04skip\x18\x03 \x01(\x04\x32\xd6\x03\n\x07\x42uckets\x12I\n\x0bListBuckets\x12\x1d.wormfs.v1.ListBucketsRequest\x1a\x1b.wormfs.v1.ListBucketsReply\x12\x41\n\x0c\x43reateBucket\x12\x1e.wormfs.v1.CreateBucketRequest\x1a\x11.wormfs.v1.Bucket\x12:\n\x0c\x44\x65leteBucket\x12\x18.wormfs.v1.BucketRequest\x1a\x10.wormfs.v1.Empty\x12<\n\rEncryptBucket\x12\x18.wormfs.v1.BucketRequest\x1a\x11.wormfs.v1.Bucket\x12?\n\tGetBucket\x12\x18.wormfs.v1.BucketRequest\x1a\x18.wormfs.v1.BucketDetails\x12:\n\x0eGetEventSource\x12\x10.wormfs.v1.Empty\x1a\x16.wormfs.v1.EventSource\x12\x46\n\nReadEvents\x12\x1c.wormfs.v1.ReadEventsRequest\x1a\x1a.wormfs.v1.ReadEventsReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,25 +36,25 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BUCKETDETAILS_DOCUMENTSENTRY']._loaded_options = None
   _globals['_BUCKETDETAILS_DOCUMENTSENTRY']._serialized_options = b'8\001'
   _globals['_BUCKET']._serialized_start=87
-  _globals['_BUCKET']._serialized_end=282
-  _globals['_LISTBUCKETSREQUEST']._serialized_start=284
-  _globals['_LISTBUCKETSREQUEST']._serialized_end=304
-  _globals['_LISTBUCKETSREPLY']._serialized_start=306
-  _globals['_LISTBUCKETSREPLY']._serialized_end=380
-  _globals['_CREATEBUCKETREQUEST']._serialized_start=382
-  _globals['_CREATEBUCKETREQUEST']._serialized_end=438
-  _globals['_BUCKETREQUEST']._serialized_start=440
-  _globals['_BUCKETREQUEST']._serialized_end=469
-  _globals['_BUCKETDETAILS']._serialized_start=472
-  _globals['_BUCKETDETAILS']._serialized_end=743
-  _globals['_BUCKETDETAILS_DOCUMENTSENTRY']._serialized_start=695
-  _globals['_BUCKETDETAILS_DOCUMENTSENTRY']._serialized_end=743
-  _globals['_EVENTSOURCE']._serialized_start=745
-  _globals['_EVENTSOURCE']._serialized_end=832
-  _globals['_READEVENTSREQUEST']._serialized_start=835
-  _globals['_READEVENTSREQUEST']._serialized_end=1039
-  _globals['_READEVENTSREPLY']._serialized_start=1041
-  _globals['_READEVENTSREPLY']._serialized_end=1104
-  _globals['_BUCKETS']._serialized_start=1107
-  _globals['_BUCKETS']._serialized_end=1577
+  _globals['_BUCKET']._serialized_end=297
+  _globals['_LISTBUCKETSREQUEST']._serialized_start=299
+  _globals['_LISTBUCKETSREQUEST']._serialized_end=319
+  _globals['_LISTBUCKETSREPLY']._serialized_start=321
+  _globals['_LISTBUCKETSREPLY']._serialized_end=395
+  _globals['_CREATEBUCKETREQUEST']._serialized_start=397
+  _globals['_CREATEBUCKETREQUEST']._serialized_end=453
+  _globals['_BUCKETREQUEST']._serialized_start=455
+  _globals['_BUCKETREQUEST']._serialized_end=484
+  _globals['_BUCKETDETAILS']._serialized_start=487
+  _globals['_BUCKETDETAILS']._serialized_end=758
+  _globals['_BUCKETDETAILS_DOCUMENTSENTRY']._serialized_start=710
+  _globals['_BUCKETDETAILS_DOCUMENTSENTRY']._serialized_end=758
+  _globals['_EVENTSOURCE']._serialized_start=760
+  _globals['_EVENTSOURCE']._serialized_end=847
+  _globals['_READEVENTSREQUEST']._serialized_start=850
+  _globals['_READEVENTSREQUEST']._serialized_end=1054
+  _globals['_READEVENTSREPLY']._serialized_start=1056
+  _globals['_READEVENTSREPLY']._serialized_end=1119
+  _globals['_BUCKETS']._serialized_start=1122
+  _globals['_BUCKETS']._serialized_end=1592
 # @@protoc_insertion_point(module_scope)

@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Bucket(_message.Message):
-    __slots__ = ("name", "path", "created_ns", "versioning", "object_lock", "is_public", "size_bytes", "file_count", "encrypted", "may_delete")
+    __slots__ = ("name", "path", "created_ns", "versioning", "object_lock", "is_public", "size_bytes", "file_count", "encrypted", "may_delete", "share")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     CREATED_NS_FIELD_NUMBER: _ClassVar[int]
@@ -20,6 +20,7 @@ class Bucket(_message.Message):
     FILE_COUNT_FIELD_NUMBER: _ClassVar[int]
     ENCRYPTED_FIELD_NUMBER: _ClassVar[int]
     MAY_DELETE_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
     name: str
     path: bytes
     created_ns: int
@@ -30,7 +31,8 @@ class Bucket(_message.Message):
     file_count: int
     encrypted: bool
     may_delete: bool
-    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ..., created_ns: _Optional[int] = ..., versioning: _Optional[str] = ..., object_lock: _Optional[bool] = ..., is_public: _Optional[bool] = ..., size_bytes: _Optional[int] = ..., file_count: _Optional[int] = ..., encrypted: _Optional[bool] = ..., may_delete: _Optional[bool] = ...) -> None: ...
+    share: int
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[bytes] = ..., created_ns: _Optional[int] = ..., versioning: _Optional[str] = ..., object_lock: _Optional[bool] = ..., is_public: _Optional[bool] = ..., size_bytes: _Optional[int] = ..., file_count: _Optional[int] = ..., encrypted: _Optional[bool] = ..., may_delete: _Optional[bool] = ..., share: _Optional[int] = ...) -> None: ...
 
 class ListBucketsRequest(_message.Message):
     __slots__ = ()

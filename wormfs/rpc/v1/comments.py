@@ -633,6 +633,7 @@ COMMENTS = {
     'Bucket.file_count': 'the same',
     'Bucket.encrypted': 'the share is',
     'Bucket.may_delete': 'the caller may delete it when it is empty',
+    'Bucket.share': 'the number of the share',
     'ListBucketsRequest': 'Has no fields.',
     'ListBucketsReply': 'Buckets by name.',
     'ListBucketsReply.buckets': 'in order',

@@ -3,6 +3,7 @@
 from wormfs.core.errors import S3Error
 from wormfs.core.objects.access import BucketAccess
 from wormfs.core.objects.documents import boolean, check_children, integer, parse_xml
+from wormfs.core.objects.policy import BucketNames
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import buckets_pb2 as pb
 from wormfs.s3.api.acls import requested_acl
@@ -18,7 +19,7 @@ async def list_buckets(call: Call) -> None:
     listed = await call.visitor().call(m.BUCKETS_LIST_BUCKETS, pb.ListBucketsRequest())
     after, prefix = query.get("continuation-token", ""), query.get("prefix", "")
     found = [each for each in listed.buckets if each.name > after and each.name.startswith(prefix)]
-    found = [each for each in found if is_listed(call, each.name)]
+    found = [each for each in found if is_listed(call, BucketNames(each.name, each.share))]
     buckets = [
         element(
             "Bucket", Name=each.name, CreationDate=iso_time(seconds_of(each.created_ns)), BucketRegion=region

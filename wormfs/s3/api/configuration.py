@@ -11,6 +11,7 @@ from xml.etree.ElementTree import SubElement, tostring
 from wormfs.core.errors import S3Error
 from wormfs.core.objects import lifecycle
 from wormfs.core.objects.access import OWNER_ENFORCED, parse_ownership, parse_public_access_block
+from wormfs.core.objects.bucket_names import under_present_name
 from wormfs.core.objects.documents import check_children, malformed, not_implemented, parse_xml, tags_in
 from wormfs.core.objects.grantees import with_principals
 from wormfs.core.objects.policy import parse_policy
@@ -43,8 +44,7 @@ class Document(NamedTuple):
         body = bucket.details.documents[self.subresource]
         if self.subresource == "policy":
             call.reply_headers["Content-Type"] = "application/json"
-            if _admits_users(body):
-                body = with_principals(body, (await call.services.grantees()).shown)
+            body = await _as_shown(call, body, bucket)
         await call.respond(body)
 
     async def put(self, call: Call) -> None:
@@ -79,10 +79,18 @@ def _policy(body: bytes, bucket: Bucket) -> bytes:
 
 
 def _admits_users(policy: bytes) -> bool:
+    return any(each.admits_users for each in parse_policy(policy))
+
+
+async def _as_shown(call: Call, policy: bytes, bucket: Bucket) -> bytes:
+    """With the present names of the bucket and of users, so that it can be changed and stored again."""
     try:
-        return any(each.admits_users for each in parse_policy(policy))
+        admits_users = _admits_users(policy)
     except S3Error:  # root on a mount can store anything
-        return False
+        return policy
+    if admits_users:
+        policy = with_principals(policy, (await call.services.grantees()).shown)
+    return under_present_name(policy, bucket.names)
 
 
 def _ownership(body: bytes, bucket: Bucket) -> bytes:
