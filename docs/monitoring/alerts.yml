@@ -210,7 +210,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within two weeks"
-          description: "The log of the process says why a renewal fails. `wormfs security rotate` replaces the CA."
+          description: "The log of the process says why a renewal fails."
+
+      - alert: WormFSCertificateOrClock
+        expr: max by (job, problem) (wormfs_cluster_problems{problem=~"CertificateExpires|ClockJumped"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate or a clock of {{ $labels.job }} needs an admin: {{ $labels.problem }}"
+          description: "`wormfs status` says which, and what to do."
 
       - alert: WormFSWorkerFailing
         expr: max by (job) (wormfs_cluster_problems{problem="WorkerFailing"}) > 0

@@ -210,6 +210,16 @@ tests:
         exp_samples: [{labels: '{alertname="WormFSCatalogOld"}', value: 1}]
       - {expr: ALERTS, eval_time: 2m, exp_samples: []}
 
+  - name: a clock that has jumped is an alert until it is set
+    interval: 15s
+    input_series:
+      - {series: 'wormfs_cluster_problems{job="wormfs", instance="a", problem="ClockJumped"}', values: 1x5 stale}
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 1m
+        exp_samples: [{labels: '{alertname="WormFSCertificateOrClock"}', value: 1}]
+      - {expr: ALERTS, eval_time: 2m, exp_samples: []}
+
   - name: a slow disk is an alert until it has recovered
     interval: 15s
     input_series:

@@ -183,6 +183,8 @@ CLASSES = ("ClassFull",)
 """alerts_test.yml has the rule, and cluster/test_classes.py the fault."""
 OF_THE_STORM = ("DiskSlow",)
 """alerts_test.yml has the rule, and storm/sick/data_faults.py the fault."""
+OF_YEARS = ("CertificateOrClock",)
+"""alerts_test.yml has the rule, and security/test_expiry.py the faults."""
 TOO_SLOW = ("CatalogOld",)
 """Its fault takes ten minutes. alerts_test.yml has the rule, and unit/rescue/test_catalog.py the fault."""
 
@@ -198,6 +200,7 @@ def test_each_rule_has_a_fault_here() -> None:
         + EXPORTS
         + BUGS
         + OF_THE_STORM
+        + OF_YEARS
         + TOO_SLOW
         + WEBHOOKS
         + MIRRORS

@@ -9,14 +9,15 @@ from pathlib import Path
 
 from cryptography import x509
 
+from wormfs.client.renewal import ask_trusted, explained
 from wormfs.core.auth.identities import Kind, proper_name
 from wormfs.core.auth.tokens import NO_TOKEN, JoinToken
 from wormfs.core.errors import InvalidError, NotPermittedError, UnavailableError, WormError, WrongClusterError
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import kind_number
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, pinned, signing_request
+from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, signing_request
 from wormfs.security.credentials import (
     TlsCredentials,
     joining_key,
@@ -24,6 +25,7 @@ from wormfs.security.credentials import (
     save_identity,
     unauthenticated_context,
 )
+from wormfs.security.trusted import pinned_ca
 from wormfs.system.durable import write_file
 
 TIMEOUT_S = 5.0
@@ -83,7 +85,8 @@ def _worst(failures: Sequence[WormError]) -> WormError:
 
 
 async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityReply:
-    ca = await _find_ca(joiner.token, address)
+    told = await ask_trusted([address])
+    ca = _find_ca(joiner.token, address, told.certificates)
     request = pb.JoinRequest(
         number=joiner.token.number,
         secret=joiner.token.secret,
@@ -92,25 +95,17 @@ async def _ask(joiner: Joiner, address: str, key: PrivateKey) -> pb.IdentityRepl
         signing_request=signing_request(key),
         server=joiner.server,
     )
-    async with open_connection(
-        [address],
-        timeout_s=TIMEOUT_S,
-        tls=unauthenticated_context(ca),
-        as_root=joiner.token == NO_TOKEN,
-    ) as connection:
-        return (await connection.call(m.ENROLLMENT_JOIN, request, timeout_s=TIMEOUT_S)).message
+    tls, as_root = unauthenticated_context(ca), joiner.token == NO_TOKEN
+    with explained(address, told, ca):
+        async with open_connection([address], timeout_s=TIMEOUT_S, tls=tls, as_root=as_root) as connection:
+            return (await connection.call(m.ENROLLMENT_JOIN, request, timeout_s=TIMEOUT_S)).message
 
 
-async def _find_ca(token: JoinToken, address: str) -> bytes:
-    """The certificate that the token names. Any node may send it, because the hash proves it."""
-    async with open_connection(
-        [address], timeout_s=TIMEOUT_S, tls=unauthenticated_context(None)
-    ) as connection:
-        trusted = await _trusted_by(connection)
-        if token == NO_TOKEN and trusted:
-            return trusted[0]
-        found = pinned(trusted, token.authority)
-    if found is not None:
+def _find_ca(token: JoinToken, address: str, trusted: Sequence[bytes]) -> bytes:
+    """The CA that the token names. Any node may send it, because the hash proves it."""
+    if token == NO_TOKEN and trusted:
+        return trusted[0]
+    if (found := pinned_ca(trusted, token.authority)) is not None:
         return found
     raise WrongClusterError(f"{address} is a node of another cluster than the join token's")
 
@@ -118,17 +113,8 @@ async def _find_ca(token: JoinToken, address: str) -> bytes:
 async def has_ca(address: str) -> bool:
     """Whether a node with a CA answers at this address. Nothing proves which CA that is."""
     with suppress(WormError):
-        tls = unauthenticated_context(None)
-        async with open_connection([address], timeout_s=_GLANCE_S, tls=tls) as connection:
-            return bool(await _trusted_by(connection))
+        return bool((await ask_trusted([address], timeout_s=_GLANCE_S)).certificates)
     return False
-
-
-async def _trusted_by(connection: StreamConnection) -> Sequence[bytes]:
-    request = pb.GetTrustedRequest()
-    return (
-        await connection.call(m.ENROLLMENT_GET_TRUSTED, request, timeout_s=TIMEOUT_S)
-    ).message.certificates
 
 
 async def fetch_ca(credentials: TlsCredentials, addresses: Sequence[str], sha256: str) -> None:

@@ -1,14 +1,15 @@
 """A machine's certificate is replaced long before its end, in the running process.
 
 The machine proves with its old key who it is, and connects without a certificate. So a machine that was off
-for a year gets its next certificate in the same way; until then it may do nothing else.
+for a year gets its next certificate in the same way; until then it may do nothing else. If the certificate
+of the CA has expired meanwhile, too, the machine first takes its renewal (security/trusted.py).
 """
 
 import datetime
 import logging
 import random
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import NoReturn
 
 import trio
@@ -18,6 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.repeats import RepeatFilter
+from wormfs.core.wording import human_time
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
@@ -32,6 +34,7 @@ from wormfs.security.credentials import (
     use,
 )
 from wormfs.security.renewal import sign_renewal
+from wormfs.security.trusted import first_certificates, why_invalid
 from wormfs.settings.client import ClientConfig, identity_folders
 from wormfs.settings.known_servers import note_servers
 
@@ -43,6 +46,8 @@ _SHARE_USED = 1 / 3
 """A certificate is replaced after this share of its time."""
 _BEHIND = datetime.timedelta(days=1)
 """A clock in the wrong time zone is behind by less. Its machine must not renew again and again."""
+_CLOCKS_DIFFER_S = 3600
+"""A new certificate is valid from so long ago."""
 log = logging.getLogger(__name__)
 
 
@@ -52,6 +57,46 @@ def is_due(certificate: x509.Certificate, now: datetime.datetime) -> bool:
     return not begin - _BEHIND <= now <= begin + (end - begin) * _SHARE_USED
 
 
+async def ask_trusted(
+    addresses: Sequence[str], ca_pem: bytes | None = None, *, timeout_s: float = TIMEOUT_S
+) -> pb.TrustedReply:
+    """The CAs and the clock of a node of this CA. None: of anybody, so nothing proves the reply."""
+    tls, request = unauthenticated_context(ca_pem), pb.GetTrustedRequest()
+    async with open_connection(addresses, timeout_s=timeout_s, tls=tls) as connection:
+        return (await connection.call(m.ENROLLMENT_GET_TRUSTED, request, timeout_s=timeout_s)).message
+
+
+@contextmanager
+def explained(address: str, told: pb.TrustedReply, trusted_pem: bytes) -> Iterator[None]:
+    """If the block cannot connect to a node, say whether a clock or the end of the CA is the cause.
+
+    `told`: what the node has just answered to ask_trusted().
+    """
+    try:
+        yield
+    except UnavailableError as error:
+        now = datetime.datetime.now(datetime.UTC)
+        if told.now_s and abs(ahead_s := now.timestamp() - told.now_s) > _CLOCKS_DIFFER_S:
+            raise UnavailableError(
+                f"the clock here shows {now:%Y-%m-%d %H:%M} UTC, which is {human_time(abs(ahead_s))} "
+                f"{'ahead of' if ahead_s > 0 else 'behind'} that of {address}: set the one that is wrong"
+            ) from error
+        if why := why_invalid(trusted_pem, now):
+            old = "if the date is right, upgrade WormFS on the servers: they then renew the CA"
+            remedy = f"the log of {address} says why it does not renew the CA" if told.now_s else old
+            raise UnavailableError(f"{why}: {remedy}") from error
+        raise
+
+
+async def _renew_at(address: str, credentials: TlsCredentials, request: pb.RenewRequest) -> pb.IdentityReply:
+    told = await ask_trusted([address])
+    credentials.take_renewals(told.certificates)
+    tls = unauthenticated_context(credentials.trusted_pem)
+    with explained(address, told, credentials.trusted_pem):
+        async with open_connection([address], timeout_s=TIMEOUT_S, tls=tls) as connection:
+            return (await connection.call(m.ENROLLMENT_RENEW, request, timeout_s=TIMEOUT_S)).message
+
+
 async def renew(credentials: TlsCredentials, addresses: Sequence[str]) -> None:
     """Get a new key certified by one of these nodes. Raises WormError."""
     key = new_key()
@@ -59,12 +104,10 @@ async def renew(credentials: TlsCredentials, addresses: Sequence[str]) -> None:
         certificate=credentials.certificate.public_bytes(Encoding.PEM), signing_request=signing_request(key)
     )
     request.signature = sign_renewal(credentials.identity_pem, request.signing_request)
-    tls = unauthenticated_context(credentials.trusted_pem)
     failure: WormError = UnavailableError("no address of a node is known")
     for address in addresses:
         try:
-            async with open_connection([address], timeout_s=TIMEOUT_S, tls=tls) as connection:
-                reply = (await connection.call(m.ENROLLMENT_RENEW, request, timeout_s=TIMEOUT_S)).message
+            reply = await _renew_at(address, credentials, request)
         except WormError as error:
             failure = error
             continue
@@ -102,14 +145,6 @@ async def show_identity(config: ClientConfig) -> None:
         await renew_if_due(credentials, config.cluster)
 
 
-async def _trusted_by_cluster(credentials: TlsCredentials, addresses: Sequence[str]) -> Sequence[bytes]:
-    tls = unauthenticated_context(credentials.trusted_pem)
-    async with open_connection(addresses, timeout_s=TIMEOUT_S, tls=tls) as connection:
-        request = pb.GetTrustedRequest()
-        reply = await connection.call(m.ENROLLMENT_GET_TRUSTED, request, timeout_s=TIMEOUT_S)
-    return list(reply.message.certificates)
-
-
 async def _note_servers(addresses: Sequence[str]) -> None:
     """For this machine's next start. A node keeps the list beside its identity itself."""
     if (credentials := own()) is not None and credentials.identity.kind is Kind.CLIENT:
@@ -132,10 +167,12 @@ async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
             continue
         try:
             credentials.reload()  # another process of this machine may have renewed it
-            trusted = await _trusted_by_cluster(credentials, addresses()[:_ASKED])
+            if is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)):
+                await renew(credentials, addresses())  # first: the certificate of the CA may have expired
+            told = await ask_trusted(addresses()[:_ASKED], credentials.trusted_pem)
             await _note_servers(addresses())  # only while they answer: an admin may have named new ones
-            are_others = trusted not in (asked_for, credentials.trusted())
-            if are_others or is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)):
+            trusted = first_certificates(b"".join(told.certificates))
+            if trusted not in (asked_for, credentials.trusted()):
                 await renew(credentials, addresses())
                 asked_for = trusted
             failing.ends()

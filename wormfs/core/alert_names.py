@@ -9,6 +9,7 @@ AlertName = Literal[
     "CatalogOld",
     "CertificateExpires",
     "ClassFull",
+    "ClockJumped",
     "CreditsLow",
     "CreditsOut",
     "DataUnreadable",

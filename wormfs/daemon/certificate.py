@@ -104,7 +104,10 @@ class WebCertificate:
         file = self._folder / "web-authority.pem"
         if not file.exists():
             write_file(file, CertificateAuthority.form("web page", now).pem, mode=0o600)
-        return CertificateAuthority(file.read_bytes(), file.read_bytes())
+        kept = CertificateAuthority(file.read_bytes(), file.read_bytes())
+        if (ca := kept.renewed(now)) is not kept:
+            write_file(file, ca.pem + ca.certificate_pem, mode=0o600)
+        return ca
 
     def _issued(self, now: datetime.datetime) -> Path:
         """The file with key and certificate. It outlives restarts, because browsers remember exceptions."""
@@ -113,6 +116,8 @@ class WebCertificate:
         if file.exists() and (kept := file.read_bytes()).startswith(heading):
             found = x509.load_pem_x509_certificate(kept)
             if is_issued_by(found, self.ca.certificate_pem) and not is_due(found, now):
+                return file
+            if not self.ca.is_valid_at(now):  # the clock is wrong, or the node is about to renew the CA
                 return file
         key = new_key()
         issued = self.ca.issue_for_browsers(key, hosts, now)

@@ -17,8 +17,8 @@ from wormfs.core.wording import counted, printable
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import pinned
 from wormfs.security.credentials import has_identity, unauthenticated_context
+from wormfs.security.trusted import pinned_ca, with_renewals
 from wormfs.system.durable import write_file
 
 SEARCH_S = 5.0
@@ -112,7 +112,8 @@ async def _is_server(wanted: WantedCluster, address: str) -> bool:
     """Whether a node of the cluster answers. The CA's certificate is public, so only TLS proves it."""
     with trio.move_on_after(_CHECK_S):
         try:
-            trusted = wanted.trusted_pem or pinned(await _trusted_by(address, None), wanted.ca_sha256)
+            offered = await _trusted_by(address, None)
+            trusted = with_renewals(wanted.trusted_pem, offered) or pinned_ca(offered, wanted.ca_sha256)
             return trusted is not None and bool(await _trusted_by(address, trusted))
         except (WormError, OSError, ValueError) as error:
             log.debug("%s is no server of the cluster: %s", address, printable(str(error), 200))

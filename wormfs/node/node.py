@@ -155,6 +155,7 @@ class _Node:
             nursery.start_soon(self._tell_ready, listening)
             maintenance = IdentityMaintenance(self.config, self.config.stream_addresses())
             nursery.start_soon(maintenance.run, lambda: self.parts.access.table.trusted)
+            nursery.start_soon(self.parts.expiry.run)
             nursery.start_soon(self.parts.watched.watch, lambda: self.parts.store)
             nursery.start_soon(keep_admin_running, self.config)
             nursery.start_soon(keep_s3_running, self.config, self.parts.s3)

@@ -31,6 +31,7 @@ from wormfs.node.own_files import OwnFiles
 from wormfs.node.people import People, PeopleService
 from wormfs.node.registration import NodeReport
 from wormfs.node.space import reserve_for_metadata
+from wormfs.node.trust.expiry import ExpiryWatch
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.service import register_trust
 from wormfs.rpc.access_copy import AccessCopy
@@ -100,8 +101,15 @@ class NodeParts:
         )
         self.s3 = s3 or S3Figures(config)
         self.s3.register(self.registry)
+        self.expiry = ExpiryWatch(config)
         self.report = NodeReport(
-            self.info, self.disks, self.access, lambda: disks.missing, self.s3.report, self.settings
+            self.info,
+            self.disks,
+            self.access,
+            lambda: disks.missing,
+            self.s3.report,
+            self.settings,
+            lambda: self.expiry.expiring,
         )
         if config.s3.listen:
             self.monitoring.more_metrics.append(self.s3.add_metrics)

@@ -125,6 +125,8 @@ class NodeReport:
     """By path, why no disk is in use there."""
     s3: Callable[[], S3Gateway | None] = lambda: None
     settings: ConfigCopy | None = None
+    expiring: Callable[[], Sequence[pb.Shortage]] = tuple
+    """Certificates that the admin must replace soon."""
 
     def registration(self, cluster_id: str) -> pb.RegisterNodeRequest:
         """The request to join, with the disks in their order."""
@@ -138,6 +140,7 @@ class NodeReport:
         request.MergeFrom(
             pb.HeartbeatRequest(
                 s3=self.s3(),
+                shortages=self.expiring(),
                 metadata_place=place,
                 config=self.settings.report if self.settings is not None else None,
                 knows_identities=True,

@@ -6,7 +6,7 @@ import ssl
 _REASONS = {  # OpenSSL's reasons, and what they mean between machines of a cluster
     "CERTIFICATE_VERIFY_FAILED": "its certificate is not valid here",
     "SSLV3_ALERT_BAD_CERTIFICATE": "it refuses this machine's certificate",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this machine's certificate has expired",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this machine's certificate has expired, or a clock is wrong",
     "TLSV1_ALERT_UNKNOWN_CA": "this machine's identity is one of another cluster",
     "TLSV1_ALERT_PROTOCOL_VERSION": "it does not speak TLS 1.3",
     "UNSUPPORTED_PROTOCOL": "it does not speak TLS 1.3",
@@ -14,7 +14,7 @@ _REASONS = {  # OpenSSL's reasons, and what they mean between machines of a clus
 }
 _VERIFY_REASONS = {  # by OpenSSL's X509_V_ERR numbers
     9: "its certificate is not valid yet: compare the clocks of both machines",
-    10: "its certificate has expired",
+    10: "its certificate has expired: compare the clocks of both machines",
     18: "it belongs to another cluster",
     19: "it belongs to another cluster",
     20: "it belongs to another cluster",

@@ -11,7 +11,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Self
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import (
@@ -32,6 +32,8 @@ NODE_DNS_NAME = "node.wormfs"
 """The DNS name in the certificate of every node, and of no client."""
 VALID_DAYS = 90
 CA_VALID_DAYS = 3650
+_RENEWED = datetime.timedelta(days=CA_VALID_DAYS // 2)
+"""A CA's certificate is extended by this time whenever less is left."""
 _FOR_BROWSERS = datetime.timedelta(days=365)
 _KEY_BYTES = 32
 _CLOCKS_DIFFER = datetime.timedelta(hours=1)
@@ -59,10 +61,11 @@ def signing_request(key: PrivateKey) -> bytes:
 
 def fingerprint(certificate_pem: bytes) -> str:
     """SHA-256 of a certificate, 64 hexadecimal digits."""
-    return _load(certificate_pem).fingerprint(hashes.SHA256()).hex()
+    return load_certificate(certificate_pem).fingerprint(hashes.SHA256()).hex()
 
 
-def _load(certificate_pem: bytes) -> x509.Certificate:
+def load_certificate(certificate_pem: bytes) -> x509.Certificate:
+    """The first certificate in a text. Raises InvalidError."""
     try:
         return x509.load_pem_x509_certificate(certificate_pem)
     except _MALFORMED as error:
@@ -93,14 +96,16 @@ class CertificateAuthority:
     """
 
     def __init__(self, certificates_pem: bytes, private_key_pem: bytes) -> None:
-        """`certificates_pem`: its own certificate, then those of CAs before it.
+        """`certificates_pem`: its first certificate, then those of CAs before it, and its renewals.
 
         Raises InvalidError when the two do not belong together.
         """
         try:
-            self._certificate, *self._chain = x509.load_pem_x509_certificates(certificates_pem)
+            self._first, *others = x509.load_pem_x509_certificates(certificates_pem)
         except ValueError as error:
             raise InvalidError("this is no certificate") from error
+        self._certificate = certificates_of_ca(self._first, others)[0]
+        self._chain = [each for each in others if not _is_self_signed(each)]
         key = load_pem_private_key(private_key_pem, password=None)
         if not isinstance(key, PrivateKey) or key.public_key() != self._certificate.public_key():
             raise InvalidError("the private key is not that of the CA's certificate")
@@ -111,21 +116,40 @@ class CertificateAuthority:
         """A new CA for a cluster. `before`: the one that it replaces."""
         key = new_key()
         name = _name(f"WormFS cluster {cluster_id} {now:%y%m%d%H%M%S}")  # 64 characters at most
-        until = now + datetime.timedelta(days=CA_VALID_DAYS)
-        certificates = [_certify_ca(key, name, now, until, issuer_key=key, issuer=name)]
+        since, until = now - _CLOCKS_DIFFER, now + datetime.timedelta(days=CA_VALID_DAYS)
+        certificates = [_certify_ca(key, name, since, until, issuer_key=key, issuer=name)]
         if before is not None:
             old = before._certificate
-            until = min(until, old.not_valid_after_utc)
+            since, until = old.not_valid_before_utc, min(until, old.not_valid_after_utc)
             certificates.append(
-                _certify_ca(key, name, now, until, issuer_key=before._key, issuer=old.subject)
+                _certify_ca(key, name, since, until, issuer_key=before._key, issuer=old.subject)
             )
             certificates += before._chain
         return cls(b"".join(each.public_bytes(Encoding.PEM) for each in certificates), key_pem(key))
 
+    def renewed(self, now: datetime.datetime, *, backwards: bool = False) -> Self:
+        """This CA with a certificate that lasts five years more at least; itself if it has one.
+
+        Key and name stay, and the dates only widen. So all that the CA has issued stays valid, and a wrong
+        `now` does no harm. All servers arrive at the same end, without having to agree on it.
+
+        `backwards`: also begin earlier if `now` is before the beginning.
+        """
+        old = self._certificate
+        since, until = old.not_valid_before_utc, old.not_valid_after_utc
+        if backwards and now < since:
+            since = now - _CLOCKS_DIFFER
+        while until - now < _RENEWED:
+            until += _RENEWED
+        if (since, until) == _dates(old):
+            return self
+        new = _certify_ca(self._key, old.subject, since, until, issuer_key=self._key, issuer=old.subject)
+        return type(self)(self.pem + new.public_bytes(Encoding.PEM), self.private_key_pem)
+
     @property
     def pem(self) -> bytes:
-        """All of it, with the private key: only for the nodes that may be master."""
-        return self.private_key_pem + self.certificate_pem + self._chain_pem
+        """All but its renewals, with the private key: only for the nodes that may be master."""
+        return self.private_key_pem + self.first_certificate_pem + self._chain_pem
 
     @property
     def _chain_pem(self) -> bytes:
@@ -133,8 +157,13 @@ class CertificateAuthority:
 
     @property
     def certificate_pem(self) -> bytes:
-        """Its certificate, which everybody may see."""
+        """Its newest certificate, which everybody may see."""
         return self._certificate.public_bytes(Encoding.PEM)
+
+    @property
+    def first_certificate_pem(self) -> bytes:
+        """The certificate with which it was formed."""
+        return self._first.public_bytes(Encoding.PEM)
 
     @property
     def private_key_pem(self) -> bytes:
@@ -143,11 +172,11 @@ class CertificateAuthority:
 
     @property
     def fingerprint(self) -> str:
-        """What join tokens name it by: see fingerprint()."""
-        return self._certificate.fingerprint(hashes.SHA256()).hex()
+        """What join tokens name it by: the fingerprint() of its first certificate."""
+        return self._first.fingerprint(hashes.SHA256()).hex()
 
     def is_valid_at(self, now: datetime.datetime) -> bool:
-        """Whether the CA lives at this time. If not, the clock that shows it is most likely wrong."""
+        """Whether the CA can issue certificates at this time."""
         return is_valid_at(self._certificate, now)
 
     def secret_for(self, purpose: str) -> bytes:
@@ -230,7 +259,7 @@ class CertificateAuthority:
 def _certify_ca(
     key: PrivateKey,
     name: x509.Name,
-    now: datetime.datetime,
+    since: datetime.datetime,
     until: datetime.datetime,
     *,
     issuer_key: PrivateKey,
@@ -243,7 +272,7 @@ def _certify_ca(
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - _CLOCKS_DIFFER)
+        .not_valid_before(since)
         .not_valid_after(until)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=True), critical=True)
@@ -253,6 +282,27 @@ def _certify_ca(
         )
         .sign(issuer_key, hashes.SHA256())
     )
+
+
+def _dates(certificate: x509.Certificate) -> tuple[datetime.datetime, datetime.datetime]:
+    return certificate.not_valid_before_utc, certificate.not_valid_after_utc
+
+
+def _is_self_signed(certificate: x509.Certificate) -> bool:
+    return is_issued_by(certificate, certificate.public_bytes(Encoding.PEM))
+
+
+def certificates_of_ca(known: x509.Certificate, others: Iterable[x509.Certificate]) -> list[x509.Certificate]:
+    """A CA's certificate, and those of the others that the CA has made for itself; the newest first.
+
+    Of several with the same dates, which different servers have made, only the first one is returned.
+    """
+    found = {_dates(known): known}
+    for each in others:
+        is_own = each != known and is_issued_by(each, known.public_bytes(Encoding.PEM))
+        if is_own and each.subject == known.subject and key_hash(each) == key_hash(known):
+            found.setdefault(_dates(each), each)
+    return [found[dates] for dates in sorted(found, key=lambda dates: dates[0] - dates[1])]
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
@@ -281,19 +331,19 @@ def issued_s(not_before_s: float) -> float:
 
 def made_at(certificate_pem: bytes) -> float:
     """When a certificate was made: seconds since 1970 UTC."""
-    return issued_s(_load(certificate_pem).not_valid_before_utc.timestamp())
+    return issued_s(load_certificate(certificate_pem).not_valid_before_utc.timestamp())
 
 
 def expires_at(certificate_pem: bytes) -> float:
     """When a certificate expires: seconds since 1970 UTC."""
-    return _load(certificate_pem).not_valid_after_utc.timestamp()
+    return load_certificate(certificate_pem).not_valid_after_utc.timestamp()
 
 
 def is_issued_by(certificate: x509.Certificate, ca_pem: bytes) -> bool:
     """Whether this CA has issued the certificate."""
     try:
-        certificate.verify_directly_issued_by(_load(ca_pem))
-    except (InvalidSignature, ValueError, TypeError):
+        certificate.verify_directly_issued_by(load_certificate(ca_pem))
+    except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError):
         return False
     return True
 
@@ -304,7 +354,7 @@ def pinned(certificates: Iterable[bytes], sha256: str) -> bytes | None:
     Each text may come from an unauthenticated client, and have more certificates in it: only one is returned.
     """
     for each in certificates:
-        certificate = _load(each)
+        certificate = load_certificate(each)
         if certificate.fingerprint(hashes.SHA256()).hex() == sha256:
             return certificate.public_bytes(Encoding.PEM)
     return None

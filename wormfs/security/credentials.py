@@ -2,17 +2,19 @@
 
 | file | content |
 |---|---|
-| `trusted.pem` | certificates of the CAs that this machine trusts; two while one replaces the other |
+| `trusted.pem` | certificates of the CAs that this machine trusts, with their renewals (trusted.py) |
 | `identity.pem` | this machine's private key and its certificate |
 | `authority.pem` | only on nodes that may be master: private key and certificate of the cluster's CA |
 | `open` | exists while the cluster is open: it may have nodes without an identity, which speak no TLS |
 | `joining.pem` | only while the machine joins: its private key |
 | `found-nearby` | only if the machine joined without addresses: where it found the cluster last |
+| `found-expired` | when a node last found that its certificate had expired (clock_jump.py) |
 | `unknown-to-cluster` | exists while the CA replaces a lost one, and the metadata do not name it yet |
 
 Only their owner may read the files with private keys. The folder is on no disk of a node, and in no backup.
 """
 
+import datetime
 import os
 import ssl
 from collections.abc import Iterable
@@ -25,6 +27,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from wormfs.core.auth.identities import Identity
 from wormfs.core.errors import ConfigError, NotFoundError
 from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, new_key, pinned
+from wormfs.security.trusted import by_ca, first_certificates, with_renewals
 from wormfs.system import spares
 from wormfs.system.durable import write_file
 
@@ -33,6 +36,7 @@ _IDENTITY = "identity.pem"
 _CA_FILE = "authority.pem"
 _OPEN = "open"
 _JOINING = "joining.pem"
+_FOUND_EXPIRED = "found-expired"
 _UNKNOWN = "unknown-to-cluster"
 
 
@@ -43,13 +47,15 @@ class TlsCredentials:
     """Whom the certificate names."""
     certificate: x509.Certificate
     trusted_pem: bytes
-    """Certificates of the CAs that this machine trusts."""
+    """Certificates of the CAs that this machine trusts, with their renewals."""
     identity_pem: bytes
     """This machine's private key and certificate."""
     plain_allowed: bool
     """Whether a node that speaks no TLS may be called without: only while the cluster is open."""
     ca_sha256: str
     """The fingerprint of the CA whose key is here. Empty: there is none."""
+    found_expired_s: int
+    """What note_expired() was last told, in seconds since 1970 UTC. 0: it was never called."""
 
     def __init__(self, folder: Path) -> None:
         """Raises NotFoundError when the folder has no identity yet, ConfigError when it cannot be used."""
@@ -77,14 +83,32 @@ class TlsCredentials:
             raise ConfigError(f"the identity in {self.folder} cannot be used: {error}") from error
         self.identity = identity_in(self.certificate)
         self.plain_allowed = (self.folder / _OPEN).exists()
+        self.found_expired_s = 0
+        with suppress(OSError, ValueError):
+            self.found_expired_s = int((self.folder / _FOUND_EXPIRED).read_bytes())
         ca = self.ca()
         self.ca_sha256 = ca.fingerprint if ca is not None else ""
         self._server, self._client = server, client
 
     def trust(self, trusted_pem: bytes) -> None:
-        """Trust these CAs from now on, and no others."""
-        write_file(self.folder / _TRUSTED, trusted_pem, keep_owner=True)
+        """Trust these CAs from now on, and no others. Their renewals stay."""
+        _write_trusted(self.folder, trusted_pem)
         self.reload()
+
+    def take_renewals(self, offered: Iterable[bytes]) -> bool:
+        """Keep the renewals of trusted CAs among these certificates. Returns whether one was new.
+
+        Raises InvalidError, OSError.
+        """
+        known, renewed = with_renewals(self.trusted_pem, ()), with_renewals(self.trusted_pem, offered)
+        if renewed != known:
+            self.trust(renewed)
+        return renewed != known
+
+    def note_expired(self, now: datetime.datetime) -> None:
+        """Record that the certificate had expired at this time. Raises OSError."""
+        self.found_expired_s = int(now.timestamp())
+        write_file(self.folder / _FOUND_EXPIRED, b"%d\n" % self.found_expired_s)
 
     def keep_ca(self, ca: CertificateAuthority) -> None:
         """Keep the key of the cluster's CA here. Raises OSError."""
@@ -118,18 +142,18 @@ class TlsCredentials:
         return self._client
 
     def trusted(self) -> list[bytes]:
-        """Certificates of the CAs that this machine trusts, PEM; the one that issues comes first."""
-        return split_pem(self.trusted_pem)
+        """The first certificate of each CA that this machine trusts, PEM; the CA that issues comes first."""
+        return first_certificates(self.trusted_pem)
 
     def ends_s(self) -> dict[str, int]:
         """When the `identity` and the newest `authority` expire; seconds since 1970 UTC."""
-        newest = max(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(self.trusted_pem))
+        newest = max(each.not_valid_after_utc for each, *_ in by_ca(self.trusted_pem))
         ends = {"identity": self.certificate.not_valid_after_utc, "authority": newest}
         return {kind: int(end.timestamp()) for kind, end in ends.items()}
 
     def ca(self) -> CertificateAuthority | None:
         """The cluster's CA, on nodes that may be master; else None."""
-        return _ca_in(self.folder)
+        return _ca_in(self.folder, self.trusted_pem)
 
 
 def _load_identity(file: Path, contexts: Iterable[ssl.SSLContext]) -> bytes:
@@ -157,12 +181,21 @@ def split_pem(certificates_pem: bytes) -> list[bytes]:
     return [each.public_bytes(Encoding.PEM) for each in x509.load_pem_x509_certificates(certificates_pem)]
 
 
-def _ca_in(folder: Path) -> CertificateAuthority | None:
+def _write_trusted(folder: Path, trusted_pem: bytes) -> None:
+    """Who names the CAs may not know their newest certificates: the metadata has only the first ones."""
+    known: list[bytes] = []
+    with suppress(FileNotFoundError, ValueError):
+        known = split_pem((folder / _TRUSTED).read_bytes())
+    # A mount of root may renew the identity of a node that runs as another user.
+    write_file(folder / _TRUSTED, with_renewals(trusted_pem, known), keep_owner=True)
+
+
+def _ca_in(folder: Path, trusted_pem: bytes = b"") -> CertificateAuthority | None:
     try:
         both = spares.read(folder / _CA_FILE)
     except FileNotFoundError:
         return None
-    return CertificateAuthority(both, both)
+    return CertificateAuthority(both + trusted_pem, both)
 
 
 _own: TlsCredentials | None = None
@@ -274,8 +307,7 @@ def save_identity(
 ) -> None:
     """Make or replace a machine's identity. The key of a CA that is not trusted now is removed."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    # A mount of root may renew the identity of a node that runs as another user.
-    write_file(folder / _TRUSTED, trusted_pem, keep_owner=True)
+    _write_trusted(folder, trusted_pem)
     write_file(folder / _IDENTITY, private_key_pem + certificate_pem, mode=0o600, keep_owner=True)
     (folder / _JOINING).unlink(missing_ok=True)
     ca = _ca_in(folder)

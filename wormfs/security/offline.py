@@ -31,7 +31,7 @@ def give_identity(
         save_ca(folder, ca)
     save_identity(
         folder,
-        trusted_pem=trusted_pem or ca.certificate_pem,
+        trusted_pem=trusted_pem or ca.first_certificate_pem + ca.certificate_pem,
         certificate_pem=certificate,
         private_key_pem=key_pem(key),
     )

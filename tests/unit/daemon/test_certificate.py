@@ -46,6 +46,16 @@ def test_it_outlives_a_restart_but_not_its_names_or_its_time(tmp_path: Path) -> 
     assert (renewed.not_valid_after_utc - before.not_valid_after_utc).days in (329, 330)
 
 
+def test_a_server_without_the_clusters_ca_renews_its_own(tmp_path: Path) -> None:
+    (tmp_path / "security").mkdir()
+    expired = CertificateAuthority.form("web page", NOW - datetime.timedelta(days=4000))
+    (tmp_path / "security/web-authority.pem").write_bytes(expired.pem)
+    authority = begun(tmp_path).ca
+    assert authority.fingerprint == expired.fingerprint
+    assert begun(tmp_path).ca.certificate_pem == authority.certificate_pem
+    shown(begun(tmp_path), authority, "localhost")
+
+
 def test_an_own_certificate_is_followed_and_a_broken_one_is_not_taken(tmp_path: Path) -> None:
     authority, key, file = CertificateAuthority.form("public", NOW), new_key(), tmp_path / "own.pem"
     file.write_bytes(key_pem(key) + authority.issue_for_browsers(key, ["a.example"], NOW))

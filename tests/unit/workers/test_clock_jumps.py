@@ -1,6 +1,7 @@
 """What a node did while its clock was wrong must not hurt when the clock is right again."""
 
 import datetime
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import trio.testing
 from cryptography import x509
 
 from tests.unit.node.one_node import one_node
+from tests.unit.security.machines import shake_hands
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.events import JobSet
 from wormfs.core.model.jobs import Job, JobKind, JobState
@@ -17,6 +19,7 @@ from wormfs.core.state import Decision
 from wormfs.etcd.member.certificate import certify
 from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.security.ca import CertificateAuthority
+from wormfs.security.clock_jump import doubted_until_s
 from wormfs.security.credentials import TlsCredentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, NodeConfig
@@ -63,14 +66,24 @@ async def test_a_certificate_made_under_a_wrong_clock_is_replaced_within_seconds
     assert is_valid_now(own.certificate)
 
 
-@pytest.mark.parametrize("jump", [-YEAR, 20 * YEAR])
-async def test_a_node_keeps_its_certificate_if_its_clock_is_outside_the_life_of_the_authority(
-    tmp_path: Path,
-    jump: datetime.timedelta,
-    caplog: pytest.LogCaptureFixture,
-    autojump_clock: trio.testing.MockClock,
+async def test_a_node_renews_an_expired_ca_and_then_doubts_its_date_for_a_week(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    own = be_node(tmp_path, formed=NOW - jump, certified=NOW - jump)
+    own = be_node(tmp_path, formed=NOW - 20 * YEAR, certified=NOW - 20 * YEAR)
+    before = own.trusted()
+    assert doubted_until_s(NOW.timestamp())
+    await look_after_identity(tmp_path, 3)
+    shake_hands(own, own.client_context())
+    use(own := TlsCredentials(tmp_path))
+    assert own.trusted() == before
+    doubted = [bool(doubted_until_s(time.time() + days * 86400)) for days in (-1, 0, 6, 8)]
+    assert doubted == [False, True, True, False]
+
+
+async def test_a_node_keeps_its_certificate_if_its_clock_is_before_the_life_of_the_authority(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, autojump_clock: trio.testing.MockClock
+) -> None:
+    own = be_node(tmp_path, formed=NOW + YEAR, certified=NOW + YEAR)
     before = own.identity_pem
     await look_after_identity(tmp_path, 100)
     assert own.identity_pem == before

@@ -1,5 +1,6 @@
 """The trash drops what is too old, and gives way before a writer lacks space."""
 
+import datetime
 from functools import partial
 
 import pytest
@@ -7,6 +8,7 @@ import trio
 
 from tests.unit.master.trash_world import DAY_S, with_trash
 from tests.unit.node.serving import FILE, join
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.namespace.snapshots import decide_delete
 from wormfs.core.placement.new_stripes import DiskView
@@ -21,6 +23,9 @@ from wormfs.rpc.v1 import cluster_pb2
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import metadata_pb2 as md
 from wormfs.rpc.v1.replication_pb2 import ReplicaSpace
+from wormfs.security.ca import CertificateAuthority
+from wormfs.security.credentials import use
+from wormfs.security.offline import give_identity
 from wormfs.workers import trash
 from wormfs.workers.trash import TrashKeeper
 
@@ -75,6 +80,20 @@ async def test_entries_go_after_the_time_of_their_share(world):
             await keeper.look()
             assert (len(await t.listed()), await t.exists(t.world.outside)) == (left, left > 0)
         assert not await t.exists(t.world.inside)
+
+
+async def test_a_clock_that_jumps_by_years_expires_nothing(world, tmp_path):
+    now = datetime.datetime.now(datetime.UTC)
+    ca = CertificateAuthority.form("c", now)
+    async with world() as t:
+        t.remove("/secret")
+        t.wait(20 * 365 * DAY_S)
+        use(give_identity(tmp_path / "security", ca, Identity("c", Kind.NODE, "one"), now))
+        try:
+            await keeper_of(t).look()
+        finally:
+            use(None)
+        assert len(await t.listed()) == 1
 
 
 async def test_an_open_file_outlives_its_entry(world):

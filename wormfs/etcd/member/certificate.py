@@ -26,6 +26,7 @@ from wormfs.security.ca import (
     signing_request,
 )
 from wormfs.security.credentials import TlsCredentials, own
+from wormfs.security.trusted import why_invalid
 from wormfs.settings.node import MetadataConfig, host_of, peer_address
 from wormfs.system.durable import write_file
 
@@ -72,6 +73,12 @@ def trusts_as_node(folder: Path) -> bool:
     return trusted.read_bytes() == credentials.trusted_file.read_bytes()
 
 
+def trusts_nobody(folder: Path, now: datetime.datetime) -> bool:
+    """Whether the member began with certificates of CAs of which none is valid at this time."""
+    trusted = folder / _TRUSTED
+    return trusted.exists() and bool(why_invalid(trusted.read_bytes(), now))
+
+
 def certify(
     metadata: MetadataConfig, folder: Path, now: datetime.datetime, *, first: bool, former: Sequence[str] = ()
 ) -> bool:
@@ -91,7 +98,7 @@ def certify(
         return False
     ca = credentials.ca()
     if ca is not None and file.exists() and not ca.is_valid_at(now):
-        return False  # the clock is wrong
+        return False  # the clock is wrong, or the node is about to renew the CA
     if ca is None:
         if not _names(credentials.certificate, addresses):
             raise ConfigError(

@@ -30,7 +30,9 @@ from wormfs.rpc.enrollment_messages import certificate_message, certificate_reco
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.security.ca import VALID_DAYS, CertificateAuthority, fingerprint, made_at
+from wormfs.security.clock_jump import doubted_until_s
 from wormfs.security.credentials import own, split_pem
+from wormfs.security.trusted import newest_certificates, with_renewals
 from wormfs.settings.known_servers import valid_servers
 
 _SERVERS_IN_TOKEN = 2
@@ -174,12 +176,14 @@ async def take_over(machine: Machine, request: pb.AddEnrolledRequest) -> None:
     records = MetadataRecords(machine)
     tokens = [token_record(each) for each in request.tokens if records.token(each.number) is None]
     certificates = [certificate_record(each) for each in request.certificates]
-    newer = [each for each in certificates if _is_newer(each, records.certificate(each.identity))]
+    now_ns = machine.now_ns()
+    newer = [each for each in certificates if _is_newer(each, records.certificate(each.identity), now_ns)]
     await records.keep(tokens, newer)
 
 
-def _is_newer(certificate: Certificate, known: Certificate | None) -> bool:
-    return known is None or certificate.made_ns > known.made_ns
+def _is_newer(certificate: Certificate, known: Certificate | None, now_ns: int) -> bool:
+    """A record from the future was made under a wrong clock, so it is the older one."""
+    return known is None or certificate.made_ns > known.made_ns or known.made_ns > now_ns
 
 
 @operation(m.ENROLLMENT_GET_IDENTITIES, Permission.VIEW)
@@ -234,10 +238,15 @@ async def mind_cas(machine: Machine) -> None:
     If this node's CA replaces a lost one, only the new one is trusted.
     """
     credentials = own()
-    if credentials is not None and is_newer_than(credentials, machine.cluster.access.trusted):
-        await _trust(machine, [credentials.trusted_pem])
-    trusted = _trusted(machine)
-    if len(trusted) > 1 and machine.now_ns() > (made_at(trusted[0]) + VALID_DAYS * 86400) * 10**9:
+    if credentials is None:
+        return
+    named = machine.cluster.access.trusted
+    # Where the metadata names no CA, release 0.6.0 would take a renewal for another CA, and drop the first.
+    is_renewed = split_pem(credentials.trusted_pem) != credentials.trusted()
+    if is_newer_than(credentials, named) or (is_renewed and not named):
+        await _trust(machine, credentials.trusted())
+    trusted, now_s = _trusted(machine), machine.now_ns() / 1e9
+    if len(trusted) > 1 and now_s > made_at(trusted[0]) + VALID_DAYS * 86400 and not doubted_until_s(now_s):
         await _trust(machine, trusted[:1])
         log.warning("the old CA of the cluster is trusted no more: its certificates have expired")
 
@@ -249,10 +258,10 @@ async def _trust(machine: Machine, certificates: list[bytes]) -> None:
 
 
 def _trusted(machine: Machine) -> list[bytes]:
-    """Certificates of the trusted CAs; the first one issues."""
+    """The first certificate of each trusted CA; the first CA issues."""
     credentials = own()
-    trusted = machine.cluster.access.trusted.encode("ascii")
-    return split_pem(trusted or (credentials.trusted_pem if credentials is not None else b""))
+    named = split_pem(machine.cluster.access.trusted.encode("ascii"))
+    return named or (credentials.trusted() if credentials is not None else [])
 
 
 def _certificates(machine: Machine) -> list[Certificate]:
@@ -260,6 +269,9 @@ def _certificates(machine: Machine) -> list[Certificate]:
 
 
 def _identities(machine: Machine) -> pb.IdentitiesReply:
+    credentials = own()
+    known = split_pem(credentials.trusted_pem) if credentials is not None else []
+    newest = newest_certificates(with_renewals(b"".join(_trusted(machine)), known))
     return pb.IdentitiesReply(
-        authorities=_trusted(machine), certificates=map(certificate_message, _certificates(machine))
+        authorities=newest, certificates=map(certificate_message, _certificates(machine))
     )

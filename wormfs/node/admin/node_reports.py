@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from wormfs.core.alert_names import AlertName
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.space import REMEDY
 from wormfs.node.admin.operations import Cluster
@@ -39,7 +40,7 @@ def add_metadata_places(nodes: Nodes, reply: pb.StatusReply) -> Iterator[Problem
 
 
 def running_out(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
-    """A note with the alert SpaceLow for each resource of an online node that is nearly used up."""
+    """A note with an alert for each resource of an online node that is nearly used up."""
     keeper = cluster.machine.keeper
     warnings = {reply.master: "" if keeper.space.shortage else keeper.space.warning}  # else it is CannotWrite
     if cluster.replication is not None:
@@ -50,7 +51,8 @@ def running_out(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
             found.append(pb.Shortage(subject="metadata", text=warnings[node.name], remedy=REMEDY))
         for each in found if node.online else ():
             subject = f"{each.subject} of {node.name}"
-            yield Problem(Grade.NOTE, f"on {node.name}, {each.text}", each.remedy, "SpaceLow", subject)
+            alert: AlertName = "CertificateExpires" if each.is_certificate else "SpaceLow"
+            yield Problem(Grade.NOTE, f"on {node.name}, {each.text}", each.remedy, alert, subject)
 
 
 def online_gateways(nodes: Nodes) -> list[S3Gateway]:

@@ -38,6 +38,7 @@ from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.retention import retention_figures
 from wormfs.node.admin.servers import layout_problems
 from wormfs.node.admin.survival import member_notes, members_part, replicas_part, topology_notes, weak_points
+from wormfs.node.admin.trust_status import trust_problems
 from wormfs.node.admin.upgrade import waiting_features
 from wormfs.node.admin.workers import worker_problems
 from wormfs.rpc import methods as m
@@ -142,6 +143,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     problems += webhook_problems(reply.webhooks, cluster.machine.now_ns())
     problems += mirror_problems(reply.mirrors)
     problems += running_out(cluster, reply)
+    problems += trust_problems(cluster, reply.master)
     problems += relayed_clients(cluster, reply.master)
     problems += layout_problems(cluster, reply.master)
     reply.members_activity = cluster.members.activity if cluster.members is not None else ""

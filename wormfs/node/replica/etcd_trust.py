@@ -2,15 +2,19 @@
 
 Members of a cluster that is older than its CA talk without TLS at first. They migrate one by one as
 soon as nobody gets into the cluster without an identity. They also restart, one by one, to trust another
-CA.
+CA, or the renewed certificate of a CA.
 """
 
+import datetime
 import logging
 from collections.abc import Callable
 from dataclasses import replace
 
+import trio
+
 from wormfs.core.errors import WormError
 from wormfs.etcd.client import EtcdClient
+from wormfs.etcd.member.certificate import trusts_nobody
 from wormfs.etcd.member.changes import is_plain, member_states
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.member.turns import restart_in_turn
@@ -20,6 +24,7 @@ from wormfs.settings.node import NodeConfig
 from wormfs.system.worker import NodeWorker
 
 _PAUSE_S = 3.0
+_RESTART_S = 30.0
 log = logging.getLogger(__name__)
 
 
@@ -48,7 +53,12 @@ async def keep_etcd_trust(
                 mark.unlink(missing_ok=True)
                 log.info("all etcd members talk TLS")
         elif member is not None and member.is_outdated:
-            await restart_in_turn(metadata, config.cluster.name, member)
+            assert metadata.folder is not None  # a managed member has one
+            if trusts_nobody(metadata.folder, datetime.datetime.now(datetime.UTC)):
+                with trio.move_on_after(_RESTART_S):  # it refuses the node, which so cannot ask for a turn
+                    await member.restart()
+            else:
+                await restart_in_turn(metadata, config.cluster.name, member)
 
     purpose = "restarts the etcd member when its trust changes"
     worker = NodeWorker("etcd-trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))

@@ -28,6 +28,7 @@ from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.ca import VALID_DAYS, CertificateAuthority, fingerprint, issued_s, public_key_hash
 from wormfs.security.credentials import TlsCredentials, is_ca_unknown, own, split_pem
 from wormfs.security.renewal import verify_renewal
+from wormfs.security.trusted import first_certificates, why_invalid, with_renewals
 from wormfs.system.clocks import wall_time_ns
 
 _NUMBER_BYTES = 5
@@ -70,6 +71,9 @@ def trusted_ca() -> tuple[TlsCredentials, CertificateAuthority]:
         raise UnavailableError(
             "this server does not have the key of the cluster's CA, so it cannot let machines in"
         )
+    now = datetime.datetime.fromtimestamp(wall_time_ns() // _S_NS, datetime.UTC)
+    if why := why_invalid(ca.certificate_pem, now):
+        raise UnavailableError(f"the master issues no certificate now: {why}")
     return credentials, ca
 
 
@@ -200,7 +204,7 @@ class Enroller:
         An old CA issues nothing more: who looks whether it can be given up goes by the times.
         """
         credentials, ca = trusted_ca()
-        if ca.fingerprint != fingerprint(split_pem(self._trusted(credentials))[0]):
+        if ca.fingerprint != fingerprint(first_certificates(self._trusted(credentials))[0]):
             raise UnavailableError(
                 "the master does not have the key of the cluster's new CA yet: try again; if the "
                 "server that made the key is lost, run `wormfs security rotate` again"
@@ -208,7 +212,8 @@ class Enroller:
         return credentials, ca
 
     def _trusted(self, credentials: TlsCredentials) -> bytes:
-        return self._records.trusted().encode("ascii") or credentials.trusted_pem
+        known = credentials.trusted_pem
+        return with_renewals(self._records.trusted().encode("ascii") or known, split_pem(known))
 
     def _refuse_revoked(self, identity: str, made_s: float) -> None:
         revoked_s = self._records.revoked_s(identity)

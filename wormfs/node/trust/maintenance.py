@@ -1,4 +1,4 @@
-"""Keeps a node's identity usable: its certificate, and the CA's key if the node may be master."""
+"""Keeps a node's identity usable: its certificate, and key and certificate of the CA if it may be master."""
 
 import datetime
 import logging
@@ -21,9 +21,17 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.cluster_map import trusted_nodes, usable_addresses
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2
-from wormfs.security.ca import CertificateAuthority, fingerprint, is_issued_by, is_valid_at, pinned
+from wormfs.security.ca import (
+    CertificateAuthority,
+    fingerprint,
+    is_issued_by,
+    is_valid_at,
+    load_certificate,
+    pinned,
+)
 from wormfs.security.credentials import TlsCredentials, own
 from wormfs.security.offline import give_identity
+from wormfs.security.trusted import why_invalid
 from wormfs.settings.node import NodeConfig
 from wormfs.system.worker import NodeWorker
 
@@ -107,12 +115,12 @@ class IdentityMaintenance:
     async def _mend(self, credentials: TlsCredentials, trusted: str) -> None:
         if is_newer_than(credentials, trusted):
             trusted = ""
-        if trusted and trusted.encode("ascii") != credentials.trusted_pem:
+        if trusted and trusted.encode("ascii") != b"".join(credentials.trusted()):
             credentials.trust(trusted.encode("ascii"))
+        now = datetime.datetime.now(datetime.UTC)
+        renew_ca(credentials, now)
         issuer = credentials.trusted()[0]
-        due = is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)) or not _is_valid(
-            credentials
-        )
+        due = is_due(credentials.certificate, now) or not _is_valid(credentials)
         if not due:  # with the key it needs no master for its certificate
             await self._fetch_key(credentials, issuer)
         if due or not is_issued_by(credentials.certificate, issuer):
@@ -134,6 +142,8 @@ class IdentityMaintenance:
         The key of an older CA does, too, if that is still trusted, and the certificate is due.
         """
         ca, now = credentials.ca(), datetime.datetime.now(datetime.UTC)
+        if now > credentials.certificate.not_valid_after_utc:
+            credentials.note_expired(now)
         if ca is None or not _is_of(ca, issuer):
             try:
                 return await renew(credentials, await self._others())
@@ -142,15 +152,30 @@ class IdentityMaintenance:
                     raise
                 if not is_due(credentials.certificate, now):
                     raise
-        if not ca.is_valid_at(now):
+        if why := why_invalid(ca.certificate_pem, now):
             raise UnavailableError(
-                f"the cluster's CA is not valid on {now:%Y-%m-%d}: set the clock of this machine"
+                f"{why}: set the clock; if it is right, the CA was made under a wrong one: stop the node, "
+                "and run `wormfs-node --config FILE --renew-ca`"
             )
         trusted_pem = credentials.trusted_pem
         give_identity(credentials.folder, ca, credentials.identity, now, trusted_pem=trusted_pem)
         credentials.reload()
         note_certificate(credentials)
         log.info("%s has a new certificate", credentials.identity.short)
+
+
+def renew_ca(credentials: TlsCredentials, now: datetime.datetime, *, backwards: bool = False) -> None:
+    """Extend the certificate of the CA whose key is here, if that is due. Raises OSError.
+
+    It needs no master, so it also brings back a cluster that was off when the certificate ended.
+    """
+    ca = credentials.ca()
+    if ca is None:
+        return
+    renewed = ca.renewed(now, backwards=backwards).certificate_pem
+    if credentials.take_renewals([renewed]):
+        until = f"{load_certificate(renewed).not_valid_after_utc:%Y-%m-%d}"
+        log.warning("the certificate of the cluster's CA is renewed, and valid until %s", until)
 
 
 def _is_valid(credentials: TlsCredentials) -> bool:

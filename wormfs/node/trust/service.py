@@ -10,6 +10,8 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.credentials import own, split_pem
+from wormfs.security.trusted import with_renewals
+from wormfs.system.clocks import wall_time_ns
 
 
 def register_trust(registry: Registry, trusted: Callable[[], str]) -> None:
@@ -23,9 +25,9 @@ def register_trust(registry: Registry, trusted: Callable[[], str]) -> None:
             return pb.TrustedReply()
         named = trusted()
         is_own = not named or is_newer_than(credentials, named)
-        return pb.TrustedReply(
-            certificates=split_pem(credentials.trusted_pem if is_own else named.encode("ascii"))
-        )
+        known = credentials.trusted_pem
+        found = known if is_own else with_renewals(named.encode("ascii"), split_pem(known))
+        return pb.TrustedReply(certificates=split_pem(found), now_s=wall_time_ns() // 10**9)
 
     registry.add(m.ENROLLMENT_GET_TRUSTED, get_trusted, permission=Permission.ENROLL)
     registry.add(m.ENROLLMENT_GET_AUTHORITY, _get_ca, permission=Permission.SERVE)

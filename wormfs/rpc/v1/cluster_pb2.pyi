@@ -239,14 +239,16 @@ class MetadataPlace(_message.Message):
     def __init__(self, node: _Optional[str] = ..., folders: _Optional[_Iterable[str]] = ..., state_folder: _Optional[str] = ..., is_fast: _Optional[bool] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_failed: _Optional[bool] = ..., is_full: _Optional[bool] = ...) -> None: ...
 
 class Shortage(_message.Message):
-    __slots__ = ("subject", "text", "remedy")
+    __slots__ = ("subject", "text", "remedy", "is_certificate")
     SUBJECT_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     REMEDY_FIELD_NUMBER: _ClassVar[int]
+    IS_CERTIFICATE_FIELD_NUMBER: _ClassVar[int]
     subject: str
     text: str
     remedy: str
-    def __init__(self, subject: _Optional[str] = ..., text: _Optional[str] = ..., remedy: _Optional[str] = ...) -> None: ...
+    is_certificate: bool
+    def __init__(self, subject: _Optional[str] = ..., text: _Optional[str] = ..., remedy: _Optional[str] = ..., is_certificate: _Optional[bool] = ...) -> None: ...
 
 class MissingDisk(_message.Message):
     __slots__ = ("path", "problem")

@@ -25,15 +25,15 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1awormfs/v1/enrollment.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"\xd9\x01\n\x05Token\x12\x0e\n\x06number\x18\x01 \x01(\t\x12\x13\n\x0bsecret_hash\x18\x02 \x01(\t\x12$\n\x04kind\x18\x03 \x01(\x0e\x32\x16.wormfs.v1.MachineKind\x12\x0f\n\x07made_ns\x18\x04 \x01(\x03\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\x12\x0c\n\x04name\x18\x06 \x01(\t\x12\x0f\n\x07revoked\x18\x07 \x01(\x08\x12\x0f\n\x07used_by\x18\x08 \x01(\t\x12\x10\n\x08key_hash\x18\t \x01(\t\x12\r\n\x05share\x18\n \x01(\r\x12\x11\n\tread_only\x18\x0b \x01(\x08\"T\n\x0b\x43\x65rtificate\x12\x10\n\x08identity\x18\x01 \x01(\t\x12\x10\n\x08key_hash\x18\x02 \x01(\t\x12\x0f\n\x07made_ns\x18\x03 \x01(\x03\x12\x10\n\x08until_ns\x18\x04 \x01(\x03\"\x13\n\x11GetTrustedRequest\"$\n\x0cTrustedReply\x12\x14\n\x0c\x63\x65rtificates\x18\x01 \x03(\x0c\"\xa1\x01\n\x0bJoinRequest\x12\x0e\n\x06number\x18\x01 \x01(\t\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12$\n\x04kind\x18\x03 \x01(\x0e\x32\x16.wormfs.v1.MachineKind\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x17\n\x0fsigning_request\x18\x05 \x01(\x0c\x12%\n\x06server\x18\xf4\x03 \x01(\x0b\x32\x14.wormfs.v1.NewServer\"l\n\tNewServer\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x10\n\x08replaces\x18\x02 \x01(\t\x12\x12\n\ndisk_uuids\x18\x03 \x03(\t\x12\x12\n\ncluster_id\x18\x04 \x01(\t\x12\x14\n\x0chas_identity\x18\x05 \x01(\x08\"O\n\x0cRenewRequest\x12\x13\n\x0b\x63\x65rtificate\x18\x01 \x01(\x0c\x12\x17\n\x0fsigning_request\x18\x02 \x01(\x0c\x12\x11\n\tsignature\x18\x03 \x01(\x0c\"c\n\rIdentityReply\x12\x13\n\x0b\x63\x65rtificate\x18\x01 \x01(\x0c\x12\x0f\n\x07trusted\x18\x02 \x01(\x0c\x12\x19\n\x11\x61uthority_unknown\x18\x03 \x01(\x08\x12\x11\n\x08has_etcd\x18\xf4\x03 \x01(\x08\"\x15\n\x13GetAuthorityRequest\"#\n\x0e\x41uthorityReply\x12\x11\n\tauthority\x18\x01 \x01(\x0c\"\x9d\x01\n\x12\x43reateTokenRequest\x12$\n\x04kind\x18\x01 \x01(\x0e\x32\x16.wormfs.v1.MachineKind\x12\x0f\n\x07valid_s\x18\x02 \x01(\x04\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\r\n\x05share\x18\x04 \x01(\t\x12\x11\n\tread_only\x18\x05 \x01(\x08\x12\r\n\x05owner\x18\x06 \x01(\t\x12\x11\n\x08reusable\x18\xf4\x03 \x01(\x08\"A\n\x10\x43reateTokenReply\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x1f\n\x05token\x18\x02 \x01(\x0b\x32\x10.wormfs.v1.Token\"\x13\n\x11ListTokensRequest\"3\n\x0fListTokensReply\x12 \n\x06tokens\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Token\"$\n\x12RevokeTokenRequest\x12\x0e\n\x06number\x18\x01 \x01(\t\"d\n\x12\x41\x64\x64\x45nrolledRequest\x12 \n\x06tokens\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Token\x12,\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0b\x32\x16.wormfs.v1.Certificate\"\x16\n\x14GetIdentitiesRequest\"T\n\x0fIdentitiesReply\x12\x13\n\x0b\x61uthorities\x18\x01 \x03(\x0c\x12,\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0b\x32\x16.wormfs.v1.Certificate\"!\n\rRotateRequest\x12\x10\n\x08\x64rop_old\x18\x01 \x01(\x08*r\n\x0bMachineKind\x12\x1c\n\x18MACHINE_KIND_UNSPECIFIED\x10\x00\x12\x15\n\x11MACHINE_KIND_NODE\x10\x01\x12\x17\n\x13MACHINE_KIND_CLIENT\x10\x02\x12\x15\n\x11MACHINE_KIND_HOST\x10\x03\x32\xb3\x05\n\nEnrollment\x12\x43\n\nGetTrusted\x12\x1c.wormfs.v1.GetTrustedRequest\x1a\x17.wormfs.v1.TrustedReply\x12\x38\n\x04Join\x12\x16.wormfs.v1.JoinRequest\x1a\x18.wormfs.v1.IdentityReply\x12:\n\x05Renew\x12\x17.wormfs.v1.RenewRequest\x1a\x18.wormfs.v1.IdentityReply\x12I\n\x0cGetAuthority\x12\x1e.wormfs.v1.GetAuthorityRequest\x1a\x19.wormfs.v1.AuthorityReply\x12I\n\x0b\x43reateToken\x12\x1d.wormfs.v1.CreateTokenRequest\x1a\x1b.wormfs.v1.CreateTokenReply\x12\x46\n\nListTokens\x12\x1c.wormfs.v1.ListTokensRequest\x1a\x1a.wormfs.v1.ListTokensReply\x12>\n\x0bRevokeToken\x12\x1d.wormfs.v1.RevokeTokenRequest\x1a\x10.wormfs.v1.Token\x12L\n\rGetIdentities\x12\x1f.wormfs.v1.GetIdentitiesRequest\x1a\x1a.wormfs.v1.IdentitiesReply\x12>\n\x06Rotate\x12\x18.wormfs.v1.RotateRequest\x1a\x1a.wormfs.v1.IdentitiesReply\x12>\n\x0b\x41\x64\x64\x45nrolled\x12\x1d.wormfs.v1.AddEnrolledRequest\x1a\x10.wormfs.v1.Emptyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1awormfs/v1/enrollment.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"\xd9\x01\n\x05Token\x12\x0e\n\x06number\x18\x01 \x01(\t\x12\x13\n\x0bsecret_hash\x18\x02 \x01(\t\x12$\n\x04kind\x18\x03 \x01(\x0e\x32\x16.wormfs.v1.MachineKind\x12\x0f\n\x07made_ns\x18\x04 \x01(\x03\x12\x10\n\x08until_ns\x18\x05 \x01(\x03\x12\x0c\n\x04name\x18\x06 \x01(\t\x12\x0f\n\x07revoked\x18\x07 \x01(\x08\x12\x0f\n\x07used_by\x18\x08 \x01(\t\x12\x10\n\x08key_hash\x18\t \x01(\t\x12\r\n\x05share\x18\n \x01(\r\x12\x11\n\tread_only\x18\x0b \x01(\x08\"T\n\x0b\x43\x65rtificate\x12\x10\n\x08identity\x18\x01 \x01(\t\x12\x10\n\x08key_hash\x18\x02 \x01(\t\x12\x0f\n\x07made_ns\x18\x03 \x01(\x03\x12\x10\n\x08until_ns\x18\x04 \x01(\x03\"\x13\n\x11GetTrustedRequest\"3\n\x0cTrustedReply\x12\x14\n\x0c\x63\x65rtificates\x18\x01 \x03(\x0c\x12\r\n\x05now_s\x18\x02 \x01(\x03\"\xa1\x01\n\x0bJoinRequest\x12\x0e\n\x06number\x18\x01 \x01(\t\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12$\n\x04kind\x18\x03 \x01(\x0e\x32\x16.wormfs.v1.MachineKind\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x17\n\x0fsigning_request\x18\x05 \x01(\x0c\x12%\n\x06server\x18\xf4\x03 \x01(\x0b\x32\x14.wormfs.v1.NewServer\"l\n\tNewServer\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\x10\n\x08replaces\x18\x02 \x01(\t\x12\x12\n\ndisk_uuids\x18\x03 \x03(\t\x12\x12\n\ncluster_id\x18\x04 \x01(\t\x12\x14\n\x0chas_identity\x18\x05 \x01(\x08\"O\n\x0cRenewRequest\x12\x13\n\x0b\x63\x65rtificate\x18\x01 \x01(\x0c\x12\x17\n\x0fsigning_request\x18\x02 \x01(\x0c\x12\x11\n\tsignature\x18\x03 \x01(\x0c\"c\n\rIdentityReply\x12\x13\n\x0b\x63\x65rtificate\x18\x01 \x01(\x0c\x12\x0f\n\x07trusted\x18\x02 \x01(\x0c\x12\x19\n\x11\x61uthority_unknown\x18\x03 \x01(\x08\x12\x11\n\x08has_etcd\x18\xf4\x03 \x01(\x08\"\x15\n\x13GetAuthorityRequest\"#\n\x0e\x41uthorityReply\x12\x11\n\tauthority\x18\x01 \x01(\x0c\"\x9d\x01\n\x12\x43reateTokenRequest\x12$\n\x04kind\x18\x01 \x01(\x0e\x32\x16.wormfs.v1.MachineKind\x12\x0f\n\x07valid_s\x18\x02 \x01(\x04\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\r\n\x05share\x18\x04 \x01(\t\x12\x11\n\tread_only\x18\x05 \x01(\x08\x12\r\n\x05owner\x18\x06 \x01(\t\x12\x11\n\x08reusable\x18\xf4\x03 \x01(\x08\"A\n\x10\x43reateTokenReply\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x1f\n\x05token\x18\x02 \x01(\x0b\x32\x10.wormfs.v1.Token\"\x13\n\x11ListTokensRequest\"3\n\x0fListTokensReply\x12 \n\x06tokens\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Token\"$\n\x12RevokeTokenRequest\x12\x0e\n\x06number\x18\x01 \x01(\t\"d\n\x12\x41\x64\x64\x45nrolledRequest\x12 \n\x06tokens\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Token\x12,\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0b\x32\x16.wormfs.v1.Certificate\"\x16\n\x14GetIdentitiesRequest\"T\n\x0fIdentitiesReply\x12\x13\n\x0b\x61uthorities\x18\x01 \x03(\x0c\x12,\n\x0c\x63\x65rtificates\x18\x02 \x03(\x0b\x32\x16.wormfs.v1.Certificate\"!\n\rRotateRequest\x12\x10\n\x08\x64rop_old\x18\x01 \x01(\x08*r\n\x0bMachineKind\x12\x1c\n\x18MACHINE_KIND_UNSPECIFIED\x10\x00\x12\x15\n\x11MACHINE_KIND_NODE\x10\x01\x12\x17\n\x13MACHINE_KIND_CLIENT\x10\x02\x12\x15\n\x11MACHINE_KIND_HOST\x10\x03\x32\xb3\x05\n\nEnrollment\x12\x43\n\nGetTrusted\x12\x1c.wormfs.v1.GetTrustedRequest\x1a\x17.wormfs.v1.TrustedReply\x12\x38\n\x04Join\x12\x16.wormfs.v1.JoinRequest\x1a\x18.wormfs.v1.IdentityReply\x12:\n\x05Renew\x12\x17.wormfs.v1.RenewRequest\x1a\x18.wormfs.v1.IdentityReply\x12I\n\x0cGetAuthority\x12\x1e.wormfs.v1.GetAuthorityRequest\x1a\x19.wormfs.v1.AuthorityReply\x12I\n\x0b\x43reateToken\x12\x1d.wormfs.v1.CreateTokenRequest\x1a\x1b.wormfs.v1.CreateTokenReply\x12\x46\n\nListTokens\x12\x1c.wormfs.v1.ListTokensRequest\x1a\x1a.wormfs.v1.ListTokensReply\x12>\n\x0bRevokeToken\x12\x1d.wormfs.v1.RevokeTokenRequest\x1a\x10.wormfs.v1.Token\x12L\n\rGetIdentities\x12\x1f.wormfs.v1.GetIdentitiesRequest\x1a\x1a.wormfs.v1.IdentitiesReply\x12>\n\x06Rotate\x12\x18.wormfs.v1.RotateRequest\x1a\x1a.wormfs.v1.IdentitiesReply\x12>\n\x0b\x41\x64\x64\x45nrolled\x12\x1d.wormfs.v1.AddEnrolledRequest\x1a\x10.wormfs.v1.Emptyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.enrollment_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_MACHINEKIND']._serialized_start=1531
-  _globals['_MACHINEKIND']._serialized_end=1645
+  _globals['_MACHINEKIND']._serialized_start=1546
+  _globals['_MACHINEKIND']._serialized_end=1660
   _globals['_TOKEN']._serialized_start=65
   _globals['_TOKEN']._serialized_end=282
   _globals['_CERTIFICATE']._serialized_start=284
@@ -41,37 +41,37 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETTRUSTEDREQUEST']._serialized_start=370
   _globals['_GETTRUSTEDREQUEST']._serialized_end=389
   _globals['_TRUSTEDREPLY']._serialized_start=391
-  _globals['_TRUSTEDREPLY']._serialized_end=427
-  _globals['_JOINREQUEST']._serialized_start=430
-  _globals['_JOINREQUEST']._serialized_end=591
-  _globals['_NEWSERVER']._serialized_start=593
-  _globals['_NEWSERVER']._serialized_end=701
-  _globals['_RENEWREQUEST']._serialized_start=703
-  _globals['_RENEWREQUEST']._serialized_end=782
-  _globals['_IDENTITYREPLY']._serialized_start=784
-  _globals['_IDENTITYREPLY']._serialized_end=883
-  _globals['_GETAUTHORITYREQUEST']._serialized_start=885
-  _globals['_GETAUTHORITYREQUEST']._serialized_end=906
-  _globals['_AUTHORITYREPLY']._serialized_start=908
-  _globals['_AUTHORITYREPLY']._serialized_end=943
-  _globals['_CREATETOKENREQUEST']._serialized_start=946
-  _globals['_CREATETOKENREQUEST']._serialized_end=1103
-  _globals['_CREATETOKENREPLY']._serialized_start=1105
-  _globals['_CREATETOKENREPLY']._serialized_end=1170
-  _globals['_LISTTOKENSREQUEST']._serialized_start=1172
-  _globals['_LISTTOKENSREQUEST']._serialized_end=1191
-  _globals['_LISTTOKENSREPLY']._serialized_start=1193
-  _globals['_LISTTOKENSREPLY']._serialized_end=1244
-  _globals['_REVOKETOKENREQUEST']._serialized_start=1246
-  _globals['_REVOKETOKENREQUEST']._serialized_end=1282
-  _globals['_ADDENROLLEDREQUEST']._serialized_start=1284
-  _globals['_ADDENROLLEDREQUEST']._serialized_end=1384
-  _globals['_GETIDENTITIESREQUEST']._serialized_start=1386
-  _globals['_GETIDENTITIESREQUEST']._serialized_end=1408
-  _globals['_IDENTITIESREPLY']._serialized_start=1410
-  _globals['_IDENTITIESREPLY']._serialized_end=1494
-  _globals['_ROTATEREQUEST']._serialized_start=1496
-  _globals['_ROTATEREQUEST']._serialized_end=1529
-  _globals['_ENROLLMENT']._serialized_start=1648
-  _globals['_ENROLLMENT']._serialized_end=2339
+  _globals['_TRUSTEDREPLY']._serialized_end=442
+  _globals['_JOINREQUEST']._serialized_start=445
+  _globals['_JOINREQUEST']._serialized_end=606
+  _globals['_NEWSERVER']._serialized_start=608
+  _globals['_NEWSERVER']._serialized_end=716
+  _globals['_RENEWREQUEST']._serialized_start=718
+  _globals['_RENEWREQUEST']._serialized_end=797
+  _globals['_IDENTITYREPLY']._serialized_start=799
+  _globals['_IDENTITYREPLY']._serialized_end=898
+  _globals['_GETAUTHORITYREQUEST']._serialized_start=900
+  _globals['_GETAUTHORITYREQUEST']._serialized_end=921
+  _globals['_AUTHORITYREPLY']._serialized_start=923
+  _globals['_AUTHORITYREPLY']._serialized_end=958
+  _globals['_CREATETOKENREQUEST']._serialized_start=961
+  _globals['_CREATETOKENREQUEST']._serialized_end=1118
+  _globals['_CREATETOKENREPLY']._serialized_start=1120
+  _globals['_CREATETOKENREPLY']._serialized_end=1185
+  _globals['_LISTTOKENSREQUEST']._serialized_start=1187
+  _globals['_LISTTOKENSREQUEST']._serialized_end=1206
+  _globals['_LISTTOKENSREPLY']._serialized_start=1208
+  _globals['_LISTTOKENSREPLY']._serialized_end=1259
+  _globals['_REVOKETOKENREQUEST']._serialized_start=1261
+  _globals['_REVOKETOKENREQUEST']._serialized_end=1297
+  _globals['_ADDENROLLEDREQUEST']._serialized_start=1299
+  _globals['_ADDENROLLEDREQUEST']._serialized_end=1399
+  _globals['_GETIDENTITIESREQUEST']._serialized_start=1401
+  _globals['_GETIDENTITIESREQUEST']._serialized_end=1423
+  _globals['_IDENTITIESREPLY']._serialized_start=1425
+  _globals['_IDENTITIESREPLY']._serialized_end=1509
+  _globals['_ROTATEREQUEST']._serialized_start=1511
+  _globals['_ROTATEREQUEST']._serialized_end=1544
+  _globals['_ENROLLMENT']._serialized_start=1663
+  _globals['_ENROLLMENT']._serialized_end=2354
 # @@protoc_insertion_point(module_scope)

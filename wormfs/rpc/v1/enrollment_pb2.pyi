@@ -62,10 +62,12 @@ class GetTrustedRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class TrustedReply(_message.Message):
-    __slots__ = ("certificates",)
+    __slots__ = ("certificates", "now_s")
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
+    NOW_S_FIELD_NUMBER: _ClassVar[int]
     certificates: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, certificates: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    now_s: int
+    def __init__(self, certificates: _Optional[_Iterable[bytes]] = ..., now_s: _Optional[int] = ...) -> None: ...
 
 class JoinRequest(_message.Message):
     __slots__ = ("number", "secret", "kind", "name", "signing_request", "server")
