@@ -28,7 +28,7 @@ with importing():
     from fuse_client.serving import MountSettings, serve_mount
     from fuse_client.supervised import Supervised, new_journal
     from wormfs.client.renewal import show_identity
-    from wormfs.core.errors import WormError
+    from wormfs.core.errors import UnavailableError, WormError
     from wormfs.metrics.report import LogTail
     from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
     from wormfs.settings.client import ClientConfig, identity_folders, load_client_config
@@ -60,6 +60,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             flags.add(BLOCK_FLAG)
         changes_atimes = not parsed.read_only and "noatime" not in flags
         hard = options.hard if parsed.hard is None else parsed.hard
+        known = supervised.settings.addresses if supervised else ()
+        trio.run(_show_identity, dataclasses.replace(config, cluster=(*known, *config.cluster)), hard)
         options = dataclasses.replace(options, access_times=changes_atimes, hard=hard)
         settings = MountSettings(
             point,
@@ -112,12 +114,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _configure(parsed: argparse.Namespace, supervised: Supervised | None) -> ClientConfig:
-    """Load the settings and the machine's identity. Raises WormError."""
+    """Load the settings. Raises WormError."""
     load = partial(load_client_config, cluster=parsed.cluster, config=parsed.config, metrics=parsed.metrics)
-    config = supervised.settings.choose(load) if supervised else load()
-    known = supervised.settings.addresses if supervised else ()
-    trio.run(show_identity, dataclasses.replace(config, cluster=(*known, *config.cluster)))
-    return config
+    return supervised.settings.choose(load) if supervised else load()
+
+
+async def _show_identity(config: ClientConfig, is_hard: bool) -> None:
+    """A hard mount does not wait for the renewal of its certificate: it tries again while it runs."""
+    if not is_hard:
+        await show_identity(config)
+        return
+    with trio.move_on_after(config.options.connect_s), suppress(UnavailableError):
+        await show_identity(config)
 
 
 def _update(record: MountRecord) -> None:

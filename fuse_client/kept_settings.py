@@ -44,6 +44,11 @@ class KeptSettings:
         nodes = sorted(self.servers.nodes, key=lambda node: not node.master)
         return [address for node in nodes for address in usable_addresses(node)]
 
+    @property
+    def has_no_servers(self) -> bool:
+        """Whether the last process had not reached its cluster yet."""
+        return bool(self._kept) and not self.servers.nodes
+
     def choose(self, load: Callable[[], ClientConfig]) -> ClientConfig:
         """The settings of `load`, or else the last good ones. Raises ConfigError if there are neither."""
         last = _from_values(ClientConfig, self._kept["settings"]) if self._kept else None

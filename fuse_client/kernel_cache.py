@@ -164,7 +164,8 @@ class MountKernelCache:
 
     async def write_all_pages(self) -> None:
         """Write back the changed pages of all files. Raises OSError."""
-        await trio.to_thread.run_sync(write_back_pages, self._point, abandon_on_cancel=True)
+        if len(self._tables.files):  # a mapping keeps its file open; opening the root may wait
+            await trio.to_thread.run_sync(write_back_pages, self._point, abandon_on_cancel=True)
         await self._tables.copies.wait_all()
 
     async def invalidate_written(self, inode: int) -> None:

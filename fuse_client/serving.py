@@ -28,6 +28,7 @@ from fuse_client.inode_handlers import HoleHandlers, InodeHandlers
 from fuse_client.insight import Insight
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
+from fuse_client.late_cluster import HardOperations, help_first_session
 from fuse_client.lock_handlers import LockHandlers
 from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers
@@ -44,7 +45,7 @@ from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.settings.metrics import MetricsConfig
 from wormfs.system.mount_channel import Message, Word, is_connected
-from wormfs.system.mounts import KernelMount, find_kernel_mount, unmount
+from wormfs.system.mounts import KernelMount, find_kernel_mount, mount_source, mount_state, unmount
 from wormfs.system.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)
@@ -87,7 +88,7 @@ async def serve_mount(
     """Mount, and serve until the mount point is unmounted, or until SIGTERM or SIGINT.
 
     `on_ready` is called when the mount is usable. Raises WormError when it cannot be mounted, or
-    when not everything could be written back.
+    when not everything could be written back. A hard mount appears also if its cluster does not answer.
     """
     successor = supervised if supervised and supervised.takes_over else None
     if successor is None:
@@ -98,7 +99,7 @@ async def serve_mount(
     label = f"{os.uname().nodename}:{os.getpid()}:{settings.point}"
     phase = f"no node of the cluster {','.join(settings.cluster)} answered within {settings.connect_s:.0f} s"
     with _watchdog(settings.stop_s + _GRACE_S) as stopping, trio.CancelScope() as scope:
-        if successor is None:  # else the supervisor has a deadline
+        if successor is None and not settings.options.hard:  # a successor's supervisor has a deadline
             scope.deadline = trio.current_time() + settings.connect_s
         async with open_filesystem(
             settings.cluster,
@@ -108,8 +109,9 @@ async def serve_mount(
             root=root,
             prepare=partial(supervised.prepare, tables, kernel) if supervised else None,
         ) as filesystem:
-            if successor is None:
-                await filesystem.getattr(ROOT_INODE)
+            if successor is None and root.is_known:
+                with trio.move_on_after(settings.options.connect_s if settings.options.hard else math.inf):
+                    await filesystem.getattr(ROOT_INODE)  # a refusal is best reported before the mount
             scope.deadline = math.inf
             operations = _attach(filesystem, root, tables, kernel, settings, successor)
             if successor is not None:
@@ -151,13 +153,13 @@ def _attach(
 ) -> MountOperations:
     """Mount, or take the device of the mount's last process."""
     sizes = FileSizes(filesystem, tables, kernel)
-    operations = MountOperations(
-        filesystem, tables, sizes, FirstPages(filesystem, kernel.store), settings.flags
-    )
+    kind = HardOperations if settings.options.hard else MountOperations
+    operations = kind(filesystem, tables, sizes, FirstPages(filesystem, kernel.store), settings.flags)
+    share = root.name if root.is_known else root.share or None
     device.attach(
         operations,
         Path(f"/dev/fd/{successor.device}") if successor else settings.point,
-        source=f"wormfs:{settings.cluster[0]}{f'#{root.name}' if root.name else ''}",
+        source=mount_source(settings.cluster[0], share),
         read_only=settings.read_only or root.read_only,
         flags=settings.flags,
     )
@@ -202,6 +204,7 @@ async def _maintenance(
         if supervised is not None:
             nursery.start_soon(supervised.keep_settings, filesystem)
             nursery.start_soon(supervised.run, filesystem)
+        await help_first_session(filesystem, settings.options.connect_s)
         nursery.start_soon(keep_renewed, peers.addresses)
 
 
@@ -236,7 +239,7 @@ async def _serve(
                 kernel.note_max_background(device.max_background(point))
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
-                nursery.start_soon(_announce, point, kernel, on_ready)
+                nursery.start_soon(_announce, point, kernel, on_ready, is_hard)
             nursery.start_soon(meanwhile)
             raw_requests.install(raw_handlers, nursery)
             if is_hard:
@@ -257,12 +260,14 @@ async def _serve(
         pyfuse3.close(unmount=False)  # requests without a reply get an error now
 
 
-async def _announce(point: Path, kernel: MountKernelCache, on_ready: Callable[[], None]) -> None:
+async def _announce(
+    point: Path, kernel: MountKernelCache, on_ready: Callable[[], None], is_hard: bool
+) -> None:
     """When the kernel has sent its first request, set its limits, and report that the mount is usable."""
     kernel.attach(KernelNotifier(find_fuse_descriptor()))
     try:
         with trio.fail_after(_FIRST_ANSWER_S):
-            await trio.to_thread.run_sync(os.stat, point, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(mount_state if is_hard else os.stat, point, abandon_on_cancel=True)
     except (trio.TooSlowError, OSError) as error:
         raise UnavailableError(f"{point} is mounted but does not answer: {error}") from error
     await trio.to_thread.run_sync(device.tune, point)

@@ -153,7 +153,8 @@ class Supervised:
         if self.takes_over:
             filesystem.peers.learn(self.settings.servers)
             # In an upgrade, programs need not wait for the handshakes. An election may be under way.
-            await retry(filesystem.session.link.connect_ahead, pause_s=_MASTER_PAUSE_S, limit_s=_MASTER_S)
+            if not self.settings.has_no_servers:
+                await retry(filesystem.session.link.connect_ahead, pause_s=_MASTER_PAUSE_S, limit_s=_MASTER_S)
             await self._wait_for_turn()
         journal = self._open_journal()
         files, directories = journal.take(JournalKind.FILE), journal.take(JournalKind.DIRECTORY)

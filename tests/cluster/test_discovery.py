@@ -122,6 +122,24 @@ def test_a_node_and_a_mount_find_the_tokens_cluster_and_find_it_again(network: N
     assert "got the secret" not in (network.folder / "stranger.log").read_text()
 
 
+@pytest.mark.unsampled
+def test_a_hard_mount_finds_a_server_that_comes_late_at_a_new_address(network: Network) -> None:
+    point, options = network.folder / "late", ("--hard", "--log-file", network.folder / "late.log")
+    point.mkdir()
+    token = network.admin("theirs", "token", "create").split()[0]
+    assert network.wormfs("stranger", "mount", point, "--join", token, *options).returncode == 0
+    (point / "file").write_bytes(b"content")
+    run_well("umount", point)
+    network.servers["theirs"].stop()
+    done = network.wormfs("stranger", "mount", point, *options)
+    assert (done.returncode, "programs wait" in done.stderr) == (0, True), done.stderr
+    try:
+        network.move("theirs", 7600)
+        assert subprocess.check_output(["cat", point / "file"], timeout=60) == b"content"
+    finally:
+        run_well("umount", "--force", point)
+
+
 def test_a_hosted_node_needs_only_its_token_and_announces_nothing(network: Network) -> None:
     box = Server(network.folder, "box", "10.98.0.5:7400", HOSTING)
     box.within = network.hosts.within("laptop")

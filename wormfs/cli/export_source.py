@@ -17,7 +17,7 @@ from wormfs.exports.folder import exports_of
 from wormfs.exports.model import Export, Protocol
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import shares_pb2 as pb
-from wormfs.system.mounts import KernelMount, absolute_point, kernel_mounts
+from wormfs.system.mounts import KernelMount, absolute_point, kernel_mounts, with_share
 
 
 class ExportSource(NamedTuple):
@@ -45,9 +45,10 @@ def find_source(arguments: argparse.Namespace) -> ExportSource:
 
 def _choose_mount(share: str, given: str | None, *, needs_noacl: bool) -> KernelMount:
     topmost = {mount.point: mount for mount in kernel_mounts()}
-    usable = [mount for mount in topmost.values() if mount.root == "/" and mount.share in ("", share)]
+    usable = [mount for mount in topmost.values() if mount.root == "/"]
     if given is not None:
         usable = [mount for mount in usable if mount.point == absolute_point(given)]
+    usable = [mount for mount in map(with_share, usable) if mount.share in ("", share)]
     if needs_noacl and (usable or given is None):
         usable = [mount for mount in usable if has_noacl(mount.point)]
         if not usable:
@@ -61,7 +62,7 @@ def _choose_mount(share: str, given: str | None, *, needs_noacl: bool) -> Kernel
     if not best:
         raise NotFoundError(
             f"the share {share} is not mounted {'on this machine' if given is None else f'at {given!r}'}: "
-            f"run `wormfs mount MOUNTPOINT --share {share}` first"
+            f"run `wormfs mount MOUNTPOINT --share {share} --hard` first"
         )
     if len(best) > 1:
         raise InvalidError(f"both {best[0].point} and {best[1].point} may have {share}: choose with --mount")

@@ -23,9 +23,9 @@ from wormfs.client.calls import wait_for_master
 from wormfs.client.joining import Joiner, join
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import parse_token
-from wormfs.core.errors import ConfigError, InvalidError, NotPermittedError, WormError
+from wormfs.core.errors import ConfigError, InvalidError, NotPermittedError, UnavailableError, WormError
 from wormfs.discovery.search import note_found
-from wormfs.fs.nearby import find_by_token
+from wormfs.fs.nearby import find_again, find_by_token, found_last
 from wormfs.security.credentials import TlsCredentials, has_identity
 from wormfs.settings.client import SYSTEM_FILE, ClientConfig, identity_folders, load_client_config
 from wormfs.settings.kinds import LOG_LEVELS
@@ -51,10 +51,10 @@ def add_parsers(subparsers: Subparsers) -> None:
         "mount",
         run_mount,
         examples=(
-            "wormfs mount /mnt/wormfs",
-            "wormfs mount /mnt/wormfs --cluster host1:7400,host2:7400",
-            "wormfs mount /mnt/wormfs --cluster host1:7400 --join TOKEN   # the first time on this machine",
-            "wormfs mount /mnt/wormfs --join TOKEN   # the same, if a server with hosting is on this network",
+            "wormfs mount /mnt/wormfs --hard",
+            "wormfs mount /mnt/wormfs --hard --cluster host1:7400,host2:7400",
+            "wormfs mount /mnt/wormfs --hard --cluster host1:7400 --join TOKEN   # the first time",
+            "wormfs mount /mnt/wormfs --hard --join TOKEN   # if a server with hosting is on this network",
             "wormfs mount --upgrade   # all mounts go on with the installed release; programs only pause",
         ),
     )
@@ -71,7 +71,9 @@ def add_parsers(subparsers: Subparsers) -> None:
         "--syncfs", action="store_true", help="make sync and syncfs wait for this mount (root, Linux 6.18)"
     )
     waits = mounting.add_mutually_exclusive_group()
-    waits.add_argument("--hard", action="store_true", help="calls wait for the cluster without limit")
+    waits.add_argument(
+        "--hard", action="store_true", help="mount at once; calls wait for the cluster without limit"
+    )
     waits.add_argument("--soft", action="store_true", help="calls time out, whatever client.yaml says")
     mounting.add_argument("--json", action="store_true", help="print the result as JSON")
     add_cluster_options(mounting)
@@ -88,7 +90,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         type=seconds,
         default=0.0,
         metavar="TIME",
-        help="for a cluster that is not there yet (0)",
+        help="how long a soft mount or --join waits for a cluster that is not there yet (0)",
     )
     mounting.add_argument("--share", default="", metavar="SHARE", help="show this share as the root")
     mounting.add_argument("--metrics", metavar="HOST:PORT", help="serve /metrics for Prometheus there")
@@ -135,7 +137,7 @@ def run_mount(arguments: argparse.Namespace) -> int:
     if arguments.upgrade or arguments.flush:
         return run_upkeep(arguments)
     if arguments.mountpoint is None:
-        raise InvalidError("MOUNTPOINT is required: wormfs mount /mnt/wormfs")
+        raise InvalidError("MOUNTPOINT is required: wormfs mount /mnt/wormfs --hard")
     arguments.join = take_secret(arguments.join, "join token")
     point = usable_point(arguments.mountpoint)
     _warn_of_hidden_files(point)
@@ -143,14 +145,13 @@ def run_mount(arguments: argparse.Namespace) -> int:
     until_s = time.monotonic() + arguments.wait
     if arguments.join:
         join_cluster(arguments)
-    target = target_of(arguments, arguments.wait)  # reports a wrong configuration before the process starts
-    if arguments.wait > 0:
-        wait_for_master(target, max(0.0, until_s - time.monotonic()))
-    arguments.cluster = ",".join(target.addresses)  # they may have been found on the local network
+    arguments.cluster = ",".join(_addresses(arguments, until_s))  # they may be found on the local network
     if arguments.foreground:
         become_mount(point, _process_options(arguments))
     log_file = arguments.log_file.absolute() if arguments.log_file else default_log_file(point)
     process = start_mount(point, _process_options(arguments), log_file)
+    if reason := mounts.waiting_reason(point):
+        print(f"wormfs: programs wait in {point} until its cluster answers. {reason}", file=sys.stderr)
     text = f"mounted {point} (process {process}, log {log_file})"
     return report(arguments, {"mountpoint": str(point), "pid": process, "log_file": str(log_file)}, text)
 
@@ -163,6 +164,27 @@ def run_umount(arguments: argparse.Namespace) -> int:
         note = "had died, and what was not synced is lost; the dead mount is removed"
         print(f"wormfs: the mount process of {point} {note}", file=sys.stderr)
     return 0
+
+
+def _is_hard(arguments: argparse.Namespace, config: ClientConfig) -> bool:
+    """Callers of `join_cluster` from release 0.6.0 may pass neither flag."""
+    return getattr(arguments, "hard", False) or (
+        config.options.hard and not getattr(arguments, "soft", False)
+    )
+
+
+def _addresses(arguments: argparse.Namespace, until_s: float) -> Sequence[str]:
+    """Those of the cluster. Only a soft mount waits for it here. Raises WormError."""
+    load = partial(load_client_config, cluster=arguments.cluster, config=arguments.config)
+    config = load(find=found_last)
+    if _is_hard(arguments, config):
+        with suppress(UnavailableError):
+            config = load(find=lambda read: find_again(read, 0))
+        return config.cluster
+    target = target_of(arguments, arguments.wait)
+    if arguments.wait > 0:
+        wait_for_master(target, max(0.0, until_s - time.monotonic()))
+    return target.addresses
 
 
 def _warn_of_hidden_files(point: Path) -> None:
@@ -211,18 +233,21 @@ def join_cluster(arguments: argparse.Namespace) -> None:
         return tuple(nearby)
 
     config = load_client_config(cluster=arguments.cluster, config=arguments.config, find=find)
-    folder = identity_folders(config)[0]
+    folder, is_hard = identity_folders(config)[0], _is_hard(arguments, config)
+    # A container has --join at each start, and its hard mount must not depend on the cluster then.
+    is_optional = is_hard and has_identity(folder)
 
     async def work() -> TlsCredentials:
         attempt = partial(join, Joiner(token, Kind.CLIENT), config.cluster, folder)
-        return await retry(attempt, pause_s=_JOIN_PAUSE_S, limit_s=until_s - time.monotonic())
+        limit_s = 0.0 if is_optional else until_s - time.monotonic()
+        return await retry(attempt, pause_s=_JOIN_PAUSE_S, limit_s=limit_s)
 
     try:
         found = trio.run(work)
         if nearby:
             note_found(folder, nearby)
-    except NotPermittedError as error:
-        if not has_identity(folder):
+    except (NotPermittedError, UnavailableError) as error:
+        if not (has_identity(folder) if isinstance(error, NotPermittedError) else is_optional):
             raise
         print(f"wormfs: this machine keeps the identity that it has: {error.message}", file=sys.stderr)
         return
@@ -232,13 +257,14 @@ def join_cluster(arguments: argparse.Namespace) -> None:
     if nearby:
         print(f"found the cluster on the local network: {', '.join(nearby)}")
     elif config.identity is None:
-        remember(config.cluster, folder.with_name("client.yaml"))
+        remember(config.cluster, folder.with_name("client.yaml"), is_hard=is_hard)
 
 
-def remember(cluster: Sequence[str], file: Path) -> None:
+def remember(cluster: Sequence[str], file: Path, *, is_hard: bool = False) -> None:
     """Let later commands find the cluster by themselves, unless a client.yaml says where it is."""
     if not any(each.exists() for each in (file, SYSTEM_FILE)):
-        file.write_text(f"cluster: {json.dumps(cluster)}\n", encoding="utf-8")
+        options = "options:\n  hard: true\n" if is_hard else ""
+        file.write_text(f"cluster: {json.dumps(cluster)}\n{options}", encoding="utf-8")
         print(f"{file} has the addresses of the cluster: commands need no --cluster any more")
 
 

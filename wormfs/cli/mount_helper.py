@@ -1,7 +1,7 @@
 """`mount.wormfs` and `umount.fuse.wormfs`: the helpers that mount(8) and umount(8) run for WormFS.
 
-So /etc/fstab may have a line `10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs _netdev,nofail 0 0`. With
-`wormfs` instead of addresses the cluster in /etc/wormfs/client.yaml is mounted.
+So /etc/fstab may have a line `10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs hard,_netdev,nofail 0 0`.
+With `wormfs` instead of addresses the cluster in /etc/wormfs/client.yaml is mounted.
 """
 
 import argparse
@@ -15,18 +15,20 @@ from wormfs.system.mount_control import detach, remount, update_user_table
 from wormfs.system.mount_options import KERNEL_FLAGS, arguments_for, split_options
 
 WAIT_S = 60
-"""How long to wait for the cluster: at boot its nodes may still be starting."""
+"""How long a soft mount waits for the cluster: at boot its nodes may still be starting."""
 ANY_CLUSTER = ("wormfs", "none")
 _USAGE, _FAILED = 1, 32  # mount(8)
 
 _EPILOG = f"""\
 options of -o:
   ro, {", ".join(KERNEL_FLAGS)}, context=CONTEXT: as in mount(8)
-  hard, soft: in an outage calls wait without limit, or fail after a time
-  wait=SECONDS: how long to wait for a cluster that is not up yet ({WAIT_S})
+  hard: mount at once, also without the cluster; in an outage calls wait without limit
+  soft: in an outage calls fail after a time
+  wait=SECONDS: how long a soft mount waits for a cluster that is not up yet ({WAIT_S});
+    with more than 80, also raise x-systemd.mount-timeout
   config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT, syncfs, no-supervisor: as for `wormfs mount`
 a line of /etc/fstab:
-  10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs hard,_netdev,nofail 0 0"""
+  10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs hard,_netdev,nofail,x-systemd.before=remote-fs.target 0 0"""
 
 
 def mount_parser() -> argparse.ArgumentParser:
@@ -47,7 +49,7 @@ def mount_parser() -> argparse.ArgumentParser:
 
 
 def mount(arguments: Sequence[str] | None = None) -> int:
-    """Mount with the arguments of mount(8); returns 0 when the mount is usable."""
+    """Mount with the arguments of mount(8); returns 0 when the mount has appeared."""
     parsed = mount_parser().parse_args(arguments)
     if "remount" in (options := ",".join(parsed.options)).split(","):
         return remount(parsed.mountpoint, options)

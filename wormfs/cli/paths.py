@@ -12,7 +12,7 @@ from wormfs.client.calls import Target, master_map, share_path
 from wormfs.core.errors import ConfigError, InvalidError
 from wormfs.core.features import Feature, check_enabled
 from wormfs.settings.client import load_client_config
-from wormfs.system.mounts import kernel_mounts, read_record
+from wormfs.system.mounts import kernel_mounts, read_record, with_share
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -26,9 +26,9 @@ class ClusterPath:
 
 
 def without_mount(given: str, *, in_share: bool = False) -> ClusterPath:
-    """Convert a given path to a path from the cluster's root. Does not access the mount, which may hang.
+    """Convert a given path to a path from the cluster's root. Looks up no file, because that may hang.
 
-    Raises InvalidError for a path in a mount that shows a share only, unless `in_share`.
+    Raises InvalidError for a path in a mount that shows a share only, unless `in_share`; UnavailableError.
     """
     mounts = {str(mount.point): mount for mount in kernel_mounts()}
     try:
@@ -37,7 +37,7 @@ def without_mount(given: str, *, in_share: bool = False) -> ClusterPath:
         return ClusterPath(given)
     for point in (whole, *whole.parents):
         if str(point) in mounts:
-            mount, record = mounts[str(point)], read_record(point)
+            mount, record = with_share(mounts[str(point)]), read_record(point)
             if mount.share and not in_share:
                 # Some commands would see the share as the root, others the cluster.
                 raise InvalidError(

@@ -175,7 +175,7 @@ class FileSystem:
         """Connect, then keep the session and the cluster map fresh until cancelled."""
         if prepare is not None:
             await prepare(self)
-        if not self.peers.map.nodes:
+        if not (self.peers.map.nodes or self.session.link.may_start_alone):
             await self.peers.refresh()
         await self._nursery.start(self.session.link.run)
         self._nursery.start_soon(self.inodes.reports.run)
@@ -200,7 +200,7 @@ async def open_filesystem(
     """Connect to a cluster through any of `addresses`; everything is committed at the end of the block.
 
     `root`: for a share as the root. `prepare` runs before the session is opened.
-    Raises UnavailableError when the cluster cannot be reached.
+    Raises UnavailableError when the cluster cannot be reached, unless the options say `hard`.
     """
     chosen = options or ClientOptions()
     async with plain_nursery() as nursery:

@@ -33,7 +33,14 @@ from wormfs.csi.requests import mount_arguments, mount_point
 from wormfs.csi.server import Service
 from wormfs.rpc.v1 import csi_pb2 as pb
 from wormfs.security.credentials import find_identity, has_identity, use
-from wormfs.system.mounts import MountRecord, clear_dead_mount, find_kernel_mount, kernel_mounts, read_record
+from wormfs.system.mounts import (
+    MountRecord,
+    clear_dead_mount,
+    find_kernel_mount,
+    kernel_mounts,
+    read_record,
+    waiting_reason,
+)
 
 log = logging.getLogger(__name__)
 
@@ -74,6 +81,9 @@ class Mounter(Service):
                     *mount_arguments(request.volume_capability),
                 ]
                 self._run(log_file, "mount", str(point), *self._options, *options)
+                if reason := waiting_reason(point):  # the kubelet would hang in it, and show no cause
+                    self._run(log_file, "umount", str(point))
+                    raise UnavailableError(reason)
             elif mounted.share != volume:
                 raise ExistsError(f"{point} is a mount of something else than {volume}: unmount it first")
         return pb.Empty()

@@ -28,6 +28,12 @@ def find_again(config: ClientConfig, wait_s: float) -> tuple[str, ...]:
     return found
 
 
+def found_last(config: ClientConfig) -> tuple[str, ...]:
+    """As `find_again`, but without a search: the servers may not be there any more."""
+    credentials = find_identity(identity_folders(config))
+    return tuple(last_found(credentials.folder) or ()) if credentials is not None else ()
+
+
 def _find(wanted: WantedCluster, wait_s: float, last: list[str]) -> tuple[str, ...]:
     try:
         return tuple(trio.run(lambda: find_servers(wanted, wait_s, last=last)))

@@ -43,6 +43,7 @@ from wormfs.system.mounts import (
     record_of_process,
     remove_record,
     unmount,
+    waiting_reason,
     write_back_pages,
 )
 
@@ -223,6 +224,8 @@ def upgrade(point: Path) -> dict[str, float]:
 
 def flush(point: Path) -> None:
     """Make the dirty data of a mount durable. Raises DataLossError."""
+    if waiting_reason(point):  # it has none, and opening it would wait
+        return
     try:
         write_back_pages(point)
         descriptor = os.open(point, os.O_RDONLY | os.O_DIRECTORY)
@@ -328,7 +331,7 @@ def update_user_table(source: str | None, point: str) -> None:
     with suppress(OSError, AttributeError):
         library = ctypes.CDLL("libmount.so.1")
         library.mnt_new_update.restype = library.mnt_new_fs.restype = ctypes.c_void_p
-        target = os.fsencode(os.path.realpath(point))
+        target = os.fsencode(absolute_point(point))
         update = ctypes.c_void_p(library.mnt_new_update())
         if source is None:
             library.mnt_update_set_fs(update, ctypes.c_ulong(0), target, None)

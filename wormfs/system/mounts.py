@@ -20,12 +20,14 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
-from wormfs.core.errors import InvalidError, WormError
+from wormfs.core.errors import InvalidError, UnavailableError, WormError
 from wormfs.system.durable import write_file
 from wormfs.system.processes import Process, command_line, find_process
 
 FILE_SYSTEM_TYPE = "fuse.wormfs"
 FILE_SYSTEM_TYPES = (FILE_SYSTEM_TYPE, "fuseblk.wormfs")  # the second with --syncfs
+STATE_XATTR = b"system.wormfs_mount"
+"""An extended attribute of any inode of a hard mount. Its value is a MountState."""
 _MOUNT_TABLE = Path("/proc/self/mountinfo")
 _ESCAPE = re.compile(rb"\\([0-7]{3})")
 _MNT_FORCE = 1  # end the requests that nobody will answer
@@ -39,7 +41,8 @@ class KernelMount:
 
     `device`: st_dev as MAJOR:MINOR. `source`: addresses of the cluster. `root`: the mounted directory of the
     file system; other than `/` for a bind mount of a subdirectory. `share`: the share that the file system
-    shows; empty: the whole cluster.
+    shows; empty: the whole cluster. `hides_share`: it was mounted before the master had chosen its share, so
+    only `with_share` can tell.
     """
 
     point: Path
@@ -47,11 +50,58 @@ class KernelMount:
     source: str = ""
     root: str = "/"
     share: str = ""
+    hides_share: bool = False
 
     @property
     def has_block_device(self) -> bool:
         """Whether it was mounted with --syncfs. Then even a lazy unmount waits for the mount process."""
         return not self.device.startswith("0:")
+
+
+@dataclass(frozen=True, slots=True)
+class MountState:
+    """What a hard mount tells any user of itself. `waits_for`: why it has not reached its cluster yet."""
+
+    share: str = ""
+    waits_for: str = ""
+
+    def encode(self) -> bytes:
+        """The value of STATE_XATTR."""
+        return json.dumps(dataclasses.asdict(self)).encode()
+
+
+def mount_source(address: str, share: str | None) -> str:
+    """What the mount table is to show as a mount's source. `share` is None if it is not known yet."""
+    return f"wormfs:{address}" if share == "" else f"wormfs:{address}#{share or ''}"
+
+
+def mount_state(point: Path) -> MountState:
+    """Ask a hard mount, which answers also in an outage. Raises UnavailableError if it is dead."""
+    try:
+        told = json.loads(os.getxattr(point, STATE_XATTR))
+    except OSError as error:
+        raise UnavailableError(
+            f"the mount {point} does not answer ({error.strerror}): mount it again"
+        ) from None
+    return MountState(told["share"], told["waits_for"])
+
+
+def waiting_reason(point: Path) -> str:
+    """Why a hard mount of this user has not reached its cluster yet. Empty for any other mount."""
+    record = read_record(point)
+    with contextlib.suppress(UnavailableError):  # it is dead, or of release 0.6.0
+        return mount_state(point).waits_for if record is not None and record.is_hard else ""
+    return ""
+
+
+def with_share(mount: KernelMount) -> KernelMount:
+    """The mount with its real `share`. Raises UnavailableError while the mount does not know it."""
+    if not mount.hides_share:
+        return mount
+    state = mount_state(mount.point)
+    if state.waits_for:
+        raise UnavailableError(f"the mount {mount.point} still waits for its cluster. {state.waits_for}")
+    return dataclasses.replace(mount, share=state.share, hides_share=False)
 
 
 def connection_folder(device: str) -> Path:
@@ -69,9 +119,10 @@ def kernel_mounts(table: Path = _MOUNT_TABLE) -> list[KernelMount]:
         if kind.decode("ascii", "replace") not in FILE_SYSTEM_TYPES:
             continue
         fields = before.split(b" ")
-        address, _, share = _unescaped(source).removeprefix("wormfs:").partition("#")
+        address, mark, share = _unescaped(source).removeprefix("wormfs:").partition("#")
         point, root = Path(_unescaped(fields[4])), _unescaped(fields[3])
-        found.append(KernelMount(point, fields[2].decode("ascii"), address, root, share))
+        device, hides_share = fields[2].decode("ascii"), bool(mark) and not share
+        found.append(KernelMount(point, device, address, root, share, hides_share))
     return found
 
 

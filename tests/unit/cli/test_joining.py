@@ -18,3 +18,10 @@ def test_later_commands_find_the_cluster_by_themselves(
     assert f"{file} has the addresses" in capsys.readouterr().out
     mount.remember(("other:1",), file)
     assert load_client_config(config=file, environment={}).cluster == cluster
+
+
+@pytest.mark.parametrize("is_hard", [False, True])
+def test_later_mounts_are_as_hard_as_the_first(tmp_path, monkeypatch, is_hard) -> None:
+    monkeypatch.setattr(mount, "SYSTEM_FILE", tmp_path / "system.yaml")
+    mount.remember(("10.0.0.1:7400",), file := tmp_path / "client.yaml", is_hard=is_hard)
+    assert load_client_config(config=file, environment={}).options.hard == is_hard

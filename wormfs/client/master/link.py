@@ -146,6 +146,11 @@ class SessionLink:
         return self.connection is not None
 
     @property
+    def may_start_alone(self) -> bool:
+        """Whether the link runs even if no master answers. Not if it has a session to resume."""
+        return self._options.hard and not self.session_id
+
+    @property
     def keeps_changes(self) -> bool:
         """Whether the next master may need answered changes that this session has kept."""
         return bool(len(self._kept) or self.delegated.unconfirmed_count)
@@ -279,8 +284,8 @@ class SessionLink:
             raise
 
     async def _search_master(self) -> StreamConnection:
-        """A new session waits for an election, as a command does. An open one repeats its searches."""
-        left_s = 0.0 if self.attempts else self._options.deadline_s / 2
+        """A new session waits for an election, as a command does. Open and hard ones search again."""
+        left_s = 0.0 if self.attempts or self.may_start_alone else self._options.deadline_s / 2
         return await self._peers.reach_master(election_s=election_within(left_s, self._options.connect_s))
 
     def _introduction(self) -> metadata_pb2.OpenSessionRequest:
@@ -401,7 +406,11 @@ class SessionLink:
 
     async def run(self, *, task_status: trio.TaskStatus[None]) -> None:
         """Open the session, then keep its lease alive until cancelled."""
-        await self.relink(trio.current_time() + self._options.deadline_s)
+        try:
+            await self.relink(trio.current_time() + self._options.deadline_s)
+        except UnavailableError:
+            if not self.may_start_alone:
+                raise
         task_status.started()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch.run)

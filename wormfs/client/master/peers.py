@@ -157,6 +157,10 @@ class PeerTable:
         random.shuffle(online)
         return [*chain.from_iterable(online), *self._seeds]
 
+    def add_addresses(self, addresses: Sequence[str]) -> None:
+        """Also look for the cluster at these addresses."""
+        self._seeds = list(dict.fromkeys((*addresses, *self._seeds)))
+
     def master_addresses(self) -> list[str]:
         """Addresses of the master the map names; empty when it names none."""
         return addresses_of_master(self.map)

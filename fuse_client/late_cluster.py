@@ -1,0 +1,84 @@
+"""What a hard mount needs to appear before its cluster answers, as after a power cut.
+
+Its callers wait as in any outage. But until the first session the mount knows neither the attributes of its
+root nor its share, and its certificate or its servers' addresses may be out of date.
+"""
+
+import errno
+import logging
+import os
+import stat
+from collections.abc import Sequence
+from pathlib import Path
+
+import trio
+from pyfuse3 import EntryAttributes, FUSEError, RequestContext
+
+from fuse_client import threads
+from fuse_client.handlers import MountOperations
+from wormfs.client.filesystem import FileSystem
+from wormfs.client.renewal import renew_if_due
+from wormfs.core.errors import WormError
+from wormfs.core.limits import ROOT_INODE
+from wormfs.discovery.search import WantedCluster, find_servers, last_found
+from wormfs.security.credentials import own
+from wormfs.system.mounts import STATE_XATTR, MountState
+
+_log = logging.getLogger(__name__)
+
+
+class HardOperations(MountOperations):
+    """The handlers of a hard mount."""
+
+    _provisional_count = 0
+
+    async def getattr(self, inode: int, ctx: RequestContext) -> EntryAttributes:
+        """Before the first session, mountpoint(1) gets provisional attributes of the root.
+
+        Boot scripts and health checks run it, and it uses none of them. All others wait for the real ones.
+        """
+        if self._filesystem.session.session_id:
+            return await super().getattr(inode, ctx)
+        if threads.read(ctx.pid, "comm") == b"mountpoint\n" and ctx.uid == os.getuid():
+            self._provisional_count += 1
+            return _provisional_root()
+        count_before = self._provisional_count
+        real = await super().getattr(inode, ctx)
+        if self._provisional_count != count_before:
+            # The kernel would take the provisional attributes for newer. This makes it ask again.
+            raise FUSEError(errno.ESTALE)
+        return real
+
+    async def getxattr(self, inode: int, name: bytes, ctx: RequestContext) -> bytes:
+        """Also tells commands the mount's state, without waiting."""
+        if name != STATE_XATTR:
+            return await super().getxattr(inode, name, ctx)
+        session = self._filesystem.session
+        return MountState(session.root.name, "" if session.session_id else session.outage.why).encode()
+
+
+def _provisional_root() -> EntryAttributes:
+    made = EntryAttributes()
+    made.st_ino, made.st_mode, made.st_nlink = ROOT_INODE, stat.S_IFDIR | 0o700, 2
+    made.st_uid, made.st_gid = os.getuid(), os.getgid()
+    made.attr_timeout = made.entry_timeout = 0
+    return made
+
+
+async def help_first_session(filesystem: FileSystem, pause_s: float) -> None:
+    """Return when the mount has a session. Until then renew its certificate, and search for its servers."""
+    given = filesystem.peers.addresses()
+    while not filesystem.session.session_id:
+        if (credentials := own()) is not None:
+            try:
+                if _were_discovered(credentials.folder, given):
+                    wanted = WantedCluster(trusted_pem=credentials.trusted_pem)
+                    filesystem.peers.add_addresses(await find_servers(wanted, 0, last=given))
+                await renew_if_due(credentials, filesystem.peers.addresses())
+            except (WormError, OSError) as error:
+                _log.debug("no server yet: %s", error)
+        await trio.sleep(pause_s)
+
+
+def _were_discovered(identity_folder: Path, addresses: Sequence[str]) -> bool:
+    return not set(addresses).isdisjoint(last_found(identity_folder) or ())
