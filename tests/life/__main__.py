@@ -154,10 +154,10 @@ class Life:
         self.type(first, manual("systemctl enable --now wormfs-mount"))
         token = first.run("wormfs token create").strip()
         line = manual(
-            "wormfs mount --cluster 10.0.0.1:7400 --join TOKEN /mnt/wormfs",
+            "wormfs mount --cluster 10.0.0.1:7400 --join TOKEN /mnt/wormfs --hard",
             {"10.0.0.1": "10.44.0.1", "TOKEN": token},
         )
-        self.type(self.boot(self.laptop), f"{line} --hard")
+        self.type(self.boot(self.laptop), line)
         fetch = "import ssl, urllib.request as r; trusting = ssl._create_unverified_context(); "
         fetch += f"print(r.urlopen('{page}', context=trusting).read())"
         wait_until(

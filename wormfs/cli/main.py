@@ -32,7 +32,7 @@ _EXAMPLES = """\
 examples:
   wormfs dev up --dir /tmp/worm          a cluster of six nodes on this machine
   export WORMFS_CLUSTER=127.0.0.1:7400   the address it printed
-  wormfs mount /mnt/wormfs               use it with cp, tar, git, ...
+  wormfs mount /mnt/wormfs --hard        use it with cp, tar, git, ...
   wormfs put -r photos /                 ... or without a mount
   wormfs status
 exit codes: 0 done, 1 failed, 2 wrong usage or configuration, 3 cluster not reachable, 130 interrupted;

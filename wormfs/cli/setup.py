@@ -141,7 +141,7 @@ def _init(arguments: argparse.Namespace) -> int:
             if (page := _page(draft.config))
             else []
         ),
-        "mount      mkdir -p /mnt/wormfs && wormfs mount /mnt/wormfs",
+        "mount      mkdir -p /mnt/wormfs && wormfs mount /mnt/wormfs --hard",
         f"more servers, until {time_text(token.token.until_ns)}; run this on each:",
         f"  {join}",
     )

@@ -18,7 +18,7 @@ from wormfs.rpc.v1 import enrollment_pb2 as pb
 
 _USE = {
     Kind.NODE: "on the new server:  wormfs join TOKEN --disks FOLDER...",
-    Kind.CLIENT: "on that machine:  wormfs mount --cluster HOST:PORT --join TOKEN /mnt/wormfs",
+    Kind.CLIENT: "on that machine:  wormfs mount --cluster HOST:PORT --join TOKEN /mnt/wormfs --hard",
     Kind.HOST: "on the owner's machine:  wormfs-node --config FILE --join TOKEN",
 }
 _NO_OWNER = (

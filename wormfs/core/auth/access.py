@@ -63,7 +63,8 @@ _OF_ROLES = {
 WAS_REVOKED = "was revoked: join the cluster again with a new token"
 """Nodes of older releases know their revocation by this text."""
 NEEDS_IDENTITY = (
-    "this cluster needs an identity: join it with `wormfs mount --join TOKEN`, or `wormfs-node --join TOKEN`"
+    "this cluster needs an identity: join it with `wormfs mount --join TOKEN --hard`, "
+    "or `wormfs-node --join TOKEN`"
 )
 """What a machine without an identity is told."""
 

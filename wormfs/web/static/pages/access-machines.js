@@ -14,7 +14,7 @@ function joinCommand(kind, token) {
   const addresses = live.value.nodes.filter((node) => node.online && !node.owner).slice(0, 3).map((node) => node.addresses.at(-1));
   if (kind === "host") return `wormfs-node --disk /srv/wormfs --join ${addresses},${token}`;
   if (kind === "node") return `wormfs join ${token} --disks /srv/wormfs/disk-*`;
-  return `wormfs mount /mnt/wormfs --cluster ${addresses} --join ${token}`;
+  return `wormfs mount /mnt/wormfs --hard --cluster ${addresses} --join ${token}`;
 }
 
 /** `kind`: node, client or host. */
