@@ -16,6 +16,7 @@ from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.core.namespace.replacement import Destination, check_upload, inherited_access
 from wormfs.fs.backend import CLEANUP_S, Backend, Handle
 from wormfs.fs.namespace import Namespace, rename_flags
+from wormfs.fs.reading import next_data
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 COPY_BYTES = 1 << 30
@@ -148,8 +149,17 @@ async def copy_content(
     """
     offset = 0
     while offset < size_bytes:
-        count = await backend.copy_range(source, offset, target, offset, min(COPY_BYTES, size_bytes - offset))
+        is_far = size_bytes - offset > COPY_BYTES
+        start = await _next_stripe_to_copy(backend, source, offset, size_bytes) if is_far else offset
+        count = await backend.copy_range(source, start, target, start, min(COPY_BYTES, size_bytes - start))
         if not count:
             raise errors.BusyError("its source was cut while it was copied; copy it again")
-        offset += count
-        copied(count)
+        copied(start + count - offset)
+        offset = start + count
+
+
+async def _next_stripe_to_copy(backend: Backend, source: Handle, offset: int, size_bytes: int) -> int:
+    """The start of the next stripe with data, or else of the last one, whose copy sets the size."""
+    stripe_bytes = (await backend.getattr(source.inode)).attributes.stripe_size_bytes
+    data = min(await next_data(backend, source, offset, size_bytes), size_bytes - 1)
+    return max(offset, data - data % stripe_bytes)

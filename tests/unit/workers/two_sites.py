@@ -15,7 +15,7 @@ from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.retention import Lock
 from wormfs.core.retention.rules import decide_follow_lock
 from wormfs.fs.namespace import DirectoryReader
-from wormfs.fs.replication.snapshot_file import read_fully
+from wormfs.fs.reading import read_fully
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
 from wormfs.workers.mirroring import roles

@@ -1,6 +1,5 @@
 """The changes between two snapshots: as the master lists them, and as people read them."""
 
-import hashlib
 import os
 import stat
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -9,6 +8,7 @@ from typing import Any, NamedTuple
 from wormfs.client.gateway import GrpcConnection
 from wormfs.core.errors import UnavailableError
 from wormfs.core.model.snapshot_inodes import real_inode
+from wormfs.fs.reading import are_equal
 from wormfs.fs.tree import Tree
 from wormfs.rpc import methods
 from wormfs.rpc.method import Method
@@ -104,16 +104,7 @@ def has_old_content(tree: Tree, change: pb.PathChange) -> bool:
         return tree.read_link(old) == tree.read_link(now)
     if not stat.S_ISREG(change.new.mode):
         return change.old.rdev == change.new.rdev
-    size_bytes = change.new.size_bytes
-    return change.same_content or _digest(tree, old, size_bytes) == _digest(tree, now, size_bytes)
-
-
-def _digest(tree: Tree, inode: int, size_bytes: int) -> bytes:
-    digest = hashlib.sha256()
-    for piece in tree.read_file(inode, size_bytes):
-        assert isinstance(piece, bytes)
-        digest.update(piece)
-    return digest.digest()
+    return change.same_content or tree.run(are_equal, tree.backend, old, now, change.new.size_bytes)
 
 
 def _is_modified(before: types_pb2.Attributes, renamed: pb.PathChange) -> bool:

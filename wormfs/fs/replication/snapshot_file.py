@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, suppress
 from wormfs.client.filesystem import FileSystem, Handle
 from wormfs.core.errors import DataLossError
 from wormfs.core.model.records import Span
+from wormfs.fs.reading import read_fully
 
 ShortFile = Callable[[int], Awaitable[bytes | None]]
 """Gives all bytes of an inode more cheaply than an open would. None: it must be opened."""
@@ -57,13 +58,3 @@ class SnapshotFile:
             if (found := await self._fs.reader.segments.read_scattered(state, spans)) is not None:
                 return found
         return [await read_fully(self._fs, source, *each) for each in spans]
-
-
-async def read_fully(filesystem: FileSystem, handle: Handle, offset: int, length_bytes: int) -> bytes:
-    """Shorter only at the end of the file."""
-    data = b""
-    while len(data) < length_bytes and (
-        more := await filesystem.read(handle, offset + len(data), length_bytes - len(data))
-    ):
-        data += more
-    return data

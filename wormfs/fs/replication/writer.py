@@ -37,6 +37,7 @@ from wormfs.core.namespace.changes import check_name
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.fs.namespace import DirectoryReader
+from wormfs.fs.replacing import copy_content
 from wormfs.fs.replication.attributes import complete_inode, keeps_rights, narrow_rights, set_xattr
 from wormfs.fs.replication.directory_path import DirectoryPath
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
@@ -370,11 +371,7 @@ class TreeWriter:
     async def _copy_base(self, path: bytes, handle: Handle, size_bytes: int) -> None:
         source = await self._fs.open(await self._find(self._base, path), os.O_RDONLY)
         try:
-            offset = 0
-            while offset < size_bytes and (
-                copied := await self._fs.copy_range(source, offset, handle, offset, size_bytes - offset)
-            ):
-                offset += copied
+            await copy_content(self._fs, source, handle, min(size_bytes, source.state.size_bytes))
         finally:
             await self._fs.release(source)
 

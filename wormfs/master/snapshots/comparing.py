@@ -217,13 +217,16 @@ def _merged(ranges: list[ChangedRange], size_bytes: int) -> list[ChangedRange]:
 def _parts(state: SqliteState, row: Inode, first: int, end: int) -> set[tuple[ChangedRange, object]]:
     """The stripes [first, end) of a file and their inline ranges, each as the change that it is when new.
 
-    A new stripe may be the result of a compaction, so it does not count as written.
+    Holes are left out. A new stripe may be the result of a compaction, so it does not count as written.
     """
     content, size = state.content, row.stripe_size_bytes
     parts: set[tuple[ChangedRange, object]] = set()
     for stripe in content.stripes_from(row.inode, first, end_index=end):
-        start = stripe.index * size
-        parts.add((ChangedRange(start, start + stripe.valid_bytes, False), (stripe.stripe_id, stripe.holes)))
+        base, start = stripe.index * size, 0
+        for hole in (*stripe.holes, Span(stripe.valid_bytes, 0)):
+            if start < hole.offset_bytes:
+                parts.add((ChangedRange(base + start, base + hole.offset_bytes, False), stripe.stripe_id))
+            start = hole.end_bytes
     for offset, data, _ in content.inline_ranges(row.inode, first * size, end * size):
         parts.add((ChangedRange(offset, offset + len(data), True), data))
     return parts

@@ -4,8 +4,6 @@ A resend sets each sealed file aside, and so does a move of one. In compliance m
 its date. So if the new copy is equal to it, the old file takes its place before the copy is sealed.
 """
 
-import os
-from contextlib import AsyncExitStack
 from functools import partial
 
 from wormfs.client.filesystem import FileSystem
@@ -18,14 +16,12 @@ from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.retention.rules import is_sealed
 from wormfs.core.state import Decision, Touch
-from wormfs.fs.replication.snapshot_file import read_fully
+from wormfs.fs.reading import are_equal
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.comparing import has_same_content
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.workers.mirroring.settings import inode_at
-
-_BLOCK_BYTES = 1 << 20
 
 
 def _attributes(state: SqliteState, row: Inode) -> object:
@@ -58,20 +54,11 @@ async def have_same_bytes(
     if await has_same_content(machine, Pacer(machine), machine.read(partial(existing_inode, inode=old)), new):
         return True  # the copy of a moved file shares its stripes
     try:
-        async with AsyncExitStack() as stack:
-            handles = []
-            for inode in (old, new.inode):
-                handles.append(await filesystem.open(inode, os.O_RDONLY))
-                stack.push_async_callback(filesystem.release, handles[-1])
-            for offset in range(0, new.size_bytes, _BLOCK_BYTES):
-                one, other = [await read_fully(filesystem, each, offset, _BLOCK_BYTES) for each in handles]
-                if one != other:
-                    return False
+        return await are_equal(filesystem, old, new.inode, new.size_bytes)
     except DataLossError as error:
         if waits and isinstance(error.__cause__, ChunksOfflineError | ChunksRefusedError):
             raise
         return False
-    return True
 
 
 def decide_put_back(

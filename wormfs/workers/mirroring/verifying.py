@@ -17,8 +17,8 @@ from wormfs.core.model.records import Snapshot
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.retention.rules import lock_of
 from wormfs.core.wording import escaped, name_text
+from wormfs.fs.reading import read_fully
 from wormfs.fs.replication.sender import diff_request, for_stream
-from wormfs.fs.replication.snapshot_file import read_fully
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.master.snapshots.diffing import differences, file_differences
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
