@@ -298,3 +298,75 @@ def test_async_objects_say_at_once_that_they_are_the_parents(program, loop):
         {loop}.run(main{"()" * (loop == "asyncio")})
     """)
     assert printed.splitlines() == [f"{errno.EBADF} True"] * 4
+
+
+_WRITING_AT_EXIT = """
+import atexit, fsspec, functools, multiprocessing.util
+
+connected = functools.cache(lambda: {connect})
+
+def write():
+    with connected().open(f"{{top}}/closed", "wb") as file:
+        file.write(b"closed")
+    if not files:
+        files["open"] = connected().open(f"{{top}}/open", "wb")
+    files["open"].write(b"left open")
+
+files = {{}}
+"""
+
+
+@pytest.mark.parametrize("connect", ["wormfs.connect()", "fsspec.filesystem('wormfs')"])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "atexit.register(write)",
+        "atexit.register(write), files.update(open=connected().open(f'{top}/open', 'wb'))",
+        pytest.param("connected().exists(top), atexit.register(write)", marks=pytest.mark.unsampled),
+    ],
+    ids=["the handler connects", "the handler is older", "the connection is older"],
+)
+def test_what_an_exit_handler_writes_is_stored(program, other, top, connect, steps):
+    program(_WRITING_AT_EXIT.format(connect=connect) + steps)
+    assert [other.read_bytes(f"{top}/{name}") for name in ("closed", "open")] == [b"closed", b"left open"]
+
+
+@pytest.mark.parametrize("method", ["fork", pytest.param("spawn", marks=pytest.mark.unsampled)])
+def test_a_child_process_stores_the_files_that_it_leaves_open(program, other, top, method):
+    program(f"""
+        import atexit, multiprocessing
+
+        def work():
+            global file
+            file = wormfs.connect().open(f"{{top}}/f", "wb")
+            atexit.register(file.write, b"data") if "{method}" == "spawn" else file.write(b"data")
+
+        if __name__ == "__main__":
+            multiprocessing.get_context("{method}").Process(target=work).start()
+    """)
+    assert other.read_bytes(f"{top}/f") == b"data"
+
+
+def test_an_exit_handler_uploads_a_tree(program, other, top, tmp_path):
+    (tree := tmp_path / "tree").mkdir()
+    for number in range(20):
+        (tree / str(number)).write_text("x" * number)
+    program(f"""
+        import atexit, threading
+        atexit.register(lambda: wormfs.connect().upload({str(tree)!r}, f"{{top}}/tree"))
+    """)
+    assert [other.read_bytes(f"{top}/tree/{each}") for each in range(20)] == [b"x" * n for n in range(20)]
+
+
+def test_a_connection_after_the_exit_handlers_is_refused(program):
+    printed = program("""
+        class Late:
+            def __del__(self, connect=wormfs.connect, write=os.write):
+                try:
+                    connect()
+                except ValueError as error:
+                    write(1, str(error).encode())
+
+        late = Late()
+    """)
+    assert "Python is shutting down" in printed

@@ -1,6 +1,5 @@
 """The library's file system for ordinary, blocking programs."""
 
-import atexit
 import codecs
 import os
 import posixpath
@@ -13,6 +12,7 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
 from weakref import WeakSet, WeakValueDictionary
 
+from wormfs.fs import at_exit
 from wormfs.fs.async_file import AsyncFile, os_errors
 from wormfs.fs.async_filesystem import AsyncFileSystem, flags_of
 from wormfs.fs.blocking_file import BinaryFile, Loop, PickledFile, RawFile, TextFile, buffered, with_wrappers
@@ -89,10 +89,10 @@ class BlockingFileSystem:
             if self.closed:
                 raise ValueError(_CLOSED)
             if connection.loop is None:
+                if sys.is_finalizing():  # a new thread would never run
+                    raise ValueError("Python is shutting down, so WormFS cannot connect: use atexit instead")
                 connection.loop = EventLoopThread(partial(open_library, self._options, has_other_calls))
-                atexit.register(self.close)
-                if multiprocessing := sys.modules.get("multiprocessing.util"):  # its children skip atexit
-                    multiprocessing.Finalize(self, self.close, exitpriority=0)
+                at_exit.add(self.close)
             return connection.loop
 
     def _call(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
@@ -102,7 +102,7 @@ class BlockingFileSystem:
     def close(self) -> None:
         """Close all open files, make all changes durable, and end the connection of this process."""
         connection = self._connection()
-        atexit.unregister(self.close)
+        at_exit.discard(self.close)
         with ExitStack() as steps:  # each step runs, also after an error
             steps.callback(self._disconnect, connection)
             for file in with_wrappers(connection.files.values()):

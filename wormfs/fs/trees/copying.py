@@ -2,8 +2,9 @@
 
 import os
 import stat
+import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent import futures
 from contextlib import suppress
 from typing import Protocol
 
@@ -101,11 +102,12 @@ class TreeCopier:
 
     def _copy_files(self, source: Directory, entries: list[TreeEntry], target: Directory) -> None:
         """Copy these files, and empty the list. After an error, those under way are finished."""
-        if len(entries) < TOGETHER_MIN:
+        # In an exit handler, Python lets nobody import or use a pool of threads.
+        if len(entries) < TOGETHER_MIN or not threading.main_thread().is_alive():
             for each in entries:
                 self._copy_file(source, each, target, each.name)
         else:
-            with ThreadPoolExecutor(THREADS, "upload") as threads:
+            with futures.ThreadPoolExecutor(THREADS, "upload") as threads:
                 list(threads.map(lambda each: self._copy_file(source, each, target, each.name), entries))
         entries.clear()
 
