@@ -286,9 +286,9 @@ class MountOperations(pyfuse3.Operations):
     # --- open files
 
     def _opened(self, opened: OpenFile) -> FileInfo:
-        """Number the handle. Never direct_io: mmap needs the page cache."""
+        """Number the handle."""
         keep = self.keeps_cache(opened)
-        return FileInfo(fh=self._files.add(opened), direct_io=False, keep_cache=keep)
+        return FileInfo(fh=self._files.add(opened), direct_io=opened.is_direct, keep_cache=keep)
 
     def keeps_cache(self, opened: OpenFile) -> bool:
         """Whether the kernel may keep its pages of an opened file. May first fill them for a small file."""
@@ -346,7 +346,8 @@ class MountOperations(pyfuse3.Operations):
                 content = await self._filesystem.read(handle, off, size)
             else:
                 maps_file = partial(threads.may_map, interrupts.caller_thread(), handle.inode)
-                async with pages.filling(handle, off, size, flags_of_read() or handle.flags, maps_file):
+                flags = (flags_of_read() or handle.flags) | opened.is_direct * os.O_DIRECT
+                async with pages.filling(handle, off, size, flags, maps_file):
                     content = await self._filesystem.read(handle, off, size)
         traffic.read_bytes += len(content)
         return content  # type: ignore[return-value]
@@ -355,9 +356,9 @@ class MountOperations(pyfuse3.Operations):
     async def write(self, fh: int, off: int, buf: bytes) -> int:
         """Write all of `buf`."""
         flags = flags_of_write()
-        if flags and flags & os.O_DIRECT:
-            interrupts.note_direct_write()
         opened = self._files.get(fh)
+        if flags and (flags & os.O_DIRECT or opened.is_direct):
+            interrupts.note_direct_write()
         inode = opened.handle.inode
         with self._pages.hold(inode), self._changing(inode), self._copies.handling(inode, flags):
             if opened.take_set_id:

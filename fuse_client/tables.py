@@ -1,5 +1,6 @@
 """What the kernel holds of one mount: open files and directories, and locked inodes."""
 
+import os
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from types import TracebackType
@@ -12,9 +13,11 @@ from wormfs.client.content.entries import Handle
 from wormfs.client.journal.files import KeptLease
 from wormfs.client.journal.records import Journal, JournalKind, JournalRecord
 from wormfs.core.errors import BadHandleError
+from wormfs.core.model.inode_flags import APPEND_ONLY
 
 _Open = TypeVar("_Open", "OpenFile", "OpenDirectory")
 _TAKE_SET_ID = 1 << 32  # in the journal, above the open flags
+_IS_DIRECT = 1 << 33
 
 
 class OpenTable(Generic[_Open]):
@@ -72,6 +75,7 @@ class OpenFile:
 
     handle: Handle
     take_set_id: bool
+    is_direct: bool = False  # the kernel passes by its page cache, and refuses shared mappings
     was_cached: bool = False  # the kernel had its pages when it was opened
     was_read: bool = False
     sought_bytes: int = -1  # the result of the last SEEK_DATA or SEEK_HOLE; the next one often starts there
@@ -80,14 +84,19 @@ class OpenFile:
 
     @classmethod
     def opened_by(cls, uid: int, handle: Handle) -> "OpenFile":
-        """A file that this user has just opened."""
-        return cls(handle, take_set_id=handle.writable and uid != 0)
+        """A file that this user has just opened.
+
+        The kernel neither knows the flags of chattr nor reports mmap. So a handle through which a program
+        could map an append-only file for writing is direct.
+        """
+        is_direct = handle.flags & os.O_ACCMODE == os.O_RDWR and handle.state.attributes.flags & APPEND_ONLY
+        return cls(handle, handle.writable and uid != 0, bool(is_direct))
 
     def keep_in(self, journal: Journal, number: int) -> None:
         """Add the file to the journal."""
         handle = self.handle
         handle.number = number
-        flags = handle.flags | _TAKE_SET_ID if self.take_set_id else handle.flags
+        flags = handle.flags | self.take_set_id * _TAKE_SET_ID | self.is_direct * _IS_DIRECT
         state = handle.state
         if handle.writable:
             state.kept_lease = state.kept_lease or KeptLease(journal, state.inode)
@@ -98,8 +107,10 @@ class OpenFile:
     @classmethod
     def restored(cls, record: JournalRecord, handle: Handle) -> "OpenFile":
         """The open file of an earlier process."""
-        handle.flags &= ~_TAKE_SET_ID
-        return cls(handle, bool(record.value & _TAKE_SET_ID), slot=record.slot)
+        handle.flags &= ~(_TAKE_SET_ID | _IS_DIRECT)
+        return cls(
+            handle, bool(record.value & _TAKE_SET_ID), bool(record.value & _IS_DIRECT), slot=record.slot
+        )
 
 
 class HeldInodes:

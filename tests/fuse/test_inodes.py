@@ -200,7 +200,7 @@ def flags_of_inodes(folder: Path) -> object:
             set_flags(path, flag)
             assert flags_of(path) & (IMMUTABLE | APPEND_ONLY | NO_DUMP) == flag
         changes: tuple[Callable[[], object], ...] = (
-            lambda: os.pwrite(opened, b"x", 0),  # noqa: B023
+            lambda: os.pwrite(opened, b"x", 5),  # noqa: B023
             lambda: file.open("r+b").close(),  # noqa: B023
             lambda: file.open("ab").close(),  # noqa: B023
             file.read_bytes,

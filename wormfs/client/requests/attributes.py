@@ -12,7 +12,7 @@ from wormfs.client.requests.known_answers import KnownAnswers
 from wormfs.core.errors import DataLossError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
-from wormfs.core.model.inode_flags import check_flags
+from wormfs.core.model.inode_flags import check_flags, check_writable
 from wormfs.core.model.retention import seals_by_mode
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
@@ -100,9 +100,9 @@ class AttributeChanges:
                 await self._delegated.commit_long(state)  # `cp -p` sets the times before it closes a file
             if inode and (row := await self._delegated.attempt(change, inode=inode)):
                 return self._delegated.entry(row, self._delegated.cache_s(inode))
-            may_seal = access_acl if mode is None else seals_by_mode(mode)
-            if may_seal and (state := self._inodes.states.get(inode)):
-                await self._pages.write_back(state)  # a sealed file would refuse them later
+        may_protect = flags or (access_acl if mode is None else seals_by_mode(mode))
+        if may_protect and size_bytes is None and (state := self._inodes.states.get(inode)):
+            await self._pages.write_back(state)  # the file would refuse them later
         entry = await self._set_after_writes(request, size_bytes)
         check_stored(request, entry.attributes)
         return entry
@@ -119,6 +119,8 @@ class AttributeChanges:
                     continue  # closed meanwhile, and perhaps opened anew
                 cut = False
                 if size_bytes is not None and size_bytes < state.size_bytes:
+                    if state.has_dirty:  # the master's refusal would come after they are cut
+                        check_writable(inode, state.attributes.flags, appends=False)
                     await self._writer.stored(state)
                     cut = self._writer.truncated(state, size_bytes)
                 try:

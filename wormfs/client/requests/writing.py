@@ -9,9 +9,9 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import BadHandleError, DataLossError, RetainedError, TooLargeError, WormError
+from wormfs.core.errors import BadHandleError, DataLossError, NotPermittedError, TooLargeError, WormError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
-from wormfs.core.model.inode_flags import check_not_sealed, check_writable
+from wormfs.core.model.inode_flags import check_writable
 
 DIRTY_CHECKS = 64
 """Writers check for too many dirty data once per `dirty_bytes` / DIRTY_CHECKS written bytes, and not at
@@ -24,15 +24,6 @@ def check_open_for_writing(handle: Handle) -> None:
     """Raise BadHandleError unless bytes may be written through a handle."""
     if not handle.open or not handle.writable:
         raise BadHandleError.about(handle.inode, "is not open for writing")
-
-
-def _check_writable(handle: Handle, offset_bytes: int) -> None:
-    """Check the file's flags, which may have been set since it was opened. Raises NotPermittedError."""
-    state = handle.state
-    if state.attributes.flags:
-        # As on ext4: a handle without O_APPEND, opened before the file became append-only, writes anywhere.
-        appends = offset_bytes >= state.size_bytes or not handle.flags & os.O_APPEND
-        check_writable(state.inode, state.attributes.flags, appends=appends)
 
 
 def _note_pages(state: InodeState, offset_bytes: int, length_bytes: int, *, written_back: bool) -> None:
@@ -105,8 +96,6 @@ class WriteRequests:
                 await self.ready_to_take(handle.state, offset_bytes, data)
                 check_open_for_writing(handle)  # may be closed by now if the program was killed
                 self._locks.check(handle)
-                if flags:  # 0 for pages that the kernel writes back: they were allowed before
-                    _check_writable(handle, offset_bytes)
                 _note_pages(handle.state, offset_bytes, len(data), written_back=not flags)
                 needs_sync = await self._take(handle.state, offset_bytes, data, synced)
         if needs_sync:  # without the lock: the master may have to recall the lease, and replace a stripe
@@ -151,7 +140,6 @@ class WriteRequests:
                 end_bytes = await self.ready_to_take(state, -1, data)
                 check_open_for_writing(handle)
                 self._locks.check(handle)
-                _check_writable(handle, end_bytes)
                 _note_pages(state, kernel_offset_bytes, len(data), written_back=False)
                 if due_bytes not in (0, end_bytes):
                     self._refuse_rest(state)
@@ -187,16 +175,17 @@ class WriteRequests:
 
         The lock is held. There is no await after the last check of the lease: bytes taken without a lease
         could overwrite newer bytes of others. So could bytes of a killed program (CallerGoneError).
-        Raises QuotaError if the file may not grow so far.
+        Raises QuotaError if the file may not grow so far, and NotPermittedError if its flags forbid the
+        write. They may have been set since the file was opened or mapped.
         """
         while True:
             try:
                 await self._leases.ensure(state)
-                check_not_sealed(state.inode, state.attributes.flags)
-            except RetainedError:
+                start = state.size_bytes if offset_bytes < 0 else offset_bytes
+                check_writable(state.inode, state.attributes.flags, appends=start >= state.size_bytes)
+            except NotPermittedError:
                 self._leases.drop_pages(state)  # those of a mapping hold the refused bytes
                 raise
-            start = state.size_bytes if offset_bytes < 0 else offset_bytes
             for at in (start, start + len(data) - 1):
                 await self._maps.ensure(state, at // state.stripe_size_bytes)
             moved = offset_bytes < 0 and state.size_bytes != start

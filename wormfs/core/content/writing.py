@@ -34,7 +34,7 @@ from wormfs.core.layout.holes import plan_punch, whole_blocks
 from wormfs.core.layout.overlays import check_patches
 from wormfs.core.layout.owners import tell_owners
 from wormfs.core.limits import ALLOCATE_MAX, FILE_SIZE_MAX_BYTES, STRIPE_WIDTH_MAX
-from wormfs.core.model.inode_flags import check_not_sealed, check_writable
+from wormfs.core.model.inode_flags import check_writable
 from wormfs.core.model.records import InlineRange, Inode, RangePatches, Stripe
 from wormfs.core.namespace.changes import check_content, check_size, decide_set_attr, existing_inode
 from wormfs.core.shares.share_keys import check_encrypted
@@ -81,7 +81,8 @@ def decide_commit_write(
     row = existing_inode(view, inode)
     check_content(row)
     if row.flags:
-        check_not_sealed(inode, row.flags)
+        # Only the client can tell an append: it may store old bytes again with the new ones, and encrypted.
+        check_writable(inode, row.flags, appends=True)
     if stripes:
         check_session(view, session_id)
     size = max(row.size_bytes, size_bytes)
