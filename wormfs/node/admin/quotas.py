@@ -19,7 +19,8 @@ from wormfs.node.admin.paths import path_filter
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN
 from wormfs.rpc.v1 import quotas_pb2 as pb
-from wormfs.workers.mirroring.settings import directory_at, stored_settings
+from wormfs.workers.mirroring.known_users import stored_settings
+from wormfs.workers.mirroring.settings import directory_at
 
 
 @operation(m.QUOTAS_SET_QUOTA, Permission.ADMINISTER)

@@ -78,36 +78,64 @@ class MirroredUser(_message.Message):
     keys: _containers.RepeatedCompositeFieldContainer[MirroredKey]
     def __init__(self, name: _Optional[str] = ..., password_hash: _Optional[str] = ..., rights: _Optional[_Union[_access_pb2.Rights, _Mapping]] = ..., keys: _Optional[_Iterable[_Union[MirroredKey, _Mapping]]] = ...) -> None: ...
 
+class KnownUser(_message.Message):
+    __slots__ = ("name", "is_copy", "removed_ns", "prints", "unconfirmed", "peer_removed_ns")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    IS_COPY_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_NS_FIELD_NUMBER: _ClassVar[int]
+    PRINTS_FIELD_NUMBER: _ClassVar[int]
+    UNCONFIRMED_FIELD_NUMBER: _ClassVar[int]
+    PEER_REMOVED_NS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    is_copy: bool
+    removed_ns: int
+    prints: _containers.RepeatedScalarFieldContainer[bytes]
+    unconfirmed: _containers.RepeatedScalarFieldContainer[bytes]
+    peer_removed_ns: int
+    def __init__(self, name: _Optional[str] = ..., is_copy: _Optional[bool] = ..., removed_ns: _Optional[int] = ..., prints: _Optional[_Iterable[bytes]] = ..., unconfirmed: _Optional[_Iterable[bytes]] = ..., peer_removed_ns: _Optional[int] = ...) -> None: ...
+
+class KnownUsers(_message.Message):
+    __slots__ = ("present", "removed")
+    PRESENT_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
+    present: _containers.RepeatedCompositeFieldContainer[KnownUser]
+    removed: _containers.RepeatedCompositeFieldContainer[KnownUser]
+    def __init__(self, present: _Optional[_Iterable[_Union[KnownUser, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[KnownUser, _Mapping]]] = ...) -> None: ...
+
 class ShareSettings(_message.Message):
-    __slots__ = ("quotas", "rules", "users", "has_users")
+    __slots__ = ("quotas", "rules", "users", "has_users", "known")
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
     HAS_USERS_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_FIELD_NUMBER: _ClassVar[int]
     quotas: _containers.RepeatedCompositeFieldContainer[MirroredQuota]
     rules: _containers.RepeatedCompositeFieldContainer[_retention_pb2.Retained]
     users: _containers.RepeatedCompositeFieldContainer[MirroredUser]
     has_users: bool
-    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ..., has_users: _Optional[bool] = ...) -> None: ...
+    known: KnownUsers
+    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ..., has_users: _Optional[bool] = ..., known: _Optional[_Union[KnownUsers, _Mapping]] = ...) -> None: ...
 
 class LinkOffer(_message.Message):
-    __slots__ = ("mirror", "share", "encrypted", "instants", "is_current", "settings")
+    __slots__ = ("mirror", "share", "encrypted", "instants", "is_current", "settings", "gives_way")
     MIRROR_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     ENCRYPTED_FIELD_NUMBER: _ClassVar[int]
     INSTANTS_FIELD_NUMBER: _ClassVar[int]
     IS_CURRENT_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    GIVES_WAY_FIELD_NUMBER: _ClassVar[int]
     mirror: str
     share: str
     encrypted: bool
     instants: _containers.RepeatedScalarFieldContainer[str]
     is_current: bool
     settings: ShareSettings
-    def __init__(self, mirror: _Optional[str] = ..., share: _Optional[str] = ..., encrypted: _Optional[bool] = ..., instants: _Optional[_Iterable[str]] = ..., is_current: _Optional[bool] = ..., settings: _Optional[_Union[ShareSettings, _Mapping]] = ...) -> None: ...
+    gives_way: bool
+    def __init__(self, mirror: _Optional[str] = ..., share: _Optional[str] = ..., encrypted: _Optional[bool] = ..., instants: _Optional[_Iterable[str]] = ..., is_current: _Optional[bool] = ..., settings: _Optional[_Union[ShareSettings, _Mapping]] = ..., gives_way: _Optional[bool] = ...) -> None: ...
 
 class LinkAnswer(_message.Message):
-    __slots__ = ("error", "instant", "receiving", "place", "warning", "is_source", "wants_locks")
+    __slots__ = ("error", "instant", "receiving", "place", "warning", "is_source", "wants_locks", "known")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     RECEIVING_FIELD_NUMBER: _ClassVar[int]
@@ -115,6 +143,7 @@ class LinkAnswer(_message.Message):
     WARNING_FIELD_NUMBER: _ClassVar[int]
     IS_SOURCE_FIELD_NUMBER: _ClassVar[int]
     WANTS_LOCKS_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_FIELD_NUMBER: _ClassVar[int]
     error: _types_pb2.ErrorReply
     instant: str
     receiving: str
@@ -122,7 +151,8 @@ class LinkAnswer(_message.Message):
     warning: str
     is_source: bool
     wants_locks: bool
-    def __init__(self, error: _Optional[_Union[_types_pb2.ErrorReply, _Mapping]] = ..., instant: _Optional[str] = ..., receiving: _Optional[str] = ..., place: _Optional[_Union[_snapshot_stream_pb2.StreamPlace, _Mapping]] = ..., warning: _Optional[str] = ..., is_source: _Optional[bool] = ..., wants_locks: _Optional[bool] = ...) -> None: ...
+    known: KnownUsers
+    def __init__(self, error: _Optional[_Union[_types_pb2.ErrorReply, _Mapping]] = ..., instant: _Optional[str] = ..., receiving: _Optional[str] = ..., place: _Optional[_Union[_snapshot_stream_pb2.StreamPlace, _Mapping]] = ..., warning: _Optional[str] = ..., is_source: _Optional[bool] = ..., wants_locks: _Optional[bool] = ..., known: _Optional[_Union[KnownUsers, _Mapping]] = ...) -> None: ...
 
 class LinkStream(_message.Message):
     __slots__ = ("mirror", "instant", "since", "age_ns")

@@ -24,9 +24,10 @@ from wormfs.core.shares.membership import share_with
 from wormfs.core.wording import escaped, name_text
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.retention_messages import rule_message, rule_record
-from wormfs.rpc.v1.mirror_link_pb2 import ShareSettings
+from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkOffer, ShareSettings
+from wormfs.workers.mirroring.known_users import SiteUsers, stored_settings
 from wormfs.workers.mirroring.site import Site
-from wormfs.workers.mirroring.users import MirroredUsers, users_of
+from wormfs.workers.mirroring.users import MirroredUsers, offer_users
 
 log = logging.getLogger(__name__)
 
@@ -57,11 +58,6 @@ def _path_below(state: SqliteState, top: int, directory: int) -> bytes:
     return posixpath.join(b"", *reversed(names))
 
 
-def stored_settings(state: SqliteState, share: int) -> ShareSettings:
-    """What a target has received last, without users."""
-    return ShareSettings.FromString(state.mirrors.settings(share))
-
-
 class Settings:
     """Collects them on a source, and follows them on a target."""
 
@@ -70,6 +66,7 @@ class Settings:
         self._machine = site.machine
         self._limited: dict[int, list[int]] = {}  # by share: the directories with a quota or a rule
         self._indexed_s = -math.inf
+        self._following_users = trio.Lock()
 
     def _directories(self, state: SqliteState, share: int, *, is_fresh: bool = False) -> list[int]:
         if is_fresh or trio.current_time() > self._indexed_s + _INDEX_S:  # a thousand shares may ask
@@ -82,33 +79,39 @@ class Settings:
 
     # --- the source ---------------------------------------------------------------------------
 
-    def collect(self, share: int, *, with_users: bool, is_fresh: bool = False) -> ShareSettings:
-        """Raises NoKeyError."""
-        return self._machine.read(
-            partial(self._collect, share=share, with_users=with_users, is_fresh=is_fresh)
-        )
+    def collect(self, share: int, *, is_fresh: bool = False) -> ShareSettings:
+        """For an offer. Raises NoKeyError, InvalidError."""
+        found = self._machine.read(partial(self._collect, share=share, is_fresh=is_fresh))
+        offer_users(self._site, share, found)
+        return found
 
-    def _collect(self, state: SqliteState, share: int, with_users: bool, is_fresh: bool) -> ShareSettings:
-        found, top = ShareSettings(has_users=with_users), self._site.share(share).inode
+    def _collect(self, state: SqliteState, share: int, is_fresh: bool) -> ShareSettings:
+        found, top = ShareSettings(), self._site.share(share).inode
         for inode in dict.fromkeys((top, *self._directories(state, share, is_fresh=is_fresh))):
             path = _path_below(state, top, inode)
             if limits := state.quotas.all.get(inode):
                 found.quotas.add(path=path, bytes_max=limits.bytes, files_max=limits.files)
             if rule := own_rule(state, ruling_directory(state, top) if inode == top else inode):
                 found.rules.add(path=path, rule=rule_message(rule._replace(received=False)))
-        found.users.extend(users_of(self._site, state, share) if with_users else ())
         return found
+
+    async def take_revocations(self, share: int, offer: LinkOffer) -> None:
+        """Both sites are sources. If the other one gives way, take over what it has revoked."""
+        if offer.gives_way and offer.settings.HasField("known"):
+            async with self._following_users:
+                await MirroredUsers(self._site, share, offer.settings).take_revocations()
 
     # --- the target ---------------------------------------------------------------------------
 
-    async def follow(self, share: int, sent: ShareSettings) -> str:
+    async def follow(self, share: int, sent: ShareSettings, answer: LinkAnswer) -> str:
         """Take a source's settings. Returns what was left out, if anything. Raises InvalidError."""
         new = ShareSettings(quotas=sent.quotas, rules=sent.rules, has_users=sent.has_users)
         if new.ByteSize() > STORED_MAX_BYTES:
             raise InvalidError(f"the share's quotas and rules have over {STORED_MAX_BYTES >> 10} KiB")
-        user_left_out, own = "", self._machine.read(partial(stored_settings, share=share))
-        if sent.has_users or own.has_users:
-            user_left_out = await MirroredUsers(self._site, share).follow(sent.users)
+        async with self._following_users:
+            user_left_out = await MirroredUsers(self._site, share, sent).follow(answer)
+        own = self._machine.read(partial(stored_settings, share=share))
+        new.known.CopyFrom(own.known)
         if new != own:
             if self._site.mirror(share).wants_locks:  # after a failback, this site's own ones may be stored
                 self._log_replaced(share, own, sent)
@@ -158,6 +161,10 @@ class Settings:
 
     async def enforce(self, share: int) -> None:
         """A target becomes a source."""
+        users = SiteUsers(self._site, share)
+        users.store(users.load())  # before anybody can revoke what release 0.6.0 has brought
+        if users.peer.takes_users and self._machine.read(partial(stored_settings, share=share)).has_users:
+            self._site.update(share, with_users=True)
         left_out = self._set_rules(share, received=False)
         top, master = self._site.share(share).inode, self._site.master
         # No quiet periods have run while it was a target.
@@ -176,9 +183,9 @@ class Settings:
 
     def store_own(self, share: int) -> MirrorSettingsSet:
         """To log when a source becomes a target. `suspend` must follow."""
-        return MirrorSettingsSet(
-            share, self.collect(share, with_users=False, is_fresh=True).SerializeToString()
-        )
+        own = self._machine.read(partial(self._collect, share=share, is_fresh=True))
+        own.known.CopyFrom(SiteUsers(self._site, share).load().message())
+        return MirrorSettingsSet(share, own.SerializeToString())
 
     async def suspend(self, share: int) -> None:
         """Take a target's own quotas and rules out of force."""

@@ -32,6 +32,7 @@ from wormfs.workers.mirroring.pace import RECOVERED_S, has_recovered, may_rest
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
+from wormfs.workers.mirroring.users import confirm_users
 from wormfs.workers.space_work import read_by_map
 
 TRIES_MIN = 3
@@ -80,13 +81,16 @@ class MirrorSource:
             encrypted=newest_key(self._machine.keeper.identity, share) > 0,
             instants=instants,
             is_current=self._seems_current(share),
-            settings=self._settings.collect(
-                share, with_users=mirror.with_users, is_fresh=mirror.role != MirrorRole.SOURCE
-            ),
+            settings=self._settings.collect(share, is_fresh=mirror.role != MirrorRole.SOURCE),
+            gives_way=site.progress[share].may_give_way,
         )
+        if offer.settings.has_users:  # what the target gets can then be revoked, also after a power cut
+            await site.settle()
         await self._machine.log.confirm()  # a master that was deposed must not speak for the cluster
         await connection.send(pb.LinkMessage(offer=offer))
         answer = await connection.answer()
+        if not answer.is_source:
+            confirm_users(site, share, offer.settings, answer)
         progress = site.progress[share]
         progress.is_writable_twice = answer.is_source
         progress.contact_s, progress.warning = trio.current_time(), printable(answer.warning, TEXT_MAX)
@@ -105,6 +109,7 @@ class MirrorSource:
                 elif share in self.written_shares() and self._seems_current(share):
                     # Dirty data may be the only change. If there are others, the snapshot flushes it.
                     await self._flush_mounts(share)
+                offered_access = self._machine.cluster.access.version
                 answer = await self.ask(share, connection)
                 if answer.is_source:
                     break
@@ -113,7 +118,8 @@ class MirrorSource:
                     return
                 # A mount's new process may have got an expired write lease back meanwhile.
                 is_flushed = is_frozen and share not in self.written_shares()
-                if is_flushed and self.is_unchanged(share, shown.number):
+                has_sent_users = offered_access == self._machine.cluster.access.version
+                if is_flushed and has_sent_users and self.is_unchanged(share, shown.number):
                     await roles.demote(site, self._settings, shown, MirrorRole.HANDING_OVER)
             else:
                 return await self._hand_over(share, connection)

@@ -130,6 +130,8 @@ class MirrorTarget:
         if is_asking or found.role == MirrorRole.YIELDING:  # else both sites could give way
             raise BusyError("it has not finished its failback")
         if found.role not in (MirrorRole.TARGET, MirrorRole.HANDING_OVER):
+            await self._settings.take_revocations(share, offer)
+            await site.settle()
             return pb.LinkAnswer(is_source=True)
         async with site.alone(share) as progress:
             if site.mirror(share).role == MirrorRole.HANDING_OVER:  # only a source makes offers
@@ -143,7 +145,7 @@ class MirrorTarget:
                     raise RefusedError("its copy is not encrypted: remove that share, and it is made anew")
                 answer = await self._position(share, list(offer.instants))
                 answer.wants_locks = site.mirror(share).wants_locks
-                answer.warning = progress.warning = await self._settings.follow(share, offer.settings)
+                answer.warning = progress.warning = await self._settings.follow(share, offer.settings, answer)
             if offer.is_current and [answer.instant] == offer.instants[-1:] and not answer.receiving:
                 progress.equal_ns = site.machine.now_ns()
                 progress.succeed()
