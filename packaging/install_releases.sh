@@ -27,7 +27,7 @@ install_old() {
   git archive "$commit" | tar -x -C "$source"
   "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$source/dist" "$source"
   install_into "$releases/old" "$source/requirements.lock" "$source"/dist/*.whl
-  case $old_version in 0.[34].*) debian=bookworm ;; *) debian=trixie ;; esac
+  case $old_version in 0.[34].*) debian=bookworm ;; 0.5.*) debian=trixie ;; *) debian=forky ;; esac
   scripts/get_etcd.sh "$releases/old/bin/etcd" $debian || fail "the test of the upgrade needs the etcd of Debian $debian"
   rm -rf "$source"
   echo "$commit" >"$releases/old/commit"

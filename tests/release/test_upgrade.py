@@ -19,6 +19,7 @@ from tests.release.load import Load
 from tests.support.clusters.harness import Cluster, wait_until
 from tests.support.clusters.small_disks import keep_trash_on_full_disks
 from tests.support.files.acls import ACCESS, ANNA, BERT, DEFAULT, FOR_ANNA, STAFF, TEAM, acl, may_read
+from wormfs.core.features import ALL_FEATURES, features_of_release
 
 pytestmark = [
     pytest.mark.timeout(800),  # six restarts or more, on two shared cores; each step has its own limit
@@ -26,6 +27,7 @@ pytestmark = [
         not OLD.folder.exists(), reason="the last release is missing: `git fetch --unshallow`"
     ),
 ]
+BEFORE_FEATURE_TABLE = ("0.3.0", "0.4.0", "0.5.0")
 
 
 def node_file(cluster: Cluster, node: int) -> Path:
@@ -196,10 +198,9 @@ def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Cal
         for number, release in enumerate((OLD, NEW, OLD, NEW)):
             cluster.stop(1)
             release.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
-            with pytest.raises(
-                AssertionError, match="upgrade finalize"
-            ):  # the last release ignores the limit
-                NEW.ask(cluster, "s3-key", "create", "s3/narrow", "--no-manage")
+            if OLD.version in BEFORE_FEATURE_TABLE:  # it would ignore the limit
+                with pytest.raises(AssertionError, match="upgrade finalize"):
+                    NEW.ask(cluster, "s3-key", "create", "s3/narrow", "--no-manage")
             release.ask(cluster, "mkdir", f"/{number}")
             release.ask(cluster, "put", __file__, f"/{number}/file")
             if release is NEW:
@@ -210,7 +211,34 @@ def test_totals_are_right_after_the_last_release_had_the_state(short_folder: Cal
                 NEW.ask(cluster, "fsck")
 
 
-@pytest.mark.skipif(OLD.version == "0.3.0", reason="its mounts cannot read packs")
+@pytest.mark.skipif(OLD.version in BEFORE_FEATURE_TABLE, reason="the next test is for these")
+def test_new_features_wait_for_all_nodes_and_for_finalizing(short_folder) -> None:
+    known = features_of_release(tuple(map(int, OLD.version.split(".")[:2])))
+    with cluster_in(short_folder()) as cluster:
+        size = ("--nodes", "2", "--disks", "1", "--policy", "1+1", "--no-admin")
+        OLD.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        old = OLD.mount(cluster, "old")
+        (old / "note").write_bytes(b"before")
+        for node, code in ((1, 1), (2, 0)):
+            cluster.stop(node)
+            NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", str(node))
+            NEW.ask(cluster, "node", "ready", "--wait", "60")
+            lines = NEW.ask(cluster, "upgrade", "status").splitlines()
+            waiting = " ".join(line for line in lines if "waiting" in line)
+            assert [each for each in ALL_FEATURES - known if each not in waiting] == []
+            NEW.run("wormfs", "upgrade", "finalize", "--config", cluster.config, codes=(code,))
+        with (old / "note").open("ab") as file:
+            file.write(b", after")
+        cluster.unmount(old)
+        cluster.stop(1)
+        OLD.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1", codes=(3,))
+        assert any("upgrade WormFS" in line for line in cluster.log_tails(40))
+        NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", "1")
+        for name, release in (("old", OLD), ("new", NEW)):
+            assert (release.mount(cluster, name) / "note").read_bytes() == b"before, after"
+
+
+@pytest.mark.skipif(OLD.version not in ("0.4.0", "0.5.0"), reason="they can read packs, and know no zones")
 def test_finalizing_keeps_older_mounts_working_and_refuses_older_nodes(short_folder) -> None:
     def replace(node, release, codes=(0,)):
         cluster.stop(node)
