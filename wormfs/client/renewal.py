@@ -23,7 +23,7 @@ from wormfs.core.wording import human_time
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import key_pem, new_key, signing_request
+from wormfs.security.ca import VALID_DAYS, key_pem, new_key, signing_request
 from wormfs.security.credentials import (
     TlsCredentials,
     find_identity,
@@ -42,6 +42,7 @@ TIMEOUT_S = 5.0
 CHECK_S = 60.0
 _ASKED = 3
 """So many nodes are asked for the CAs until one answers."""
+_LIFE = datetime.timedelta(days=VALID_DAYS)
 _SHARE_USED = 1 / 3
 """A certificate is replaced after this share of its time."""
 _BEHIND = datetime.timedelta(days=1)
@@ -51,9 +52,13 @@ _CLOCKS_DIFFER_S = 3600
 log = logging.getLogger(__name__)
 
 
-def is_due(certificate: x509.Certificate, now: datetime.datetime) -> bool:
-    """Whether it is time for the next certificate. One that a clock ahead has dated is due, too."""
-    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+def is_due(certificate: x509.Certificate, now: datetime.datetime, life: datetime.timedelta = _LIFE) -> bool:
+    """Whether it is time for the next certificate. One that a clock ahead has dated is due, too.
+
+    `life`: for how long such certificates are issued. That of a node may be dated back.
+    """
+    end = certificate.not_valid_after_utc
+    begin = max(certificate.not_valid_before_utc, end - life)
     return not begin - _BEHIND <= now <= begin + (end - begin) * _SHARE_USED
 
 

@@ -15,7 +15,7 @@ from cryptography import x509
 
 from wormfs.client.renewal import is_due
 from wormfs.core.errors import ConfigError, WormError
-from wormfs.security.ca import CertificateAuthority, is_issued_by, key_pem, new_key
+from wormfs.security.ca import FOR_BROWSERS, CertificateAuthority, is_issued_by, key_pem, new_key
 from wormfs.security.credentials import TlsCredentials, find_identity, use
 from wormfs.settings.node import AdminConfig, NodeConfig, host_of
 from wormfs.settings.s3 import S3Config
@@ -115,7 +115,7 @@ class WebCertificate:
         heading = f"hosts {hashlib.sha256(' '.join(hosts).encode()).hexdigest()}\n".encode()
         if file.exists() and (kept := file.read_bytes()).startswith(heading):
             found = x509.load_pem_x509_certificate(kept)
-            if is_issued_by(found, self.ca.certificate_pem) and not is_due(found, now):
+            if is_issued_by(found, self.ca.certificate_pem) and not is_due(found, now, FOR_BROWSERS):
                 return file
             if not self.ca.is_valid_at(now):  # the clock is wrong, or the node is about to renew the CA
                 return file

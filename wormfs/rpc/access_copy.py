@@ -59,6 +59,18 @@ def changes_after_restore(kept: AccessTable, found: AccessTable) -> list[AfterRe
     return changes
 
 
+def kept_table(folder: Path) -> AccessTable | None:
+    """The copy in a node's security folder, if there is one."""
+    file = folder / _FILE
+    if not file.exists():
+        return None
+    try:
+        return table_record(access_pb2.AccessTable.FromString(file.read_bytes()))
+    except (OSError, DecodeError, ValueError) as error:
+        log.warning("%s cannot be read; the master has the same: %s", file, error)
+        return None
+
+
 class AccessCopy:
     """Gives the servers of a node the newest table that the node knows."""
 
@@ -67,7 +79,8 @@ class AccessCopy:
         self._admission = admission or Admission()
         credentials = self._admission.credentials
         closed = credentials is not None and not credentials.plain_allowed
-        self._admission.table = self._kept() or AccessTable(enforced=closed)
+        kept = kept_table(credentials.folder) if credentials is not None else None
+        self._admission.table = kept or AccessTable(enforced=closed)
         self._admission.enforced = lambda: self.table.enforced
 
     @property
@@ -103,16 +116,6 @@ class AccessCopy:
     def _file(self) -> Path | None:
         credentials = self._admission.credentials
         return credentials.folder / _FILE if credentials is not None else None
-
-    def _kept(self) -> AccessTable | None:
-        file = self._file
-        if file is None or not file.exists():
-            return None
-        try:
-            return table_record(access_pb2.AccessTable.FromString(file.read_bytes()))
-        except (OSError, DecodeError, ValueError) as error:
-            log.warning("%s cannot be read; the master has the same: %s", file, error)
-            return None
 
     def _with_keys(self, table: AccessTable) -> AccessTable:
         """Add the keys of capabilities to a table from the metadata: only the master does that.

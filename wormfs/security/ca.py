@@ -34,7 +34,7 @@ VALID_DAYS = 90
 CA_VALID_DAYS = 3650
 _RENEWED = datetime.timedelta(days=CA_VALID_DAYS // 2)
 """A CA's certificate is extended by this time whenever less is left."""
-_FOR_BROWSERS = datetime.timedelta(days=365)
+FOR_BROWSERS = datetime.timedelta(days=365)
 _KEY_BYTES = 32
 _CLOCKS_DIFFER = datetime.timedelta(hours=1)
 
@@ -194,10 +194,12 @@ class CertificateAuthority:
         valid: datetime.timedelta = datetime.timedelta(days=VALID_DAYS),
         addresses: Sequence[IPv4Address | IPv6Address] = (),
         names: Sequence[str] = (),
+        dated: datetime.datetime | None = None,
     ) -> bytes:
         """A certificate, PEM, for the key of a signing request, which proves that its sender has the key.
 
         `addresses`, `names`: more names that a node serves under, for programs that check them, such as etcd.
+        `dated`: an earlier time at which it counts as made; it still lasts for `valid` from now.
         Raises InvalidError.
         """
         try:
@@ -217,7 +219,10 @@ class CertificateAuthority:
         elif identity.kind is Kind.HOST:
             usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
             subject.append(x509.DNSName(hosted_dns_name(identity.short)))
-        return self._certify(key, identity.short[:_COMMON_NAME_MAX], subject, usages, now, valid)
+        made = dated or now
+        return self._certify(
+            key, identity.short[:_COMMON_NAME_MAX], subject, usages, made, now - made + valid
+        )
 
     def issue_for_browsers(self, key: PrivateKey, hosts: Iterable[str], now: datetime.datetime) -> bytes:
         """A certificate, PEM, for an HTTPS server with these names and IP addresses.
@@ -226,7 +231,7 @@ class CertificateAuthority:
         """
         subject = [_host_name(host) for host in hosts if not host.lower().endswith(_OWN_DOMAIN)]
         usages = [ExtendedKeyUsageOID.SERVER_AUTH]
-        return self._certify(key.public_key(), "WormFS web page", subject, usages, now, _FOR_BROWSERS)
+        return self._certify(key.public_key(), "WormFS web page", subject, usages, now, FOR_BROWSERS)
 
     def _certify(
         self,

@@ -19,14 +19,15 @@ def give_identity(
     may_be_master: bool = False,
     trusted_pem: bytes = b"",
     addresses: Sequence[IPv4Address | IPv6Address] = (),
+    dated: datetime.datetime | None = None,
 ) -> TlsCredentials:
     """Make or replace the identity in a folder; a node that may be master gets the CA's key, too.
 
     `trusted_pem`: the CAs to trust, if not only this one. `addresses`: where a node serves; etcd
-    looks at them.
+    looks at them. `dated`: as for CertificateAuthority.issue.
     """
     key = new_key()
-    certificate = ca.issue(signing_request(key), identity, now, addresses=addresses)
+    certificate = ca.issue(signing_request(key), identity, now, addresses=addresses, dated=dated)
     if may_be_master:
         save_ca(folder, ca)
     save_identity(

@@ -7,10 +7,14 @@ import pytest
 import trio
 import trio.testing
 
+from wormfs.client.renewal import is_due
+from wormfs.core.auth.access import Link, Principal, resolve
 from wormfs.core.auth.identities import Identity, Kind
+from wormfs.core.auth.rights import AccessTable, Rights
 from wormfs.node.trust.maintenance import IdentityMaintenance
-from wormfs.security.ca import CertificateAuthority
-from wormfs.security.credentials import use
+from wormfs.rpc.access_messages import table_message
+from wormfs.security.ca import CertificateAuthority, made_at
+from wormfs.security.credentials import TlsCredentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import NodeConfig
 
@@ -55,3 +59,41 @@ async def test_a_node_that_was_down_when_an_authority_was_dropped_trusts_it_no_m
     finally:
         use(None)
     assert own.trusted_pem == new.certificate_pem
+
+
+def _revoked_at(time: datetime.datetime) -> AccessTable:
+    return AccessTable(rights={"node/one": Rights("node/one", revoked_s=int(time.timestamp()))})
+
+
+async def _look_after(own: TlsCredentials) -> None:
+    use(own)
+    try:
+        with trio.move_on_after(100):
+            await IdentityMaintenance(NodeConfig(disks=(own.folder / "disk",), name="one")).run(lambda: "")
+    finally:
+        use(None)
+
+
+async def test_a_removed_server_stays_revoked_when_it_renews_its_certificate(tmp_path, autojump_clock):
+    now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
+    ca, identity = CertificateAuthority.form("c", now - 400 * day), Identity("c", Kind.NODE, "one")
+    own = give_identity(tmp_path, ca, identity, now - 400 * day, may_be_master=True)
+    await _look_after(own)
+    assert not is_due(own.certificate, now + 29 * day)
+    assert is_due(own.certificate, now + 31 * day)
+    shown = Principal("one", str(identity), link=Link.TLS, issued_s=made_at(own.identity_pem))
+    assert not resolve(shown, _revoked_at(now - 300 * day)).permissions
+    assert resolve(shown, _revoked_at(now - 401 * day)).permissions
+
+
+async def test_a_clock_that_is_behind_does_not_revoke_a_server_that_joined_again(
+    tmp_path, autojump_clock, caplog
+):
+    now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
+    ca, identity = CertificateAuthority.form("c", now - day), Identity("c", Kind.NODE, "one")
+    own = give_identity(tmp_path, ca, identity, now + 3 * day, may_be_master=True)
+    (tmp_path / "access").write_bytes(table_message(_revoked_at(now + 2 * day)).SerializeToString())
+    before = own.identity_pem
+    await _look_after(own)
+    assert own.identity_pem == before
+    assert "set its clock" in caplog.text

@@ -12,7 +12,7 @@ from wormfs.rpc.enrollment_messages import (
     token_record,
 )
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import issued_s, key_hash
+from wormfs.security.ca import VALID_DAYS, issued_s, key_hash
 from wormfs.security.credentials import TlsCredentials, own
 from wormfs.system.durable import write_file
 
@@ -84,8 +84,9 @@ class FileRecords:
 def note_certificate(credentials: TlsCredentials) -> None:
     """Have the master know a certificate that this node issued to itself."""
     certificate = credentials.certificate
-    made_s = issued_s(certificate.not_valid_before_utc.timestamp())
     until_s = certificate.not_valid_after_utc.timestamp()
+    dated_s = issued_s(certificate.not_valid_before_utc.timestamp())
+    made_s = max(dated_s, until_s - VALID_DAYS * 86400)  # it may be dated back
     times = int(made_s) * 10**9, int(until_s) * 10**9
     record = Certificate(credentials.identity.short, key_hash(certificate), *times)
     FileRecords(credentials.folder).put([], [record])

@@ -18,6 +18,7 @@ from wormfs.node.trust.joining import enrollment_addresses
 from wormfs.node.trust.lost_ca import is_newer_than
 from wormfs.node.trust.waiting import WaitForServers
 from wormfs.rpc import methods as m
+from wormfs.rpc.access_copy import kept_table
 from wormfs.rpc.cluster_map import trusted_nodes, usable_addresses
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2
@@ -27,6 +28,7 @@ from wormfs.security.ca import (
     is_issued_by,
     is_valid_at,
     load_certificate,
+    made_at,
     pinned,
 )
 from wormfs.security.credentials import TlsCredentials, own
@@ -157,8 +159,8 @@ class IdentityMaintenance:
                 f"{why}: set the clock; if it is right, the CA was made under a wrong one: stop the node, "
                 "and run `wormfs-node --config FILE --renew-ca`"
             )
-        trusted_pem = credentials.trusted_pem
-        give_identity(credentials.folder, ca, credentials.identity, now, trusted_pem=trusted_pem)
+        trusted_pem, dated = credentials.trusted_pem, _date_of_next(credentials, now)
+        give_identity(credentials.folder, ca, credentials.identity, now, trusted_pem=trusted_pem, dated=dated)
         credentials.reload()
         note_certificate(credentials)
         log.info("%s has a new certificate", credentials.identity.short)
@@ -176,6 +178,19 @@ def renew_ca(credentials: TlsCredentials, now: datetime.datetime, *, backwards: 
     if credentials.take_renewals([renewed]):
         until = f"{load_certificate(renewed).not_valid_after_utc:%Y-%m-%d}"
         log.warning("the certificate of the cluster's CA is renewed, and valid until %s", until)
+
+
+def _date_of_next(credentials: TlsCredentials, now: datetime.datetime) -> datetime.datetime:
+    """The date of a certificate that a node issues to itself. Raises UnavailableError.
+
+    Revocations go by this date. So it must not advance, or a removed server would get in again by waiting.
+    Nor may a wrong clock move it back across a revocation after which the server has joined again.
+    """
+    dated_s, table = made_at(credentials.identity_pem), kept_table(credentials.folder)
+    rights = table.rights.get(credentials.identity.short) if table is not None else None
+    if rights is not None and int(now.timestamp()) <= rights.revoked_s < dated_s:
+        raise UnavailableError(f"this server joined after {now:%Y-%m-%d %H:%M} UTC: set its clock")
+    return min(now, datetime.datetime.fromtimestamp(dated_s, datetime.UTC))
 
 
 def _is_valid(credentials: TlsCredentials) -> bool:
