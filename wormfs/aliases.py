@@ -669,6 +669,10 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.node.chunks.rebuilding": {"Rebuilding": "ChunkRebuilder"},
     "wormfs.node.chunks.service": {"Meter": "TrafficMeter"},
     "wormfs.node.monitoring.exposition": {"add_relay": "wormfs.hosting.extension:add_relay"},
+    "wormfs.node.membership.keeper": {
+        "identity_of": "wormfs.node.membership.identities:identity_of",
+        "is_revoked": "wormfs.node.membership.identities:is_revoked",
+    },
     "wormfs.node.monitoring.service": {"Monitoring": "MonitoringService"},
     "wormfs.node.oidc.users": {"OidcUsers.seal": "encrypt_token", "OidcUsers.unseal": "decrypt_token"},
     "wormfs.node.registration": {"Registration": "NodeRegistration"},

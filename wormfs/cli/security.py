@@ -231,15 +231,14 @@ def _status(arguments: argparse.Namespace) -> int:
     target = target_of(arguments)
     found = call_master(target, methods.ENROLLMENT_GET_IDENTITIES, request)
     behind = _behind(found)
+    revoked = _revoked(target)
     if arguments.json:
-        print_json(_plain(found))
+        print_json(_plain(found, revoked))
         return 0
     if not found.authorities:
         print("the cluster has no CA: it is open")
         return 0
     _print_cas(found, behind)
-    rights = call_master(target, methods.ACCESS_LIST_RIGHTS, pb.ListRightsRequest()).rights
-    revoked = {each.identity for each in rights if each.revoked_s}
     rows = [
         [
             each.identity,
@@ -253,7 +252,12 @@ def _status(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _plain(found: enrollment_pb2.IdentitiesReply) -> dict[str, object]:
+def _revoked(target: Target) -> set[str]:
+    rights = call_master(target, methods.ACCESS_LIST_RIGHTS, pb.ListRightsRequest()).rights
+    return {each.identity for each in rights if each.revoked_s}
+
+
+def _plain(found: enrollment_pb2.IdentitiesReply, revoked: set[str]) -> dict[str, object]:
     behind = _behind(found)
     return {
         "authorities": [
@@ -266,6 +270,7 @@ def _plain(found: enrollment_pb2.IdentitiesReply) -> dict[str, object]:
                 "made_ns": each.made_ns,
                 "until_ns": each.until_ns,
                 "of_old_authority": each.identity in behind,
+                "revoked": each.identity in revoked,
             }
             for each in found.certificates
         ],
@@ -274,9 +279,11 @@ def _plain(found: enrollment_pb2.IdentitiesReply) -> dict[str, object]:
 
 def _rotate(arguments: argparse.Namespace) -> int:
     request = enrollment_pb2.RotateRequest(drop_old=arguments.drop_old)
-    found = call_master(target_of(arguments), methods.ENROLLMENT_ROTATE, request)
+    target = target_of(arguments)
+    revoked = _revoked(target)  # first: this machine may not get in after --drop-old
+    found = call_master(target, methods.ENROLLMENT_ROTATE, request)
     if arguments.json:
-        print_json(_plain(found))
+        print_json(_plain(found, revoked))
         return 0
     behind = _behind(found)
     _print_cas(found, behind)

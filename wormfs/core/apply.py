@@ -147,6 +147,11 @@ def _disk_labelled(state: State, event: ev.DiskLabelled, _at: At) -> None:
     state.cluster.label_disk(event.number, event.disk_class)
 
 
+@_applies(ev.NodeIdentified)
+def _node_identified(state: State, event: ev.NodeIdentified, _at: At) -> None:
+    state.cluster.identify_node(event.number, event.name, event.identity)
+
+
 @_applies(ev.DriveFound)
 def _drive_found(state: State, event: ev.DriveFound, _at: At) -> None:
     state.cluster.set_drive(event.number, event.drive)

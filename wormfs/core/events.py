@@ -134,6 +134,15 @@ class DiskLabelled(Independent):
 
 
 @dataclass(frozen=True, slots=True)
+class NodeIdentified(Independent):
+    """A node has another identity or name than before. Its earlier identities stay on record."""
+
+    number: int
+    name: str
+    identity: str
+
+
+@dataclass(frozen=True, slots=True)
 class DriveFound(Independent):
     """A disk shares its drive with other disks than before: see placement/hardware.py."""
 

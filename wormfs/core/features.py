@@ -86,6 +86,7 @@ class Feature(StrEnum):
     MIRRORS = "mirrors", (0, 6), Needs.FINALIZE, "mirrors"
 
     HARDWARE = "hardware", (0, 7), Needs.FINALIZE, "disks that share a drive, and containers on one machine"
+    NODE_IDENTITIES = "node-identities", (0, 7), Needs.FINALIZE, "the identities of nodes in the log"
     ENDED_SESSIONS = "ended-sessions", (0, 7), Needs.FINALIZE, "replies for clients that return late"
     SNAPSHOT_MARKS = "snapshot-marks", (0, 7), Needs.FINALIZE, "marks of incomplete snapshots"
 

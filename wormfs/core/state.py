@@ -648,6 +648,9 @@ class ClusterTable(ClusterView, Protocol):
     def label_disk(self, disk: int, disk_class: str) -> None:
         """Set a disk's class."""
 
+    def identify_node(self, node: int, name: str, identity: str) -> None:
+        """Set a node's current identity, and the name under which all its identities are found."""
+
     def set_drive(self, disk: int, drive: int) -> None:
         """Set the number that a disk shares with the others on its drive."""
 

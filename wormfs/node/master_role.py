@@ -26,6 +26,7 @@ from wormfs.node.admin.metadata import replica_digests
 from wormfs.node.admin.operations import Cluster, register_operations
 from wormfs.node.admin.servers import Removals
 from wormfs.node.handover import resign_when
+from wormfs.node.membership.identities import NodeIdentities
 from wormfs.node.membership.keeper import MemberKeeper
 from wormfs.node.membership.parity import raise_parity
 from wormfs.node.monitoring.receivers import post_events
@@ -416,6 +417,8 @@ class MasterRole:
             self.nodes.sweep()
             with suppress(UnavailableError, NoSpaceError):  # then the next sweep makes the key
                 self._machine.cluster.renew_capability_key(self._machine.now_ns())
+            with suppress(UnavailableError, NoSpaceError):
+                NodeIdentities(self._machine, self.nodes).log_new()
             self._parts.access.take(self._machine.cluster.access)
 
         worker = NodeWorker("node-sweep", "marks silent nodes offline, and renews the capability key", log)

@@ -206,6 +206,16 @@ class NodeRecord(NamedTuple):
     machine_id: str
 
 
+class NodeIdentity(NamedTuple):
+    """An identity that a node has, or had. The record outlives the node's own."""
+
+    node: int
+    name: str
+    """The node's last name."""
+    identity: str
+    is_current: bool
+
+
 class DiskRecord(NamedTuple):
     """A disk as it last registered."""
 

@@ -11,7 +11,7 @@ from dataclasses import astuple
 from wormfs.core.auth.identities import Kind, owner_of
 from wormfs.core.events import ConfigSet, NodeMaintenanceSet
 from wormfs.core.features import Feature, features_of_release, stored_features
-from wormfs.core.model.records import DiskRecord, NodeRecord
+from wormfs.core.model.records import DiskRecord, NodeIdentity, NodeRecord
 from wormfs.core.placement.topology import Topology
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import FEATURES_VERSION, INLINE_CHECKSUMS
@@ -37,10 +37,11 @@ class SqliteCluster:
         # Heartbeats and workers ask for these often, and must not wait for a commit. None: read them again.
         self._nodes: list[NodeRecord] | None = None
         self._disks: list[DiskRecord] | None = None
+        self._identities: list[NodeIdentity] | None = None
 
     def load(self) -> None:
         """Raise the highest numbers in the head to those in the tables."""
-        self._nodes = self._disks = None
+        self._nodes = self._disks = self._identities = None
         for table in ("node", "disk"):
             (last,) = self._execute(f"SELECT coalesce(max(number), 0) FROM {table}s").fetchone()
             self._head.numbers[f"last_{table}"] = max(self._head.numbers[f"last_{table}"], last)
@@ -117,6 +118,19 @@ class SqliteCluster:
         """Set a node's zone and server."""
         self._execute("INSERT OR REPLACE INTO node_labels VALUES (?, ?, ?, ?)", (node, zone, server, machine))
         self._index.note_topology()
+
+    def node_identities(self) -> list[NodeIdentity]:
+        """Of all nodes, also of those that have left."""
+        if self._identities is None:
+            rows = self._execute("SELECT * FROM node_identities ORDER BY node, identity")
+            self._identities = [NodeIdentity(row[0], row[1], row[2], bool(row[3])) for row in rows]
+        return self._identities[:]
+
+    def identify_node(self, node: int, name: str, identity: str) -> None:
+        """Set a node's current identity, and the name under which all its identities are found."""
+        self._identities = None
+        self._execute("UPDATE node_identities SET name = ?, is_current = 0 WHERE node = ?", (name, node))
+        self._execute("INSERT OR REPLACE INTO node_identities VALUES (?, ?, ?, 1)", (node, name, identity))
 
     def label_disk(self, disk: int, disk_class: str) -> None:
         """Set a disk's class."""

@@ -569,6 +569,17 @@ CREATE TABLE IF NOT EXISTS disk_drives (
 );
 """
 
+SCHEMA_NODE_IDENTITIES = """
+-- This runs at each start, and is empty without the feature node-identities. See NodeIdentity.
+CREATE TABLE IF NOT EXISTS node_identities (
+    node       INTEGER NOT NULL,
+    name       TEXT NOT NULL,
+    identity   TEXT NOT NULL,
+    is_current INTEGER NOT NULL,
+    PRIMARY KEY (node, identity)
+) WITHOUT ROWID;
+"""
+
 SCHEMA_TRASH = """
 -- These run at each start, and are empty without the feature trash. core/model/trash.py has the fields.
 CREATE TABLE IF NOT EXISTS trash (
@@ -813,6 +824,7 @@ DIGESTED: tuple[tuple[str, str], ...] = (
     ("", "SELECT * FROM node_labels ORDER BY number"),
     ("", "SELECT * FROM disk_labels ORDER BY number"),
     ("", "SELECT * FROM disk_drives ORDER BY number"),
+    ("", "SELECT * FROM node_identities ORDER BY node, identity"),
     ("", "SELECT * FROM policy_classes ORDER BY number"),
 )
 """The queries for the digest, with names: all tables but head.
@@ -848,6 +860,7 @@ def migrate(connection: sqlite3.Connection) -> None:
         SCHEMA_S3_RIGHTS,
         SCHEMA_TOPOLOGY,
         SCHEMA_HARDWARE,
+        SCHEMA_NODE_IDENTITIES,
         SCHEMA_CONFIG,
         SCHEMA_TRASH,
         SCHEMA_UNCHECKED,

@@ -65,6 +65,13 @@ async def revoke(cluster: Cluster, _: Principal, request: pb.RevokeRequest) -> p
     return changed
 
 
+async def revoke_before(cluster: Cluster, identity: str, certified_s: int) -> None:
+    """Refuse the certificates of an identity that are older than this date: another machine has it now."""
+    rights = _rights_of(cluster, identity)
+    if certified_s - 1 > rights.revoked_s:
+        await _set(cluster, rights._replace(revoked_s=certified_s - 1))
+
+
 def end_sessions(cluster: Cluster, identity: str) -> None:
     """End the sessions of an identity that has no access any more: it cannot begin others."""
     for session in cluster.machine.sessions.all():

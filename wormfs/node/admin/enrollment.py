@@ -22,14 +22,23 @@ from wormfs.core.state import Decision
 from wormfs.master.registration_rules import check_new_server
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.node.admin.access import revoke_before
 from wormfs.node.admin.operations import Cluster, operation
+from wormfs.node.membership.identities import NodeIdentities, identity_of
 from wormfs.node.trust.enroller import Enroller, trusted_ca
 from wormfs.node.trust.lost_ca import is_newer_than
 from wormfs.rpc import methods as m
 from wormfs.rpc.enrollment_messages import certificate_message, certificate_record, token_record
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
-from wormfs.security.ca import VALID_DAYS, CertificateAuthority, fingerprint, made_at
+from wormfs.security.ca import (
+    VALID_DAYS,
+    CertificateAuthority,
+    fingerprint,
+    identity_in,
+    load_certificate,
+    made_at,
+)
 from wormfs.security.clock_jump import doubted_until_s
 from wormfs.security.credentials import own, split_pem
 from wormfs.security.trusted import newest_certificates, with_renewals
@@ -131,7 +140,10 @@ async def revoke_token(cluster: Cluster, _: Principal, request: pb.RevokeTokenRe
 async def join(cluster: Cluster, _: Principal, request: pb.JoinRequest) -> pb.IdentityReply:
     """Give a machine with a join token its identity."""
 
+    earlier: list[Certificate] = []
+
     def check(name: str) -> None:
+        earlier.extend(filter(None, [MetadataRecords(cluster.machine).certificate(f"{Kind.NODE}/{name}")]))
         if not request.HasField("server"):
             return
         if request.server.cluster_id not in ("", own := cluster.machine.cluster.id):
@@ -147,8 +159,22 @@ async def join(cluster: Cluster, _: Principal, request: pb.JoinRequest) -> pb.Id
             f"the master is new and may not have this join token yet: try again in {_NEW_MASTER_S:.0f} s"
         )
     reply = await enroller_of(cluster).join(request, check)
+    if earlier and request.kind == pb.MACHINE_KIND_NODE:
+        await _revoke_predecessor(cluster, reply.certificate)
     reply.has_etcd = cluster.engine == "etcd" and request.kind == pb.MACHINE_KIND_NODE
     return reply
+
+
+async def _revoke_predecessor(cluster: Cluster, certificate: bytes) -> None:
+    """A server has joined under a name that is not new: the earlier certificates of that name end now.
+
+    They stay if the node of that name is online, or if another node has its identity.
+    """
+    identity = identity_in(load_certificate(certificate)).short
+    offline = (node for node in cluster.nodes.trusted() if not node.online)
+    namesake = next((node.number for node in offline if identity_of(node.name) == identity), 0)
+    if not NodeIdentities(cluster.machine, cluster.nodes).user_of(identity, besides=namesake):
+        await revoke_before(cluster, identity, int(made_at(certificate)))
 
 
 def _may_be_handed_over(cluster: Cluster, number: str) -> bool:

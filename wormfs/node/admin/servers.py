@@ -5,7 +5,6 @@ The master also changes etcd's members on request. `wormfs members` calls the sa
 
 import logging
 from collections.abc import Iterator
-from contextlib import suppress
 
 from wormfs.core.auth.access import EVERYTHING, Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError
@@ -21,7 +20,7 @@ from wormfs.node.admin.access import revoke
 from wormfs.node.admin.disks import forget_disk, stripes_needing
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.problems import Grade, Problem
-from wormfs.node.membership.keeper import identity_of, is_revoked
+from wormfs.node.membership.identities import NodeIdentities, identity_of, is_revoked
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import access_pb2, cluster_pb2, job_pb2
 from wormfs.rpc.v1 import servers_pb2 as pb
@@ -87,6 +86,8 @@ async def remove_node(
     stays = request.successor == name
     disks = [each.number for each in known.disks if each.node == node.number]
     disks = [each for each in disks if not (stays and cluster.nodes.is_online(each))]
+    if stays:
+        await _shut_out(cluster, principal, name, node.number, keeps=identity_of(name))
     if stays and not disks:
         return done
     if not stays:
@@ -99,25 +100,13 @@ async def remove_node(
 
 def _has_left(cluster: Cluster, name: str, *, is_replaced: bool) -> bool:
     """Whether a name that no node has is that of an earlier one. A typo can give a present identity."""
-    identity = identity_of(name)
-    if not is_replaced and any(
-        identity == identity_of(node.name) or _may_use(cluster, node, identity)
-        for node in cluster.nodes.trusted()
-    ):
+    known, identity = NodeIdentities(cluster.machine, cluster.nodes), identity_of(name)
+    if known.of_node(name) != {identity}:
+        return True
+    resembles = any(identity == identity_of(node.name) for node in cluster.nodes.trusted())
+    if not is_replaced and (resembles or known.user_of(identity)):
         return False
-    return _was_issued(cluster, identity) or is_revoked(cluster.machine.cluster.access, name)
-
-
-def _was_issued(cluster: Cluster, identity: str) -> bool:
-    return cluster.machine.read(lambda state: state.enrollment.certificate(identity)) is not None
-
-
-def _may_use(cluster: Cluster, node: cluster_pb2.NodeInfo, identity: str) -> bool:
-    """A master learns a node's identity from its heartbeats. Before that, only its own certificate tells."""
-    if (known := cluster.nodes.identities.get(node.number)) is not None:
-        return known == identity
-    own = identity_of(node.name)
-    return own == identity or not _was_issued(cluster, own)
+    return known.was_issued(identity) or is_revoked(cluster.machine.cluster.access, name)
 
 
 def _check_leaving(cluster: Cluster, node: cluster_pb2.NodeInfo, disks: list[int], lost_count: int) -> None:
@@ -160,19 +149,24 @@ async def _cancel(cluster: Cluster, name: str) -> job_pb2.JobReport:
     return job_pb2.JobReport(job=job_message(job))
 
 
-async def _shut_out(cluster: Cluster, principal: Principal, name: str, number: int = 0) -> None:
-    """Revoke a node's identity, unless another node has it, too: the nodes of one machine may share one."""
-    trusted = cluster.nodes.trusted()
-    others = [node for node in trusted if node.number != number]
-    is_trusted = any(node.number == number for node in trusted)  # a hosted node can report any identity
-    reported = cluster.nodes.identities.get(number) if is_trusted else None
-    identity = reported or identity_of(name)
-    if sharing := next((node.name for node in others if _may_use(cluster, node, identity)), ""):
-        if _was_issued(cluster, identity):
-            log.warning("%s is not revoked, because %s may use this identity too", identity, sharing)
-        return
-    with suppress(NotFoundError):  # an open cluster
-        await revoke(cluster, principal, access_pb2.RevokeRequest(identity=identity))
+async def _shut_out(
+    cluster: Cluster, principal: Principal, name: str, number: int = 0, *, keeps: str = ""
+) -> None:
+    """Revoke all identities that a node has had, except those that another node has now.
+
+    `keeps`: the identity of a successor with the same name. Its joining has revoked the earlier certificates.
+    """
+    known = NodeIdentities(cluster.machine, cluster.nodes)
+    for identity in sorted(known.of_node(name, number) - {keeps}):
+        if sharing := known.user_of(identity, besides=number):
+            if known.was_issued(identity):
+                log.warning("%s is not revoked, because %s may use this identity too", identity, sharing)
+            continue
+        try:
+            await revoke(cluster, principal, access_pb2.RevokeRequest(identity=identity))
+        except NotFoundError:
+            if cluster.machine.cluster.access.enforced:
+                log.warning("the identity of %s is not known: see `wormfs security status`", name)
 
 
 class Removals:

@@ -13,8 +13,6 @@ from typing import NamedTuple
 
 import trio
 
-from wormfs.core.auth.identities import Kind, owner_of, proper_name
-from wormfs.core.auth.rights import AccessTable
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.maintenance import in_maintenance
@@ -28,6 +26,7 @@ from wormfs.etcd.member.replacement import may_be_replacing
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
+from wormfs.node.membership.identities import NodeIdentities
 from wormfs.node.membership.service import CALL_S, ROUND_S
 from wormfs.node.membership.state import MembershipState
 from wormfs.rpc import methods as m
@@ -49,17 +48,6 @@ _CHECK_S = 4 * CALL_S
 _LOOKING = "the master looks at the servers"
 _MOVING = "etcd's members take their new addresses"
 log = logging.getLogger(__name__)
-
-
-def identity_of(node_name: str) -> str:
-    """The identity that a node got when it joined."""
-    return node_name if owner_of(node_name) else f"{Kind.NODE}/{proper_name(node_name)}"
-
-
-def is_revoked(table: AccessTable, node_name: str) -> bool:
-    """Whether an admin or a removal has ever revoked a node's identity."""
-    rights = table.rights.get(identity_of(node_name))
-    return rights is not None and bool(rights.revoked_s)
 
 
 class _Failure(NamedTuple):
@@ -364,7 +352,9 @@ class MemberKeeper:
 
     def _is_shut_out(self, name: str) -> bool:
         """As a server is whose successor has taken all its disks: it leaves the map without a job."""
-        return bool(name) and is_revoked(self._machine.cluster.access, name)
+        rights = self._machine.cluster.access.rights
+        identities = NodeIdentities(self._machine, self._nodes).of_node(name) if name else ()
+        return any(each in rights and rights[each].revoked_s for each in identities)
 
     def _seat(self, state: MemberState, member: Member, leaving: Collection[int]) -> Seat:
         node = next((each for each in self._nodes.trusted() if each.name == member.server), None)
