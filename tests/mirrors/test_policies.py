@@ -79,6 +79,45 @@ def test_a_buckets_policy_holds_at_both_sites_in_every_role(sites):
     assert "both sites are equal" in a.cluster.wormfs("mirror verify", "photos")
 
 
+def test_a_mirrored_keys_policy_means_the_buckets_of_its_own_site(sites, tmp_path):
+    a, b, token = sites
+    fill(a, "docs")
+    fill(b, "docs")
+    a.new_user("anna")
+    a.grant("docs", "anna")
+    denial = statement("Deny", "docs/secret/*")
+    wide = key_with(a, tmp_path, "anna/wide", statement("Allow", "*"), denial)
+    narrow = key_with(a, tmp_path, "anna/narrow", statement("Allow", "docs/other/*"))
+    elsewhere = key_with(a, tmp_path, "anna/elsewhere", statement("Allow", "a-docs/*"))
+    a.cluster.wormfs("mirror add", "docs", "--to", token, "--users")
+    wait_in_sync(a.cluster, "docs")
+    for key, expected in (wide, ["public", "other"]), (narrow, ["other"]), (elsewhere, []):
+        assert readable(b, "a-docs", key) == readable(a, "docs", key) == expected
+    assert b"<Name>a-docs</Name>" in Raw(b.endpoint, narrow).ok("GET /").body
+    listed = [json.loads(each.cluster.wormfs("s3-key list", "--json")) for each in (a, b)]
+    assert str(listed[0]).count("Statement") == 3
+    assert "WormFS" not in str(listed[1])
+
+    b.cluster.wormfs("mirror promote", "a-docs")
+    b.grant("docs", "anna")
+    own = key_with(b, tmp_path, "anna/own", statement("Allow", "docs/other/*"))
+    assert (readable(b, "docs", own), readable(b, "a-docs", own)) == (["other"], [])
+    wait_until(lambda: readable(b, "docs", wide) == ["public", "other"], "the gateway knows the grant")
+    assert (readable(b, "docs", narrow), readable(b, "a-docs", narrow)) == ([], ["other"])
+
+    b.cluster.wormfs("share revoke", "docs", "user/anna")
+    later = key_with(
+        b, tmp_path, "anna/later", statement("Allow", "a-docs/*"), statement("Deny", "a-docs/secret/*")
+    )
+    wait_until(lambda: status(a.cluster, "docs").is_writable_twice, "the old source knows")
+    a.cluster.wormfs("mirror failback", "docs")
+    wait_in_sync(b.cluster, "a-docs")
+    b.cluster.wormfs("mirror switch", "a-docs")
+    wait_in_sync(a.cluster, "docs")
+    for key, expected in (later, ["public", "other"]), (narrow, ["other"]), (own, []), (elsewhere, []):
+        assert readable(a, "docs", key) == readable(b, "a-docs", key) == expected
+
+
 @pytest.mark.parametrize("way", ["clone", "share", "stream"])
 def test_policies_hold_in_a_copy_under_another_name(sites, tmp_path, way):
     a, name, copy = sites[0], f"by-{way}", f"copy-by-{way}"

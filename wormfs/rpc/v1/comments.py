@@ -1654,6 +1654,8 @@ COMMENTS = {
     'MirroredKey.key': 'its share is 1 if it is bound to the mirrored one. An S3 key has no hash',
     'MirroredKey.access_key': 'of an S3 key',
     'MirroredKey.secret_key': 'the same',
+    'MirroredKey.share_names': 'by which its policy knows the share; none from release 0.6.0',
+    'MirroredKey.is_mirrored': 'it has a policy, and the sender has got it from the other site',
     'MirroredUser': 'A user who has a grant for the share.',
     'MirroredUser.name': 'of the account',
     'MirroredUser.password_hash': 'as the account has it',

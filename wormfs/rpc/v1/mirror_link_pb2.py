@@ -28,7 +28,7 @@ from wormfs.rpc.v1 import snapshot_stream_pb2 as wormfs_dot_v1_dot_snapshot__str
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/mirror_link.proto\x12\twormfs.v1\x1a\x16wormfs/v1/access.proto\x1a\x19wormfs/v1/retention.proto\x1a\x1fwormfs/v1/snapshot_stream.proto\x1a\x15wormfs/v1/types.proto\"~\n\x0bMirrorToken\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\x12\x0c\n\x04port\x18\x06 \x01(\r\x12\x10\n\x08until_ns\x18\x07 \x01(\x03\"|\n\x0cLinkGreeting\x12\x0c\n\x04peer\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\r\n\x05nonce\x18\x04 \x01(\x0c\x12\r\n\x05sends\x18\x05 \x01(\x08\x12\r\n\x05proof\x18\x06 \x01(\x0c\x12\x0f\n\x07refusal\x18\x07 \x01(\t\"C\n\rMirroredQuota\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x11\n\tbytes_max\x18\x02 \x01(\x04\x12\x11\n\tfiles_max\x18\x03 \x01(\x04\"U\n\x0bMirroredKey\x12\x1e\n\x03key\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.ApiKey\x12\x12\n\naccess_key\x18\x02 \x01(\t\x12\x12\n\nsecret_key\x18\x03 \x01(\t\"|\n\x0cMirroredUser\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12!\n\x06rights\x18\x03 \x01(\x0b\x32\x11.wormfs.v1.Rights\x12$\n\x04keys\x18\x04 \x03(\x0b\x32\x16.wormfs.v1.MirroredKey\"\x95\x01\n\tKnownUser\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07is_copy\x18\x02 \x01(\x08\x12\x12\n\nremoved_ns\x18\x03 \x01(\x03\x12\x0e\n\x06prints\x18\x04 \x03(\x0c\x12\x13\n\x0bunconfirmed\x18\x05 \x03(\x0c\x12\x1c\n\x0fpeer_removed_ns\x18\x06 \x01(\x03H\x00\x88\x01\x01\x42\x12\n\x10_peer_removed_ns\"Z\n\nKnownUsers\x12%\n\x07present\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.KnownUser\x12%\n\x07removed\x18\x02 \x03(\x0b\x32\x14.wormfs.v1.KnownUser\"\xbe\x01\n\rShareSettings\x12(\n\x06quotas\x18\x01 \x03(\x0b\x32\x18.wormfs.v1.MirroredQuota\x12\"\n\x05rules\x18\x02 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12&\n\x05users\x18\x03 \x03(\x0b\x32\x17.wormfs.v1.MirroredUser\x12\x11\n\thas_users\x18\x04 \x01(\x08\x12$\n\x05known\x18\x05 \x01(\x0b\x32\x15.wormfs.v1.KnownUsers\"\xa2\x01\n\tLinkOffer\x12\x0e\n\x06mirror\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\x12\x11\n\tencrypted\x18\x03 \x01(\x08\x12\x10\n\x08instants\x18\x04 \x03(\t\x12\x12\n\nis_current\x18\x05 \x01(\x08\x12*\n\x08settings\x18\x06 \x01(\x0b\x32\x18.wormfs.v1.ShareSettings\x12\x11\n\tgives_way\x18\x07 \x01(\x08\"\xdc\x01\n\nLinkAnswer\x12$\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x15.wormfs.v1.ErrorReply\x12\x0f\n\x07instant\x18\x02 \x01(\t\x12\x11\n\treceiving\x18\x03 \x01(\t\x12%\n\x05place\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.StreamPlace\x12\x0f\n\x07warning\x18\x05 \x01(\t\x12\x11\n\tis_source\x18\x06 \x01(\x08\x12\x13\n\x0bwants_locks\x18\x07 \x01(\x08\x12$\n\x05known\x18\x08 \x01(\x0b\x32\x15.wormfs.v1.KnownUsers\"L\n\nLinkStream\x12\x0e\n\x06mirror\x18\x01 \x01(\t\x12\x0f\n\x07instant\x18\x02 \x01(\t\x12\r\n\x05since\x18\x03 \x01(\t\x12\x0e\n\x06\x61ge_ns\x18\x04 \x01(\x03\"7\n\x0bLinkRecords\x12(\n\x07records\x18\x01 \x03(\x0b\x32\x17.wormfs.v1.StreamRecord\".\n\x0bLinkInstant\x12\x0e\n\x06mirror\x18\x01 \x01(\t\x12\x0f\n\x07instant\x18\x02 \x01(\t\"S\n\nPathDigest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x12\n\nattributes\x18\x02 \x01(\x0c\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\"B\n\x0bLinkDigests\x12&\n\x07\x64igests\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.PathDigest\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x08\"\x1e\n\x0bLinkListing\x12\x0f\n\x07mirrors\x18\x01 \x03(\t\"\xe6\x02\n\x0bLinkMessage\x12%\n\x05offer\x18\x01 \x01(\x0b\x32\x14.wormfs.v1.LinkOfferH\x00\x12\'\n\x06\x61nswer\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.LinkAnswerH\x00\x12\'\n\x06stream\x18\x03 \x01(\x0b\x32\x15.wormfs.v1.LinkStreamH\x00\x12)\n\x07records\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.LinkRecordsH\x00\x12+\n\thand_over\x18\x05 \x01(\x0b\x32\x16.wormfs.v1.LinkInstantH\x00\x12(\n\x06verify\x18\x06 \x01(\x0b\x32\x16.wormfs.v1.LinkInstantH\x00\x12)\n\x07\x64igests\x18\x07 \x01(\x0b\x32\x16.wormfs.v1.LinkDigestsH\x00\x12)\n\x07listing\x18\x08 \x01(\x0b\x32\x16.wormfs.v1.LinkListingH\x00\x42\x06\n\x04kindb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/mirror_link.proto\x12\twormfs.v1\x1a\x16wormfs/v1/access.proto\x1a\x19wormfs/v1/retention.proto\x1a\x1fwormfs/v1/snapshot_stream.proto\x1a\x15wormfs/v1/types.proto\"~\n\x0bMirrorToken\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\x12\x0c\n\x04port\x18\x06 \x01(\r\x12\x10\n\x08until_ns\x18\x07 \x01(\x03\"|\n\x0cLinkGreeting\x12\x0c\n\x04peer\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\r\n\x05nonce\x18\x04 \x01(\x0c\x12\r\n\x05sends\x18\x05 \x01(\x08\x12\r\n\x05proof\x18\x06 \x01(\x0c\x12\x0f\n\x07refusal\x18\x07 \x01(\t\"C\n\rMirroredQuota\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x11\n\tbytes_max\x18\x02 \x01(\x04\x12\x11\n\tfiles_max\x18\x03 \x01(\x04\"\x7f\n\x0bMirroredKey\x12\x1e\n\x03key\x18\x01 \x01(\x0b\x32\x11.wormfs.v1.ApiKey\x12\x12\n\naccess_key\x18\x02 \x01(\t\x12\x12\n\nsecret_key\x18\x03 \x01(\t\x12\x13\n\x0bshare_names\x18\x04 \x03(\t\x12\x13\n\x0bis_mirrored\x18\x05 \x01(\x08\"|\n\x0cMirroredUser\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12!\n\x06rights\x18\x03 \x01(\x0b\x32\x11.wormfs.v1.Rights\x12$\n\x04keys\x18\x04 \x03(\x0b\x32\x16.wormfs.v1.MirroredKey\"\x95\x01\n\tKnownUser\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07is_copy\x18\x02 \x01(\x08\x12\x12\n\nremoved_ns\x18\x03 \x01(\x03\x12\x0e\n\x06prints\x18\x04 \x03(\x0c\x12\x13\n\x0bunconfirmed\x18\x05 \x03(\x0c\x12\x1c\n\x0fpeer_removed_ns\x18\x06 \x01(\x03H\x00\x88\x01\x01\x42\x12\n\x10_peer_removed_ns\"Z\n\nKnownUsers\x12%\n\x07present\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.KnownUser\x12%\n\x07removed\x18\x02 \x03(\x0b\x32\x14.wormfs.v1.KnownUser\"\xbe\x01\n\rShareSettings\x12(\n\x06quotas\x18\x01 \x03(\x0b\x32\x18.wormfs.v1.MirroredQuota\x12\"\n\x05rules\x18\x02 \x03(\x0b\x32\x13.wormfs.v1.Retained\x12&\n\x05users\x18\x03 \x03(\x0b\x32\x17.wormfs.v1.MirroredUser\x12\x11\n\thas_users\x18\x04 \x01(\x08\x12$\n\x05known\x18\x05 \x01(\x0b\x32\x15.wormfs.v1.KnownUsers\"\xa2\x01\n\tLinkOffer\x12\x0e\n\x06mirror\x18\x01 \x01(\t\x12\r\n\x05share\x18\x02 \x01(\t\x12\x11\n\tencrypted\x18\x03 \x01(\x08\x12\x10\n\x08instants\x18\x04 \x03(\t\x12\x12\n\nis_current\x18\x05 \x01(\x08\x12*\n\x08settings\x18\x06 \x01(\x0b\x32\x18.wormfs.v1.ShareSettings\x12\x11\n\tgives_way\x18\x07 \x01(\x08\"\xdc\x01\n\nLinkAnswer\x12$\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x15.wormfs.v1.ErrorReply\x12\x0f\n\x07instant\x18\x02 \x01(\t\x12\x11\n\treceiving\x18\x03 \x01(\t\x12%\n\x05place\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.StreamPlace\x12\x0f\n\x07warning\x18\x05 \x01(\t\x12\x11\n\tis_source\x18\x06 \x01(\x08\x12\x13\n\x0bwants_locks\x18\x07 \x01(\x08\x12$\n\x05known\x18\x08 \x01(\x0b\x32\x15.wormfs.v1.KnownUsers\"L\n\nLinkStream\x12\x0e\n\x06mirror\x18\x01 \x01(\t\x12\x0f\n\x07instant\x18\x02 \x01(\t\x12\r\n\x05since\x18\x03 \x01(\t\x12\x0e\n\x06\x61ge_ns\x18\x04 \x01(\x03\"7\n\x0bLinkRecords\x12(\n\x07records\x18\x01 \x03(\x0b\x32\x17.wormfs.v1.StreamRecord\".\n\x0bLinkInstant\x12\x0e\n\x06mirror\x18\x01 \x01(\t\x12\x0f\n\x07instant\x18\x02 \x01(\t\"S\n\nPathDigest\x12\x0c\n\x04path\x18\x01 \x01(\x0c\x12\x12\n\nattributes\x18\x02 \x01(\x0c\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\"B\n\x0bLinkDigests\x12&\n\x07\x64igests\x18\x01 \x03(\x0b\x32\x15.wormfs.v1.PathDigest\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x08\"\x1e\n\x0bLinkListing\x12\x0f\n\x07mirrors\x18\x01 \x03(\t\"\xe6\x02\n\x0bLinkMessage\x12%\n\x05offer\x18\x01 \x01(\x0b\x32\x14.wormfs.v1.LinkOfferH\x00\x12\'\n\x06\x61nswer\x18\x02 \x01(\x0b\x32\x15.wormfs.v1.LinkAnswerH\x00\x12\'\n\x06stream\x18\x03 \x01(\x0b\x32\x15.wormfs.v1.LinkStreamH\x00\x12)\n\x07records\x18\x04 \x01(\x0b\x32\x16.wormfs.v1.LinkRecordsH\x00\x12+\n\thand_over\x18\x05 \x01(\x0b\x32\x16.wormfs.v1.LinkInstantH\x00\x12(\n\x06verify\x18\x06 \x01(\x0b\x32\x16.wormfs.v1.LinkInstantH\x00\x12)\n\x07\x64igests\x18\x07 \x01(\x0b\x32\x16.wormfs.v1.LinkDigestsH\x00\x12)\n\x07listing\x18\x08 \x01(\x0b\x32\x16.wormfs.v1.LinkListingH\x00\x42\x06\n\x04kindb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,31 +42,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MIRROREDQUOTA']._serialized_start=403
   _globals['_MIRROREDQUOTA']._serialized_end=470
   _globals['_MIRROREDKEY']._serialized_start=472
-  _globals['_MIRROREDKEY']._serialized_end=557
-  _globals['_MIRROREDUSER']._serialized_start=559
-  _globals['_MIRROREDUSER']._serialized_end=683
-  _globals['_KNOWNUSER']._serialized_start=686
-  _globals['_KNOWNUSER']._serialized_end=835
-  _globals['_KNOWNUSERS']._serialized_start=837
-  _globals['_KNOWNUSERS']._serialized_end=927
-  _globals['_SHARESETTINGS']._serialized_start=930
-  _globals['_SHARESETTINGS']._serialized_end=1120
-  _globals['_LINKOFFER']._serialized_start=1123
-  _globals['_LINKOFFER']._serialized_end=1285
-  _globals['_LINKANSWER']._serialized_start=1288
-  _globals['_LINKANSWER']._serialized_end=1508
-  _globals['_LINKSTREAM']._serialized_start=1510
-  _globals['_LINKSTREAM']._serialized_end=1586
-  _globals['_LINKRECORDS']._serialized_start=1588
-  _globals['_LINKRECORDS']._serialized_end=1643
-  _globals['_LINKINSTANT']._serialized_start=1645
-  _globals['_LINKINSTANT']._serialized_end=1691
-  _globals['_PATHDIGEST']._serialized_start=1693
-  _globals['_PATHDIGEST']._serialized_end=1776
-  _globals['_LINKDIGESTS']._serialized_start=1778
-  _globals['_LINKDIGESTS']._serialized_end=1844
-  _globals['_LINKLISTING']._serialized_start=1846
-  _globals['_LINKLISTING']._serialized_end=1876
-  _globals['_LINKMESSAGE']._serialized_start=1879
-  _globals['_LINKMESSAGE']._serialized_end=2237
+  _globals['_MIRROREDKEY']._serialized_end=599
+  _globals['_MIRROREDUSER']._serialized_start=601
+  _globals['_MIRROREDUSER']._serialized_end=725
+  _globals['_KNOWNUSER']._serialized_start=728
+  _globals['_KNOWNUSER']._serialized_end=877
+  _globals['_KNOWNUSERS']._serialized_start=879
+  _globals['_KNOWNUSERS']._serialized_end=969
+  _globals['_SHARESETTINGS']._serialized_start=972
+  _globals['_SHARESETTINGS']._serialized_end=1162
+  _globals['_LINKOFFER']._serialized_start=1165
+  _globals['_LINKOFFER']._serialized_end=1327
+  _globals['_LINKANSWER']._serialized_start=1330
+  _globals['_LINKANSWER']._serialized_end=1550
+  _globals['_LINKSTREAM']._serialized_start=1552
+  _globals['_LINKSTREAM']._serialized_end=1628
+  _globals['_LINKRECORDS']._serialized_start=1630
+  _globals['_LINKRECORDS']._serialized_end=1685
+  _globals['_LINKINSTANT']._serialized_start=1687
+  _globals['_LINKINSTANT']._serialized_end=1733
+  _globals['_PATHDIGEST']._serialized_start=1735
+  _globals['_PATHDIGEST']._serialized_end=1818
+  _globals['_LINKDIGESTS']._serialized_start=1820
+  _globals['_LINKDIGESTS']._serialized_end=1886
+  _globals['_LINKLISTING']._serialized_start=1888
+  _globals['_LINKLISTING']._serialized_end=1918
+  _globals['_LINKMESSAGE']._serialized_start=1921
+  _globals['_LINKMESSAGE']._serialized_end=2279
 # @@protoc_insertion_point(module_scope)

@@ -57,14 +57,18 @@ class MirroredQuota(_message.Message):
     def __init__(self, path: _Optional[bytes] = ..., bytes_max: _Optional[int] = ..., files_max: _Optional[int] = ...) -> None: ...
 
 class MirroredKey(_message.Message):
-    __slots__ = ("key", "access_key", "secret_key")
+    __slots__ = ("key", "access_key", "secret_key", "share_names", "is_mirrored")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ACCESS_KEY_FIELD_NUMBER: _ClassVar[int]
     SECRET_KEY_FIELD_NUMBER: _ClassVar[int]
+    SHARE_NAMES_FIELD_NUMBER: _ClassVar[int]
+    IS_MIRRORED_FIELD_NUMBER: _ClassVar[int]
     key: _access_pb2.ApiKey
     access_key: str
     secret_key: str
-    def __init__(self, key: _Optional[_Union[_access_pb2.ApiKey, _Mapping]] = ..., access_key: _Optional[str] = ..., secret_key: _Optional[str] = ...) -> None: ...
+    share_names: _containers.RepeatedScalarFieldContainer[str]
+    is_mirrored: bool
+    def __init__(self, key: _Optional[_Union[_access_pb2.ApiKey, _Mapping]] = ..., access_key: _Optional[str] = ..., secret_key: _Optional[str] = ..., share_names: _Optional[_Iterable[str]] = ..., is_mirrored: _Optional[bool] = ...) -> None: ...
 
 class MirroredUser(_message.Message):
     __slots__ = ("name", "password_hash", "rights", "keys")

@@ -21,6 +21,7 @@ from wormfs.core.wording import printable
 from wormfs.master.pacer import Pacer
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
+from wormfs.workers.mirroring.key_policies import name_share, take_names
 from wormfs.workers.mirroring.known_users import (
     GRANTED,
     USERS_MAX,
@@ -54,6 +55,7 @@ def offer_users(site: Site, share: int, settings: pb.ShareSettings) -> None:
                 settings.users.append(_user_message(site, users, now.name))
         for name, user in known.removed.items():
             offered.removed[name] = KnownUser(name, user.is_copy, users.removed_ns(name))
+        name_share(settings.users, site.share(share))
         settings.has_users = True
         settings.known.CopyFrom(offered.message())
     users.store(known)
@@ -114,6 +116,9 @@ class MirroredUsers:
             return "its token was made without --users, so it takes no users"
         await self._revoke_all(is_target=True)
         self._remove_unused_copies()
+        share = self._site.share(self._share)
+        for changed in self._machine.read(partial(take_names, users=self._sent.values(), share=share)):
+            self._site.log(changed)
         arriving = list(self._arriving())
         self._users.store(self._known)  # what arrives can then be revoked, also after a crash
         for user in arriving:
