@@ -19,7 +19,8 @@ from wormfs.core.auth.rights import Role
 from wormfs.core.auth.s3_keys import check_imported, is_access_key
 from wormfs.core.errors import ExistsError, InvalidError
 from wormfs.core.features import check_enabled
-from wormfs.core.objects.policy import POLICY_MAX_BYTES, compact_policy
+from wormfs.core.objects.policy import POLICY_MAX_BYTES
+from wormfs.core.objects.policy_checks import new_key_policy
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import feature_for
 from wormfs.rpc.plain import to_plain
@@ -128,7 +129,7 @@ def _read_policy(file: str) -> str:
         document = stream.read(POLICY_MAX_BYTES + 1)
     with suppress(UnicodeDecodeError):
         if len(document) <= POLICY_MAX_BYTES:
-            return compact_policy(document.decode())
+            return new_key_policy(document.decode())
     raise InvalidError(f"{file} is no policy: that is JSON in UTF-8, of at most {POLICY_MAX_BYTES} bytes")
 
 

@@ -12,6 +12,7 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import S3Error, WormError
 from wormfs.core.objects.documents import parse_xml
 from wormfs.core.objects.records import ANY_VERSION_ID
+from wormfs.core.objects.schemas import checked_xml
 from wormfs.core.shares.share_access import ALL_SHARES
 from wormfs.daemon.visitors import Visitor
 from wormfs.fs.sessions import SessionKey
@@ -151,6 +152,10 @@ class Call:
     async def xml(self, *roots: str, limit_bytes: int = CONFIGURATION_MAX_BYTES) -> Element:
         """The body, as a document with one of these roots."""
         return parse_xml(await self.body(limit_bytes), *roots)
+
+    async def configuration(self, *roots: str) -> Element:
+        """As `xml`, for a document of core/objects/schemas.py."""
+        return checked_xml(await self.body(), *roots)
 
     async def respond(self, body: bytes = b"", status: int = 200) -> None:
         """Send the whole response. A body is XML, unless `reply_headers` say otherwise."""

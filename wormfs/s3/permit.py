@@ -14,7 +14,8 @@ from wormfs.core.errors import AccessDeniedError, BucketChangedError, RefusedErr
 from wormfs.core.objects.access import AccessReason, Requester, is_managing
 from wormfs.core.objects.acl import BY_OBJECT_ACL
 from wormfs.core.objects.changes import no_such_key
-from wormfs.core.objects.policy import COPY_SOURCE, REQUEST_TAG, BucketNames
+from wormfs.core.objects.policy import CALL, COPY_SOURCE, REQUEST_TAG, BucketNames
+from wormfs.core.objects.policy_words import CALL_ACTIONS
 from wormfs.core.objects.records import NULL_VERSION, ObjectRecord, unpack_record
 from wormfs.metadata.operations.index import BY_METHOD
 from wormfs.metadata.operations.objects import needs_admin
@@ -78,12 +79,14 @@ def check_expected_owner(call: Call, bucket: Bucket) -> None:
 def condition_keys(call: Call, key: str = "", version_id: str = "") -> dict[str, str]:
     """What the conditions of policies can ask about a request."""
     headers, is_listing = call.headers, not key
+    named = call.operation.replace("Object", "ObjectVersion") if version_id else call.operation
     found = {
         "aws:username": call.account or None,
         "aws:sourceip": call.exchange.sender.host,
         "aws:securetransport": str(call.exchange.sender.is_secure).lower(),
         "aws:referer": headers.get("referer"),
         "aws:useragent": headers.get("user-agent"),
+        CALL: named if f"s3:{named.lower()}" in CALL_ACTIONS else None,
         "s3:versionid": version_id or None,
         **{f"s3:{name}": call.query.get(name) for name in ("prefix", "delimiter", "max-keys") if is_listing},
         **{f"s3:{name}": text for name, text in headers.items() if name.startswith(("x-amz-", "if-"))},

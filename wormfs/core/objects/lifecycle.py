@@ -12,13 +12,12 @@ from wormfs.core.objects.documents import (
     date_ns,
     integer,
     malformed,
-    not_implemented,
     parse_xml,
     required,
     tags_in,
 )
 from wormfs.core.objects.listing import Listed
-from wormfs.core.objects.records import COLD_CLASSES, STORAGE_CLASSES
+from wormfs.core.objects.records import COLD_CLASSES, STORAGE_CLASSES, check_storage_class
 
 DAY_NS = 86_400 * 10**9
 ROOTS = ("LifecycleConfiguration", "BucketLifecycleConfiguration")
@@ -114,8 +113,7 @@ def _rule(rule: Element) -> LifecycleRule:
 
 def _transition(action: Element) -> Transition:
     name, is_noncurrent = required(action, "StorageClass"), action.tag != "Transition"
-    if name not in COLD_CLASSES:
-        raise not_implemented(f"transitions to this storage class: there are {', '.join(COLD_CLASSES)}")
+    check_storage_class(name, COLD_CLASSES)
     days_tag = "NoncurrentDays" if is_noncurrent else "Days"
     days, date, kept = map(action.findtext, (days_tag, "Date", "NewerNoncurrentVersions"))
     if (days is None) == (date is None):

@@ -16,11 +16,14 @@ from typing import Any, NamedTuple
 
 from wormfs.core.errors import InvalidError, S3Error
 from wormfs.core.objects.documents import not_implemented
+from wormfs.core.objects.policy_words import OPERATOR, UNSUPPORTED_KEY
 
 POLICY_MAX_BYTES = 20 * 1024
 USER_ARN_END = ":user/"
 BUCKET_ARN = "arn:aws:s3:::"
 COPY_SOURCE = "s3:x-amz-copy-source"
+CALL = "call"
+"""In a request's context: one of policy_words.CALL_ACTIONS, without `s3:`."""
 ALIASES = "WormFSAliases"
 """The member of a key's stored policy that has its `Aliases`. Older releases ignore it."""
 _USERNAME = "${aws:username}"
@@ -214,7 +217,10 @@ class Statement(NamedTuple):
         """As `applies`, for a Deny. It covers versions, too: else a version id would evade it."""
         if self.allows:
             return False
-        actions = {action} if self.other_actions else {action, _VERSIONS.sub("", action)}
+        actions = {action}
+        if not self.other_actions:
+            calls = {call := context.get(CALL, ""), _VERSIONS.sub("", call)}
+            actions |= {_VERSIONS.sub("", action), *(c for c in calls if f"s3:{c.lower()}" in self.actions)}
         return any(self.applies(account, each, resource, context) for each in actions)
 
 
@@ -232,7 +238,8 @@ def _for_account(patterns: Sequence[str], account: str) -> list[str]:
     return [each.replace(_USERNAME, account) for each in patterns if account or _USERNAME not in each]
 
 
-def _malformed(why: str) -> S3Error:
+def malformed_policy(why: str) -> S3Error:
+    """The error for a policy that is not valid."""
     return S3Error.of("MalformedPolicy", why)
 
 
@@ -242,52 +249,56 @@ def parse_policy(document: bytes, *, of_key: bool = False) -> list[Statement]:
     `of_key`: they have no principal, and may also be about other services, such as MinIO's `admin:`.
     """
     if len(document) > POLICY_MAX_BYTES:
-        raise _malformed(f"a policy has at most {POLICY_MAX_BYTES} bytes")
+        raise malformed_policy(f"a policy has at most {POLICY_MAX_BYTES} bytes")
     try:
         found = json.loads(document)["Statement"]
         return [_statement(each, of_key=of_key) for each in (found if isinstance(found, list) else [found])]
     except KeyError as error:
-        raise _malformed(f"the policy lacks {error}") from None
+        raise malformed_policy(f"the policy lacks {error}") from None
     except (ValueError, TypeError, AttributeError, RecursionError) as error:
-        raise _malformed(f"the policy cannot be read: {str(error)[:100]}") from None
+        raise malformed_policy(f"the policy cannot be read: {str(error)[:100]}") from None
 
 
 def _texts(value: object) -> list[str]:
     values = value if isinstance(value, list) else [value]
     if not values or not all(isinstance(each, str | int) for each in values):
-        raise _malformed("a field has a text, or a list of texts")
+        raise malformed_policy("a field has a text, or a list of texts")
     if any("${" in str(each).replace(_USERNAME, "") for each in values):
         raise not_implemented(f"other policy variables than {_USERNAME}")
-    return [str(each) for each in values]
+    return [str(each).lower() if isinstance(each, bool) else str(each) for each in values]
 
 
 def _principals(principal: Any) -> list[str]:
     principal = {"AWS": "*"} if principal == "*" else principal
+    if principal.keys() - {"AWS", "CanonicalUser", "Service", "Federated"}:
+        raise malformed_policy('a Principal is * or {"AWS": "arn:aws:iam:::user/NAME"}')
     if principal.keys() - {"AWS", "CanonicalUser"}:
         raise not_implemented("other principals than accounts and *")
     principals = [each.rpartition(USER_ARN_END)[2] for names in principal.values() for each in _texts(names)]
     if not all(principals):
-        raise _malformed("a principal is * or arn:aws:iam:::user/NAME")
+        raise malformed_policy("a principal is * or arn:aws:iam:::user/NAME")
     return principals
 
 
 def _statement(fields: dict[str, Any], *, of_key: bool) -> Statement:
     if fields.keys() - _FIELDS or fields["Effect"] not in ("Allow", "Deny"):
-        raise _malformed(f"a statement has the Effect Allow or Deny, and only {', '.join(sorted(_FIELDS))}")
+        raise malformed_policy(
+            f"a statement has the Effect Allow or Deny, and only {', '.join(sorted(_FIELDS))}"
+        )
     if {"Action", "NotAction"} <= fields.keys() or {"Resource", "NotResource"} <= fields.keys():
-        raise _malformed("a statement cannot have both a field and its negation")
+        raise malformed_policy("a statement cannot have both a field and its negation")
     if of_key and "Principal" in fields:
-        raise _malformed("the policy of a key has no Principal")
+        raise malformed_policy("the policy of a key has no Principal")
     principals = ["*"] if of_key else _principals(fields["Principal"])
     actions = [each.lower() for each in _texts(fields.get("NotAction") or fields["Action"])]
     foreign = [each for each in actions if each != "*" and not each.startswith("s3:")]
     if not all(of_key and each.startswith(_OTHER_SERVICES) for each in foreign):
-        raise _malformed("an action begins with s3:")
+        raise malformed_policy("an action begins with s3:")
     if foreign == actions and "NotAction" not in fields:
         return Statement(fields["Effect"] == "Allow", principals, actions, False, [], False, [])
     resources = _texts(fields.get("NotResource") or fields["Resource"])
     if not all(each == "*" or each.startswith(BUCKET_ARN) for each in resources):
-        raise _malformed(f"a resource begins with {BUCKET_ARN}")
+        raise malformed_policy(f"a resource begins with {BUCKET_ARN}")
     return Statement(
         fields["Effect"] == "Allow",
         principals,
@@ -304,8 +315,12 @@ def _statement(fields: dict[str, Any], *, of_key: bool) -> Statement:
 
 
 def _test(operator: str, key: str, values: list[str]) -> _Test:
-    plain = operator.removesuffix("IfExists")
-    if plain not in _OPERATORS or not (key in _KEYS or key.startswith(_KEY_PREFIXES)):
+    plain, has_key = operator.removesuffix("IfExists"), key in _KEYS or key.startswith(_KEY_PREFIXES)
+    if not OPERATOR.fullmatch(operator):
+        raise malformed_policy(f"there is no condition operator {operator[:40]!r}")
+    if not has_key and not UNSUPPORTED_KEY.fullmatch(key):
+        raise malformed_policy(f"there is no condition key {key[:60]!r}")
+    if plain not in _OPERATORS or not has_key:
         raise not_implemented(f"the condition {operator[:40]!r} on {key[:60]!r}")
     if plain.endswith("IpAddress"):
         for each in values:
@@ -335,7 +350,7 @@ def split_aliases(stored: str) -> tuple[str, Aliases]:
         found = root.pop(ALIASES, {})
         by_share = {int(share): tuple(map(str, names)) for share, names in found.get("shares", {}).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):
-        raise _malformed(f"its {ALIASES} cannot be read") from None
+        raise malformed_policy(f"its {ALIASES} cannot be read") from None
     return _compact(root), Aliases(by_share, bool(found.get("mirrored")))
 
 

@@ -6,13 +6,15 @@ a wrong type count as missing.
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple, TypeVar
 
+from wormfs.core.errors import S3Error
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.own_names import S3_BUCKET_XATTR
+from wormfs.core.objects.documents import not_implemented
 
 RECORD_XATTR = b"trusted.s3.object"
 PARTS_XATTR = b"trusted.s3.parts"
@@ -38,6 +40,10 @@ COLD_CLASSES = ("STANDARD_IA", "ONEZONE_IA", "GLACIER_IR")
 """These get the directory's cold policy. Clients would not read GLACIER or DEEP_ARCHIVE without a restore."""
 STORAGE_CLASSES = (STANDARD, REDUCED, *COLD_CLASSES)
 """Listings name them by their places here."""
+_CLASSES_ELSEWHERE = (
+    *("GLACIER", "DEEP_ARCHIVE", "INTELLIGENT_TIERING", "OUTPOSTS", "SNOW", "EXPRESS_ONEZONE"),
+    *("FSX_OPENZFS", "FSX_ONTAP"),
+)
 META = "x-amz-meta-"
 NULL_VERSION = "null"
 VERSION_ID = re.compile(r"[0-9a-f]{16}")
@@ -105,6 +111,15 @@ _PLAIN_HEAD = re.compile(
     rb'\{"change":(\d{1,19}),"etag":"([-\w]+)",(?:"\w+":(?:true|"[^"\\]*"),)*?"owner":"([-.\w]+)"'
 )
 _decode = json.JSONDecoder().raw_decode
+
+
+def check_storage_class(name: str, offered: Sequence[str]) -> None:
+    """Raise S3Error unless a class is among those that a call takes."""
+    if name in offered:
+        return
+    if name in _CLASSES_ELSEWHERE:
+        raise not_implemented(f"the storage class {name}: there are {', '.join(offered)}")
+    raise S3Error.of("InvalidStorageClass", f"the storage class must be one of {', '.join(offered)}")
 
 
 def as_minio_spells(name: str, text: str) -> tuple[str, str]:

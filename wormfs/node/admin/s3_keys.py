@@ -25,10 +25,10 @@ from wormfs.core.objects.grantees import grantee_id
 from wormfs.core.objects.policy import (
     POLICY_MAX_BYTES,
     SHORT_POLICY_MAX_BYTES,
-    compact_policy,
     key_policy,
     split_aliases,
 )
+from wormfs.core.objects.policy_checks import new_key_policy
 from wormfs.node.admin import accounts, own_account
 from wormfs.node.admin.node_reports import online_gateways
 from wormfs.node.admin.operations import Cluster, operation
@@ -88,7 +88,7 @@ def _check(cluster: Cluster, request: pb.CreateS3KeyRequest, policy_max_bytes: i
     if request.access_key or request.secret_key:
         check_imported(request.access_key, request.secret_key)
     if request.policy:
-        request.policy = compact_policy(request.policy, policy_max_bytes)
+        request.policy = new_key_policy(request.policy, policy_max_bytes, request.share)
         if not request.HasField("manage") and key_policy(request.policy).withholds_objects:
             request.manage = False
 

@@ -27,6 +27,7 @@ _GROUPS = {
     EVERYBODY: "http://acs.amazonaws.com/groups/global/AllUsers",
     ALL_ACCOUNTS: "http://acs.amazonaws.com/groups/global/AuthenticatedUsers",
 }
+_LOG_DELIVERY = "http://acs.amazonaws.com/groups/s3/LogDelivery"
 _XSI = 'xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"'
 _GRANT_HEADERS = {f"x-amz-grant-{each.lower().replace('_', '-')}": each for each in PERMISSIONS}
 
@@ -46,7 +47,9 @@ def _grantee(kind: str, text: str) -> str:
     for group, uri in _GROUPS.items():
         if (kind, text) == ("uri", uri):
             return group
-    raise not_implemented("other grantees than accounts, AllUsers and AuthenticatedUsers")
+    if (kind, text) == ("uri", _LOG_DELIVERY):
+        raise not_implemented("bucket logging, and so its group")
+    raise S3Error.of("InvalidArgument", "a grantee is the ID of an account, AllUsers or AuthenticatedUsers")
 
 
 def _header_grants(headers: Mapping[str, str], owner: str, bucket_owner: str) -> list[AclGrant]:
@@ -62,10 +65,12 @@ def _header_grants(headers: Mapping[str, str], owner: str, bucket_owner: str) ->
 
 def _xml_grant(grant: Element) -> AclGrant:
     permission = required(grant, "Permission")
-    for kind in ("ID", "URI", "EmailAddress") if permission in PERMISSIONS else ():
-        if text := grant.findtext(f"Grantee/{kind}"):
-            return AclGrant(_grantee(kind.lower(), text), permission)
-    raise S3Error.of("MalformedACLError", f"a grant needs a grantee, and one of {', '.join(PERMISSIONS)}")
+    named = [(kind, text) for kind in ("ID", "URI") if (text := grant.findtext(f"Grantee/{kind}"))]
+    if not named and (address := grant.findtext("Grantee/EmailAddress")):
+        named = [("EmailAddress", address)]
+    if len(named) != 1 or permission not in PERMISSIONS:
+        raise S3Error.of("MalformedACLError", f"a grant has one grantee, and one of {', '.join(PERMISSIONS)}")
+    return AclGrant(_grantee(named[0][0].lower(), named[0][1]), permission)
 
 
 async def requested_acl(
@@ -73,7 +78,9 @@ async def requested_acl(
 ) -> str:
     """The ACL that a request asks for, if the bucket accepts it. Raises S3Error."""
     if may_have_body and "x-amz-acl" not in call.headers and not has_acl_headers(call.headers):
-        grants = list(map(_xml_grant, (await call.xml("AccessControlPolicy")).iter("Grant")))
+        grants = list(map(_xml_grant, (await call.configuration("AccessControlPolicy")).iter("Grant")))
+    elif may_have_body and await call.body():
+        raise S3Error.of("UnexpectedContent", "give an ACL either in headers or in the body")
     else:
         grants = _header_grants(call.headers, owner, bucket_owner)
     acl = pack_acl(grants, owner)

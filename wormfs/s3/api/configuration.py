@@ -9,12 +9,14 @@ from typing import NamedTuple
 from xml.etree.ElementTree import SubElement, tostring
 
 from wormfs.core.errors import S3Error
+from wormfs.core.objects import configuration_checks as checks
 from wormfs.core.objects import lifecycle
-from wormfs.core.objects.access import OWNER_ENFORCED, parse_ownership, parse_public_access_block
+from wormfs.core.objects.access import OWNER_ENFORCED, parse_ownership
 from wormfs.core.objects.bucket_names import under_present_name
-from wormfs.core.objects.documents import check_children, malformed, not_implemented, parse_xml, tags_in
+from wormfs.core.objects.documents import malformed, not_implemented, parse_xml
 from wormfs.core.objects.grantees import with_principals
 from wormfs.core.objects.policy import parse_policy
+from wormfs.core.objects.policy_checks import check_bucket_policy, check_principals
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.buckets_pb2 import BucketRequest
 from wormfs.s3.api.headers import AES256, check_cold_policy
@@ -51,9 +53,8 @@ class Document(NamedTuple):
         """Replace it."""
         permit = await allow(call, f"Put{self.action}", fresh=True)
         body = self.checked(await call.body(), permit.bucket)
-        if self.subresource == "policy" and _admits_users(body):
-            body = with_principals(body, (await call.services.grantees()).id_of)
-            parse_policy(body)  # ids are longer than names
+        if self.subresource == "policy":
+            body = await _as_stored(call, body)
         await permit.configure(documents={self.subresource: body})
         await call.respond(status=204 if self.subresource in ("policy", "tagging") else 200)
 
@@ -64,28 +65,38 @@ class Document(NamedTuple):
         await call.respond(status=204)
 
 
-def _checked_by(parse: Callable[[bytes], object]) -> Callable[[bytes, Bucket], bytes]:
+def _checked_by(*steps: Callable[[bytes], object]) -> Callable[[bytes, Bucket], bytes]:
     def checked(body: bytes, _: Bucket) -> bytes:
-        parse(body)
+        for step in steps:
+            step(body)
         return body
 
     return checked
 
 
 def _policy(body: bytes, bucket: Bucket) -> bytes:
-    if any(each.is_public for each in parse_policy(body)) and "BlockPublicPolicy" in bucket.access.blocks:
+    statements = check_bucket_policy(body, bucket.name)
+    if any(each.is_public for each in statements) and "BlockPublicPolicy" in bucket.access.blocks:
         raise denied("the bucket blocks public policies")
     return body
 
 
-def _admits_users(policy: bytes) -> bool:
-    return any(each.admits_users for each in parse_policy(policy))
+async def _as_stored(call: Call, policy: bytes) -> bytes:
+    """With the ids of users. Raises S3Error."""
+    statements = parse_policy(policy)
+    if all(each.principals == ["*"] for each in statements):
+        return policy
+    users = await call.services.grantees()
+    check_principals(statements, users.is_known)
+    policy = with_principals(policy, users.id_of)
+    parse_policy(policy)  # ids are longer than names
+    return policy
 
 
 async def _as_shown(call: Call, policy: bytes, bucket: Bucket) -> bytes:
     """With the present names of the bucket and of users, so that it can be changed and stored again."""
     try:
-        admits_users = _admits_users(policy)
+        admits_users = any(each.admits_users for each in parse_policy(policy))
     except S3Error:  # root on a mount can store anything
         return policy
     if admits_users:
@@ -94,12 +105,14 @@ async def _as_shown(call: Call, policy: bytes, bucket: Bucket) -> bytes:
 
 
 def _ownership(body: bytes, bucket: Bucket) -> bytes:
+    checks.check_ownership(body)
     if parse_ownership(body) == OWNER_ENFORCED and bucket.access.acl:
         raise S3Error.of("InvalidBucketAclWithObjectOwnership", "make the bucket's ACL private first")
     return body
 
 
 def _lifecycle(body: bytes, bucket: Bucket) -> bytes:
+    checks.check_lifecycle(body)
     if any(rule.transitions for rule in lifecycle.parse_lifecycle(body)):
         check_cold_policy(bucket)
     root = parse_xml(body, *lifecycle.ROOTS)
@@ -110,18 +123,18 @@ def _lifecycle(body: bytes, bucket: Bucket) -> bytes:
 
 
 DOCUMENTS = (
-    Document("cors", "BucketCors", "BucketCORS", "NoSuchCORSConfiguration", _checked_by(parse_cors)),
+    Document(
+        "cors",
+        "BucketCors",
+        "BucketCORS",
+        "NoSuchCORSConfiguration",
+        _checked_by(checks.check_cors, parse_cors),
+    ),
     Document(
         "lifecycle", "BucketLifecycle", "LifecycleConfiguration", "NoSuchLifecycleConfiguration", _lifecycle
     ),
     Document("policy", "BucketPolicy", "BucketPolicy", "NoSuchBucketPolicy", _policy),
-    Document(
-        "tagging",
-        "BucketTagging",
-        "BucketTagging",
-        "NoSuchTagSet",
-        _checked_by(lambda body: tags_in(parse_xml(body, "Tagging"), 50)),
-    ),
+    Document("tagging", "BucketTagging", "BucketTagging", "NoSuchTagSet", _checked_by(checks.check_tagging)),
     Document(
         "ownershipControls",
         "BucketOwnershipControls",
@@ -134,7 +147,7 @@ DOCUMENTS = (
         "PublicAccessBlock",
         "BucketPublicAccessBlock",
         "NoSuchPublicAccessBlockConfiguration",
-        _checked_by(parse_public_access_block),
+        _checked_by(checks.check_public_access_block),
     ),
 )
 
@@ -147,8 +160,10 @@ async def get_versioning(call: Call) -> None:
 
 async def put_versioning(call: Call) -> None:
     """PutBucketVersioning."""
-    permit, root = await allow(call, "PutBucketVersioning"), await call.xml("VersioningConfiguration")
-    check_children(root, "Status", "MfaDelete")
+    permit, root = (
+        await allow(call, "PutBucketVersioning"),
+        await call.configuration("VersioningConfiguration"),
+    )
     if root.findtext("MfaDelete", "Disabled") != "Disabled":
         raise not_implemented("MFA delete")
     if not (status := root.findtext("Status")):
@@ -184,15 +199,16 @@ async def get_encryption(call: Call) -> None:
 async def put_encryption(call: Call) -> None:
     """PutBucketEncryption. The master encrypts only an empty bucket, so none has plain objects."""
     bucket = (await allow(call, "PutEncryptionConfiguration", fresh=True)).bucket
-    root = await call.xml(_ROOT)
-    check_children(root, "Rule")
+    root = await call.configuration(_ROOT)
     algorithm = root.findtext(f"Rule/{_DEFAULT}/SSEAlgorithm", "").strip()
-    if len(root) != 1 or not algorithm:
-        raise malformed("give one Rule with an SSEAlgorithm")
+    if algorithm != AES256 and not algorithm.startswith("aws:"):
+        raise malformed(f"give one Rule with the SSEAlgorithm {AES256}")
     if algorithm != AES256:
         raise not_implemented(f"other encryption than {AES256}")
     if root.findtext(f"Rule/{_DEFAULT}/KMSMasterKeyID"):
         raise S3Error.of("InvalidArgument", f"{AES256} takes no KMSMasterKeyID")
+    if any(each.text not in ("NONE", "SSE-C") for each in root.iter("EncryptionType")):
+        raise malformed("an EncryptionType is NONE or SSE-C")
     if not bucket.details.encrypted:
         await call.visitor().call(m.BUCKETS_ENCRYPT_BUCKET, BucketRequest(name=bucket.name))
     await call.respond()

@@ -13,8 +13,9 @@ from urllib.parse import urlencode
 from python_multipart.multipart import MultipartParser, parse_options_header
 
 from wormfs.core.errors import S3Error
-from wormfs.core.objects.documents import date_ns, parse_xml, tags_in
+from wormfs.core.objects.documents import date_ns, tags_in
 from wormfs.core.objects.keys import check_key
+from wormfs.core.objects.schemas import checked_xml
 from wormfs.s3.api.headers import check_headers, is_stored
 from wormfs.s3.api.writing import PUT_MAX_BYTES, allow_write, new_record, new_request, store
 from wormfs.s3.call import Call, denied
@@ -166,7 +167,7 @@ def _as_headers(fields: Mapping[str, str]) -> dict[str, str]:
     if "acl" in fields:
         headers["x-amz-acl"] = fields["acl"]
     if "tagging" in fields:
-        headers["x-amz-tagging"] = urlencode(tags_in(parse_xml(fields["tagging"].encode(), "Tagging")))
+        headers["x-amz-tagging"] = urlencode(tags_in(checked_xml(fields["tagging"].encode(), "Tagging")))
     check_headers("POST", headers)
     return headers
 

@@ -16,6 +16,7 @@ from wormfs.core.objects.records import (
     STORAGE_CLASS,
     STORAGE_CLASSES,
     ObjectRecord,
+    check_storage_class,
 )
 from wormfs.rpc.v1.objects_pb2 import ObjectCondition
 from wormfs.s3.http.exchange import http_date
@@ -58,8 +59,7 @@ def check_headers(method: str, headers: Mapping[str, str]) -> None:
     for name in headers:
         if name.startswith(_UNSUPPORTED) or name in _UNSUPPORTED_BY_METHOD.get(method, ()):
             raise not_implemented(f"the header {name[:80]}")
-    if headers.get(STORAGE_CLASS, STANDARD) not in STORAGE_CLASSES:
-        raise not_implemented(f"this storage class: there are {', '.join(STORAGE_CLASSES)}")
+    check_storage_class(headers.get(STORAGE_CLASS, STANDARD), STORAGE_CLASSES)
     if method == "POST" and is_snowball(headers):
         raise not_implemented("archives to unpack in forms or in parts: send the archive in one PUT")
 

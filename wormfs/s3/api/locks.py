@@ -91,7 +91,7 @@ async def get_configuration(call: Call) -> None:
 async def put_configuration(call: Call) -> None:
     """PutObjectLockConfiguration. The default retention is the retention rule of the bucket's directory."""
     permit = await allow(call, "PutBucketObjectLockConfiguration")
-    root, default = await call.xml("ObjectLockConfiguration"), DefaultRetention()
+    root, default = await call.configuration("ObjectLockConfiguration"), DefaultRetention()
     if root.findtext("ObjectLockEnabled") != "Enabled":
         raise malformed("ObjectLockEnabled must be Enabled")
     if (rule := root.find("Rule")) is not None:
@@ -128,7 +128,7 @@ async def get_retention(call: Call) -> None:
 async def put_retention(call: Call) -> None:
     """PutObjectRetention. An empty document lifts a governance lock."""
     permit, lock = await allow(call, "PutObjectRetention"), ObjectLock()
-    if len(root := await call.xml("Retention", "ObjectLockRetention")):
+    if len(root := await call.configuration("Retention", "ObjectLockRetention")):
         lock.mode, lock.until_ns = _mode(root.findtext("Mode")), _until_ns(root.findtext("RetainUntilDate"))
     await permit.update(
         UpdateObjectRequest(retention=lock, bypass_governance=bypasses_governance(call, permit))
@@ -145,6 +145,6 @@ async def get_legal_hold(call: Call) -> None:
 async def put_legal_hold(call: Call) -> None:
     """PutObjectLegalHold."""
     permit = await allow(call, "PutObjectLegalHold")
-    root = await call.xml("LegalHold", "ObjectLockLegalHold")
+    root = await call.configuration("LegalHold", "ObjectLockLegalHold")
     await permit.update(UpdateObjectRequest(legal_hold=_is_on(required(root, "Status"))))
     await call.respond()

@@ -19,6 +19,7 @@ from wormfs.core.objects.notifications import (
     parse_notification,
     unpack_rules,
 )
+from wormfs.core.objects.schemas import checked_xml
 from wormfs.daemon.visitors import CALL_S
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.buckets_pb2 import EventSource, ReadEventsRequest
@@ -60,7 +61,8 @@ async def get_notification(call: Call) -> None:
 async def put_notification(call: Call) -> None:
     """PutBucketNotificationConfiguration."""
     permit = await allow(call, "PutBucketNotification", fresh=True)
-    rules, old = parse_notification(await call.body()), permit.bucket.details.documents.get(DOCUMENT)
+    checked_xml(body := await call.body(), ROOT)
+    rules, old = parse_notification(body), permit.bucket.details.documents.get(DOCUMENT)
     if not rules:
         if old:
             await permit.configure(documents={DOCUMENT: b""})

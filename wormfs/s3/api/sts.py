@@ -14,7 +14,8 @@ from wormfs.core.auth.s3_keys import (
 )
 from wormfs.core.errors import InvalidError, S3Error
 from wormfs.core.objects.documents import integer, not_implemented
-from wormfs.core.objects.policy import SHORT_POLICY_MAX_BYTES, compact_policy
+from wormfs.core.objects.policy import SHORT_POLICY_MAX_BYTES
+from wormfs.core.objects.policy_checks import new_key_policy
 from wormfs.s3.call import Call, denied
 from wormfs.s3.payload import Payload
 from wormfs.s3.replies import DECLARATION, element, iso_time
@@ -53,7 +54,7 @@ def _requested(parameters: dict[str, str]) -> tuple[int, str]:
     if "Policy" not in parameters:
         return duration_s, ""
     try:
-        return duration_s, compact_policy(parameters["Policy"], SHORT_POLICY_MAX_BYTES)
+        return duration_s, new_key_policy(parameters["Policy"], SHORT_POLICY_MAX_BYTES)
     except InvalidError as error:
         raise S3Error.of("MalformedPolicyDocument", error.message) from None
 

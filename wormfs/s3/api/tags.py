@@ -20,7 +20,7 @@ async def get_tags(call: Call) -> None:
 
 async def put_tags(call: Call) -> None:
     """PutObjectTagging."""
-    tags = tags_in(await call.xml("Tagging"))
+    tags = tags_in(await call.configuration("Tagging"))
     call.headers = call.headers | {"x-amz-tagging": urlencode(tags)}  # for the conditions of policies
     await (await allow(call, "PutObjectTagging")).update(UpdateObjectRequest(tags=ObjectTags(tags=tags)))
     await call.respond()
