@@ -119,7 +119,9 @@ def test_the_target_has_its_own_snapshots_also_in_the_middle_of_a_transfer(sites
     sites.wan.mend()
     wait_until(lambda: sites.wan.moved_bytes > before + 2 * MIB, "half of the transfer")
     sites.wan.cut()
+    listed_ns = (there / ".snapshots").stat().st_mtime_ns
     sites.b.wormfs("snapshot create", "middle", "--share", "own")
+    assert (there / ".snapshots").stat().st_mtime_ns > listed_ns
     assert os.listdir(there) == ["file"]
     sites.wan.mend()
     assert "own: every 1 s, bandwidth no limit" in sites.a.wormfs("mirror set", "own", "--bandwidth", "0")
