@@ -11,7 +11,6 @@ import errno
 import hashlib
 import json
 import os
-import re
 import signal
 import socket
 import subprocess
@@ -22,14 +21,13 @@ from pathlib import Path
 
 from wormfs.core.errors import InvalidError, UnavailableError, WormError
 from wormfs.system.durable import write_file
+from wormfs.system.mount_table import MOUNT_TABLE, mount_of, read_mounts
 from wormfs.system.processes import Process, command_line, find_process
 
 FILE_SYSTEM_TYPE = "fuse.wormfs"
 FILE_SYSTEM_TYPES = (FILE_SYSTEM_TYPE, "fuseblk.wormfs")  # the second with --syncfs
 STATE_XATTR = b"system.wormfs_mount"
 """An extended attribute of any inode of a hard mount. Its value is a MountState."""
-_MOUNT_TABLE = Path("/proc/self/mountinfo")
-_ESCAPE = re.compile(rb"\\([0-7]{3})")
 _MNT_FORCE = 1  # end the requests that nobody will answer
 _MNT_DETACH = 2
 _ANSWER_S = 5.0
@@ -110,41 +108,27 @@ def connection_folder(device: str) -> Path:
     return Path("/sys/fs/fuse/connections", str(major << 20 | minor))
 
 
-def kernel_mounts(table: Path = _MOUNT_TABLE) -> list[KernelMount]:
+def kernel_mounts(table: Path = MOUNT_TABLE) -> list[KernelMount]:
     """Every WormFS mount of a mount namespace, the topmost last (proc(5), mountinfo); ours by default."""
     found = []
-    for line in table.read_bytes().splitlines():
-        before, _, after = line.partition(b" - ")
-        kind, source = after.split(b" ", 2)[:2]
-        if kind.decode("ascii", "replace") not in FILE_SYSTEM_TYPES:
-            continue
-        fields = before.split(b" ")
-        address, mark, share = _unescaped(source).removeprefix("wormfs:").partition("#")
-        point, root = Path(_unescaped(fields[4])), _unescaped(fields[3])
-        device, hides_share = fields[2].decode("ascii"), bool(mark) and not share
-        found.append(KernelMount(point, device, address, root, share, hides_share))
+    for each in read_mounts(table):
+        if each.kind in FILE_SYSTEM_TYPES:
+            address, mark, share = each.source.removeprefix("wormfs:").partition("#")
+            found.append(
+                KernelMount(each.point, each.device, address, each.root, share, bool(mark) and not share)
+            )
     return found
 
 
 def all_mount_points() -> list[Path]:
     """The mount points of our mount namespace, of every type of file system."""
-    return [Path(_unescaped(line.split(b" ")[4])) for line in _MOUNT_TABLE.read_bytes().splitlines()]
+    return [each.point for each in read_mounts()]
 
 
-def file_system_of(folder: Path, table: Path = _MOUNT_TABLE) -> tuple[str, str]:
+def file_system_of(folder: Path, table: Path = MOUNT_TABLE) -> tuple[str, str]:
     """The type and the source of the file system that holds a folder. Raises OSError."""
-    real, depth, found = folder.resolve(), 0, ("", "")
-    for line in table.read_bytes().splitlines():
-        before, _, after = line.partition(b" - ")
-        point = Path(_unescaped(before.split(b" ")[4]))
-        if real.is_relative_to(point) and len(point.parts) >= depth:
-            kind, source = after.split(b" ", 2)[:2]
-            depth, found = len(point.parts), (_unescaped(kind), _unescaped(source))
-    return found
-
-
-def _unescaped(field: bytes) -> str:
-    return os.fsdecode(_ESCAPE.sub(lambda match: bytes((int(match[1], 8),)), field))
+    found = mount_of(folder.resolve(), read_mounts(table))
+    return found.kind, found.source
 
 
 def find_kernel_mount(point: Path) -> KernelMount | None:
