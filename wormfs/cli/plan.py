@@ -91,6 +91,7 @@ def _plan(arguments: argparse.Namespace) -> int:
             server=place.server,
             zone=place.zone,
             disk_class=place.disk_class,
+            drive=place.drive,
         )
         for disk in layout.disks
         for place in [topology.places[disk.number]]
@@ -167,6 +168,8 @@ def _notes(layout: pb.ClusterMap, disks: Sequence[DiskView], policies: Sequence[
         yield f"the master does not know the size of disk {', '.join(unknown)}, which counts as full"
     if topology.has_zones and not all(map(topology.zone_name, topology.servers())):
         yield "each server without a zone counts as a zone of its own"
+    for together in topology.shared_drives():
+        yield topology.sharing_text(together)
     for policy in policies:
         try:
             check_class(policy, disks)
@@ -193,7 +196,7 @@ def _plain(policy: Policy, found: Sequence[Stage]) -> dict[str, Any]:
                 "widest_k": each.widest_k,
                 "narrowest_k": each.narrowest_k,
                 "spills": each.spills,
-                "disks": policy.m,
+                "disks": policy.m - each.drive_shortfall,
                 **each.tolerance._asdict(),
             }
             for each in found
@@ -210,5 +213,5 @@ def _rows(policy: Policy, found: Sequence[Stage]) -> Iterator[list[str]]:
             "" if at else str(policy),
             human_bytes(each.usable_bytes),
             f"{widths}, spilled" if each.spills else widths,
-            survived_text(policy.m, each.tolerance.servers, each.tolerance.zones),
+            survived_text(policy.m - each.drive_shortfall, each.tolerance.servers, each.tolerance.zones),
         ]

@@ -271,7 +271,7 @@ class Dedup:
         topology = self._machine.cluster.topology()
         return all(
             is_as_safe(kept.stripe, freed.stripe, unsound, domain_of)
-            for domain_of in (topology.server_of_disk, topology.zone_of_disk)
+            for domain_of in (topology.server_of_disk, topology.zone_of_disk, topology.drive_of)
         )
 
     async def _merge(self, pairs: list[tuple[FileStripe, FileStripe]]) -> None:

@@ -113,7 +113,7 @@ async def count_danger(
     """Count all stripes, by policy. `node_of`: the server of each online disk. Raises UnavailableError."""
     counts = await count_stripes(machine, is_urgent=is_urgent)
     topology = machine.cluster.topology()
-    registered, zones = topology.disk_servers, topology.disk_zones
+    registered, zones, drives = topology.disk_servers, topology.disk_zones, topology.disk_drives
     missing = counts.used_bytes().keys() - node_of.keys()
     if (found := danger_from_counts(counts, registered, missing, has_zones=bool(zones))) is not None:
         return found
@@ -128,8 +128,8 @@ async def count_danger(
                 before[layout.policy].at_the_edge += 0 if layout.m else count
                 now[layout.policy].accepted += count
             elif not missing.isdisjoint(layout.disks):
-                before[layout.policy].add(layout, servers, count)
-                now[layout.policy].add(layout, node_of, count, zone_of=zones)
+                before[layout.policy].add(layout, servers, count, drive_of=drives)
+                now[layout.policy].add(layout, node_of, count, zone_of=zones, drive_of=drives)
     for policy, danger in now.items():
         others = found.get(policy, Danger())
         others.remove(before[policy])

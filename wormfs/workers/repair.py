@@ -25,6 +25,7 @@ from wormfs.core.errors import NotMasterError, WormError
 from wormfs.core.maintenance import left_s
 from wormfs.core.model.records import FileStripe, Stripe
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.drives import drive_limit, within_limit
 from wormfs.core.placement.new_stripes import disk_counts, of_class, writable
 from wormfs.core.placement.repair import Need, Situation
 from wormfs.core.types import ChunkKey
@@ -281,9 +282,14 @@ class Repair:
         has_zones = len({disk.zone for disk in staying}) > 1
         domains = {}
         for number, policy in self._machine.cluster.policies.items():
-            if policy.disk_class or has_zones:
+            # The limit of the disks that stay: a drive that is full or away must not raise it.
+            limit = drive_limit(
+                [disk for disk in staying if policy.disk_class in ("", disk.disk_class)], policy.m
+            )
+            if policy.disk_class or has_zones or limit:
                 ample = writable(sound, policy)
-                domains[number] = FailureDomains.of(of_class(ample, policy) if policy.disk_class else ample)
+                own = of_class(ample, policy) if policy.disk_class else ample
+                domains[number] = FailureDomains.of(within_limit(own, limit), policy.m)
         return Situation(
             self._machine.cluster.policies,
             offline,

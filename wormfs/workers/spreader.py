@@ -1,4 +1,4 @@
-"""Mends the stripes that survive the loss of fewer zones or servers than they could (placement/crowding.py).
+"""Mends the stripes that survive the loss of fewer zones, servers or drives than they could (crowding.py).
 
 The counts of stripes show whether there are any, so a round reads no stripe while all is well. Stripes that
 survive no server come first. Only the rebuilding of lost chunks is more urgent.
@@ -165,8 +165,7 @@ class Spreader:
             absent = set(self._nodes.offline()).difference(self._marked_out())
             for each in page:
                 stripe = each.stripe
-                survived, wanted = crowding.survived(stripe), crowding.wanted(stripe)
-                if survived >= wanted or is_exposed == bool(survived.servers):
+                if not crowding.is_crowded(stripe) or is_exposed != crowding.is_exposed(stripe):
                     continue
                 if not crowding.has_space(stripe, used_bytes):
                     continue
@@ -176,12 +175,12 @@ class Spreader:
                     note_failure(stripe.stripe_id)
                 else:
                     moves = plan_moves(stripe, levels, spread=True)
-                    if crowding.survived(stripe, moves) < wanted or self._nodes.blocking(Feature.JOBS):
+                    if crowding.is_crowded(stripe, moves) or self._nodes.blocking(Feature.JOBS):
                         moves = []
                     if absent and not moves and crowding.is_wider_with(stripe, absent):
                         left.waiting += 1
                     else:
-                        yield stripe.length_bytes, partial(mend, each, moves, wanted)
+                        yield stripe.length_bytes, partial(mend, each, moves, crowding.wanted(stripe))
 
         def tasks_of(page: Page) -> Iterator[Task]:
             for batch in batches(needed(page), lambda each: each[0], TOGETHER):

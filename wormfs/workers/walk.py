@@ -106,9 +106,10 @@ async def count_stripes(machine: Machine, *, is_urgent: bool = True) -> StripeCo
         if page is None:
             return walked
         topology = machine.cluster.topology()
+        servers, zones, drives = topology.disk_servers, topology.disk_zones, topology.disk_drives
         policies = machine.cluster.policies
         for _, stripe in page:
-            walked.add(CountedStripe.of(stripe), topology.disk_servers, policies, zone_of=topology.disk_zones)
+            walked.add(CountedStripe.of(stripe), servers, policies, zone_of=zones, drive_of=drives)
     return indexed
 
 

@@ -124,7 +124,7 @@ def gains(view: StateView, row: Inode) -> bool:
 
 
 def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
-    """Whether a new pack would be narrower, or survive fewer servers or zones, than on a healthy cluster.
+    """Whether a new pack would be narrower, or survive fewer losses, than on a healthy cluster.
 
     False if no stripe can be written at all: placement says why.
     """
@@ -133,9 +133,9 @@ def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
         if (k := new_k(views, policy)) < 1:
             return None
         if any(disk.owner for disk in views):  # every stripe survives the owner of a hosted disk
-            return k, FailureDomains.of(writable(views, policy)).surviving_k(policy.k, policy.m)
+            return k, FailureDomains.of(writable(views, policy), policy.m).surviving_k(policy.k, policy.m)
         stripe = new_stripes(views, policy)[0]
-        return k, stripe.servers, stripe.zones
+        return k, stripe.servers, stripe.zones, stripe.disks
 
     kept = [disk for disk in disks if disk.weight and not disk.suspect]
     now = strength(kept)

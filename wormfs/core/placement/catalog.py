@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.drives import new_stripe_outlives
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, Placement, place_stripes
 from wormfs.core.placement.survival import Tolerance
 from wormfs.core.types import Policy
@@ -43,5 +44,5 @@ def place_catalog(disks: Sequence[DiskView], m: int, random: Random) -> tuple[Pl
     parity = min(m + 1, len(disks) - 1)
     (placement,) = place_stripes(disks, Policy(DATA_CHUNKS_MAX, parity, STRIPE_BYTES), 1, random)
     # What every draw reaches, so that a lucky one does not make the stripes before it look weak.
-    sure = Tolerance.of_new(FailureDomains.of(disks), placement.k, parity)
-    return placement, Strength(parity, sure.servers, sure.zones)
+    sure = Tolerance.of_new(FailureDomains.of(disks, parity), placement.k, parity)
+    return placement, Strength(new_stripe_outlives(disks, parity), sure.servers, sure.zones)

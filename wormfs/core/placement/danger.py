@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from wormfs.core.model.records import Stripe
+from wormfs.core.placement.drives import on_needed_drives, stripe_outlives
 from wormfs.core.placement.stripe_counts import ALL, CountedStripe, StripeCounts, server_of
 from wormfs.core.placement.survival import ANY, servers_outlived, zones_outlived
 
@@ -14,7 +15,7 @@ class Danger:
     """Counts of stripes.
 
     `disks`, `servers` and `zones`: how many more may fail, in the worst case, without the loss of another
-    stripe. `zones` stays ANY while zones do not count.
+    stripe. `zones` stays ANY while zones do not count. A disk fails with all others on its drive.
     """
 
     stripes: int = 0
@@ -35,6 +36,7 @@ class Danger:
         times: int = 1,
         *,
         zone_of: Mapping[int, int] | None = None,
+        drive_of: Mapping[int, int] | None = None,
     ) -> None:
         """Count a stripe, or so many of one layout. `node_of`: the server of each disk that is online."""
         nodes = [node_of[disk] for disk in stripe.disks if disk in node_of]
@@ -49,6 +51,10 @@ class Danger:
         if zone_of and self.zones:
             online = [disk for disk in stripe.disks if disk in node_of]
             self.zones = min(self.zones, zones_outlived(online, nodes, spare, zone_of))
+        if drive_of and spare:
+            online = [disk for disk in stripe.disks if disk in node_of]
+            self.disks = min(self.disks, stripe_outlives(online, spare, drive_of))
+            self.needed_disks.update(dict.fromkeys(on_needed_drives(online, spare, drive_of), times))
         if spare and spare >= max(self.disks, self.servers) and len(set(nodes)) == len(nodes):
             return  # as most stripes: it outlives `spare` servers, and is no weaker than an earlier one
         on_each = Counter(nodes)
@@ -80,13 +86,14 @@ def danger_while_online(
         if group.list == ALL:
             danger.stripes += count
             danger.at_the_edge += 0 if group.m else count
-            danger.disks = min(danger.disks, group.m)
+            danger.disks = min(danger.disks, group.drives)
             danger.servers = min(danger.servers, group.servers)
             danger.zones = min(danger.zones, group.zones) if has_zones else ANY
-        elif group.crowd:
+            continue
+        if group.crowd:
             chunks[group.policy, server_of(group.list, node_of), group.crowd] += count
-            if not group.m:
-                danger.needed_disks[group.list] += count
+        if group.needs_drive or (group.crowd and not group.m):
+            danger.needed_disks[group.list] += count
     for (policy, node, crowd), count in chunks.items():
         found[policy].needed_servers[node] += count // crowd
     return dict(found)
@@ -101,7 +108,9 @@ def danger_from_counts(
     and a parity chunk left. With zones, each chunk must be in another zone.
     """
     hit = {group: count for group, count in counts.groups().items() if group.list in missing}
-    is_spread = all((group.zones if has_zones else group.servers) == group.m > 1 for group in hit)
+    is_spread = all(
+        (group.zones if has_zones else group.servers) == group.drives == group.m > 1 for group in hit
+    )
     if not is_spread or len({server_of(disk, node_of) for disk in missing}) > 1:
         return None
     found = danger_while_online(counts, node_of, has_zones=has_zones)

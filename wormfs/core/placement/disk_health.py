@@ -9,7 +9,8 @@ from enum import IntEnum
 from statistics import median_high
 from typing import NamedTuple
 
-from wormfs.core.placement.new_stripes import DiskView, new_k, usable_count
+from wormfs.core.placement.drives import new_stripe_outlives
+from wormfs.core.placement.new_stripes import DiskView, candidates, new_k, usable_count
 from wormfs.core.placement.survival import new_stripes
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted, human_latency
@@ -170,9 +171,15 @@ def why_left_in(
     for policy in policies:
         if _servers(after, policy) < _servers(before, policy):
             return f"without it, files of policy {policy} would survive the loss of fewer servers"
+        if _drives(after, policy) < _drives(before, policy):
+            return f"without it, files of policy {policy} would survive the loss of fewer drives"
         if new_k(after, policy) < new_k(before, policy) <= usable_count(after, policy) - policy.m:
             return f"without it, files of policy {policy} would take more space, or survive fewer servers"
     return ""
+
+
+def _drives(disks: Sequence[DiskView], policy: Policy) -> int:
+    return new_stripe_outlives(candidates(disks, policy), policy.m)
 
 
 def _servers(disks: Sequence[DiskView], policy: Policy) -> int:

@@ -9,15 +9,12 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, Protocol
 
+from wormfs.core.placement.drives import OnDrive, drive_limit, within_limit
 from wormfs.core.placement.hosts import chunks_per_owner, widest_k
 
 
-class Located(Protocol):
+class Located(OnDrive, Protocol):
     """Where a disk is (topology.py)."""
-
-    @property
-    def domain(self) -> int | str:
-        """The number of its server; for a hosted disk, its owner."""
 
     @property
     def zone(self) -> int:
@@ -33,8 +30,11 @@ class FailureDomains(NamedTuple):
     """The figures of `servers` by zone; empty while zones do not count."""
 
     @classmethod
-    def of(cls, disks: Iterable[Located]) -> "FailureDomains":
-        """The domains of these disks."""
+    def of(cls, disks: Iterable[Located], m: int = 0) -> "FailureDomains":
+        """The domains of these disks. With `m`, of those that one stripe can use together (drives.py)."""
+        disks = list(disks)
+        if limit := drive_limit(disks, m):
+            disks = within_limit(disks, limit)
         servers, owners = [], []
         zones: dict[int, list[int]] = {}
         for (domain, zone), count in Counter([(disk.domain, disk.zone) for disk in disks]).items():

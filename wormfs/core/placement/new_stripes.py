@@ -1,8 +1,9 @@
 """Where the chunks of new stripes go. A pure function of disks, policy and injected randomness.
 
-Rules, in order: never two chunks of a stripe on one disk; as few chunks of a stripe in one zone, and then on
-one server, as the live disks allow; disks with more free space are drawn more often (weighted sampling
-without replacement by exponential keys, Efraimidis and Spirakis 2006). domains.py decides the width.
+Rules, in order: never two chunks of a stripe on one disk, nor more on one drive than drives.py allows; as few
+chunks of a stripe in one zone, and then on one server, as the live disks allow; disks with more free space
+are drawn more often (weighted sampling without replacement by exponential keys, Efraimidis and Spirakis
+2006). domains.py decides the width.
 
 A policy with a class uses only the disks of this class, as long as a stripe survives a zone or a server there
 if it would on all disks. Otherwise the stripe *spills*: on each server, disks of the class come first.
@@ -16,11 +17,13 @@ balance and failure domains are the same.
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
+from operator import lt
 from random import Random
 from typing import NamedTuple
 
 from wormfs.core.errors import NoSpaceError, TooFewDisksError
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.drives import drive_limit, new_stripe_outlives, within_limit
 from wormfs.core.placement.hosts import chunks_per_owner
 from wormfs.core.types import Policy
 
@@ -38,7 +41,7 @@ class DiskView:
     `suspect`: a write to it just failed, or its node is late with its heartbeats.
     `file_system`: disks with the same name here share their free bytes; a disk with "" shares with none.
     `owner`: of a hosted disk. `weight`: its reputation makes a hosted disk as likely as one with this part of
-    its free space. `server`, `zone` and `disk_class` come from topology.py; a `server` of 0 is the node.
+    its free space. The last four fields come from topology.py; a `server` of 0 is the node.
     """
 
     number: int
@@ -53,6 +56,7 @@ class DiskView:
     server: int = 0
     zone: int = 0
     disk_class: str = ""
+    drive: int = 0
 
     @property
     def domain(self) -> int | str:
@@ -78,8 +82,10 @@ def writable(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
 def of_class(disks: Sequence[DiskView], policy: Policy) -> list[DiskView]:
     """Those of these writable disks that have the policy's class; none if a stripe has to spill."""
     own = [disk for disk in disks if disk.disk_class == policy.disk_class and not disk.owner]
-    wanted = FailureDomains.of([disk for disk in disks if not disk.owner]).safety(policy.k, policy.m)
-    return own if FailureDomains.of(own).safety(policy.k, policy.m) >= max(1, wanted) else []
+    wanted = FailureDomains.of([disk for disk in disks if not disk.owner], policy.m).safety(
+        policy.k, policy.m
+    )
+    return own if FailureDomains.of(own, policy.m).safety(policy.k, policy.m) >= max(1, wanted) else []
 
 
 def candidates(disks: Iterable[DiskView], policy: Policy) -> list[DiskView]:
@@ -95,18 +101,19 @@ def usable_count(disks: Sequence[DiskView], policy: Policy) -> int:
 
 def new_k(disks: Iterable[DiskView], policy: Policy) -> int:
     """The data chunks of a new stripe on these disks; below 1 if none can be written."""
-    return FailureDomains.of(candidates(disks, policy)).best_k(policy.k, policy.m)
+    return FailureDomains.of(candidates(disks, policy), policy.m).best_k(policy.k, policy.m)
 
 
 def avoiding_slow(disks: Sequence[DiskView], slow: Collection[int], policy: Policy) -> list[DiskView]:
-    """The disks with the slow ones as suspects, unless stripes survive a zone or server only with them."""
+    """The disks with the slow ones as suspects, unless stripes survive more only with them."""
 
-    def safety(views: Sequence[DiskView]) -> int:
+    def safety(views: Sequence[DiskView]) -> tuple[int, int]:
         sound = [disk for disk in writable(views, policy) if not disk.suspect and not disk.owner]
-        return max(1, FailureDomains.of(sound).safety(policy.k, policy.m))
+        found = FailureDomains.of(sound, policy.m).safety(policy.k, policy.m)
+        return max(1, found), new_stripe_outlives(sound, policy.m)
 
     marked = [replace(disk, suspect=True) if disk.number in slow else disk for disk in disks]
-    return list(disks) if safety(marked) < safety(disks) else marked
+    return list(disks) if any(map(lt, safety(marked), safety(disks))) else marked
 
 
 def disk_counts(disks: Sequence[DiskView]) -> tuple[int, list[int]]:
@@ -149,7 +156,7 @@ def place_stripes(
         )
     for sound in ([disk for disk in ample if not disk.suspect], ample):
         usable = (of_class(sound, policy) or sound) if policy.disk_class else sound
-        counts = FailureDomains.of(usable)
+        counts = FailureDomains.of(usable, policy.m)
         if (k := counts.best_k(policy.k, policy.m)) > 0:
             break
     else:
@@ -171,7 +178,16 @@ def place_stripes(
 class _Dealer:
     """Draws the disks of stripes of one width."""
 
-    __slots__ = ("_domains", "_last", "_per_owner", "_width", "_zone_limit", "_zones")
+    __slots__ = (
+        "_disks",
+        "_domains",
+        "_drive_limit",
+        "_last",
+        "_per_owner",
+        "_width",
+        "_zone_limit",
+        "_zones",
+    )
 
     def __init__(self, disks: Sequence[DiskView], policy: Policy, k: int, zone_limit: int) -> None:
         self._domains = {disk.number: disk.domain for disk in disks}
@@ -181,6 +197,8 @@ class _Dealer:
         self._width = k + policy.m
         self._per_owner = chunks_per_owner(k, policy.m)
         self._zone_limit = zone_limit
+        self._drive_limit = drive_limit(disks, policy.m)
+        self._disks = {disk.number: disk for disk in disks} if self._drive_limit else {}
 
     def draw(self, free: dict[int, float], random: Random) -> tuple[int, ...]:
         """k+m different disks, over as many domains as possible, in random order."""
@@ -189,6 +207,9 @@ class _Dealer:
         if width < len(keyed):
             if self._last:
                 keyed.sort(key=self._last.__contains__)
+            if self._drive_limit:
+                kept = within_limit(map(self._disks.__getitem__, keyed), self._drive_limit)
+                keyed = [disk.number for disk in kept]
             # Deal in rounds: the r-th best disk of every domain comes before any (r+1)-th best.
             dealt: dict[int | str, int] = {}
             ranked = []

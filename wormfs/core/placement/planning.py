@@ -12,6 +12,7 @@ from random import Random
 from wormfs.core.errors import WormError
 from wormfs.core.placement.classes import spills
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.drives import new_stripe_outlives
 from wormfs.core.placement.members import MemberCandidate, choose
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView, candidates, place_stripes
 from wormfs.core.placement.survival import Tolerance, servers_outlived
@@ -35,6 +36,8 @@ class Stage:
     narrowest_k: int
     spills: bool
     """Some of their chunks are on disks of other classes."""
+    drive_shortfall: int = 0
+    """They survive the loss of so many disks fewer than m, because their chunks share drives."""
 
 
 def stages(disks: Sequence[DiskView], policy: Policy) -> list[Stage]:
@@ -46,8 +49,9 @@ def stages(disks: Sequence[DiskView], policy: Policy) -> list[Stage]:
             continue
         last = found[-1]
         tolerance = Tolerance(*map(min, last.tolerance, each.tolerance))
-        each = replace(each, tolerance=tolerance, spills=last.spills or each.spills)  # noqa: PLW2901
-        if (each.tolerance, each.spills) != (last.tolerance, last.spills):
+        spilled, shortfall = last.spills or each.spills, max(last.drive_shortfall, each.drive_shortfall)
+        each = replace(each, tolerance=tolerance, spills=spilled, drive_shortfall=shortfall)  # noqa: PLW2901
+        if (tolerance, spilled, shortfall) != (last.tolerance, last.spills, last.drive_shortfall):
             found.append(each)
         elif each.usable_bytes * (1 - _MARGIN) > last.usable_bytes:
             found[-1] = replace(
@@ -81,8 +85,9 @@ def _trial(disks: Sequence[DiskView], policy: Policy) -> Iterator[Stage]:
             (first,) = place_stripes(views, policy, 1, random)
         except WormError:  # no space, or too few disks
             break
-        tolerance = Tolerance.of_new(FailureDomains.of(candidates(views, policy)), first.k, policy.m)
-        now = Stage(0, tolerance, first.k, first.k, spills(views, policy))
+        drawn, m = candidates(views, policy), policy.m
+        tolerance = Tolerance.of_new(FailureDomains.of(drawn, m), first.k, m)
+        now = Stage(0, tolerance, first.k, first.k, spills(views, policy), m - new_stripe_outlives(drawn, m))
         if stage is not None and replace(stage, usable_bytes=0) != now:
             yield stage
         written_bytes += space.fill_a_disk(random)

@@ -5,7 +5,7 @@ damaged, and *widened* when it was written narrower than the policy while disks 
 are done by reading any k chunks. If only lost disks are the reason, their chunks alone are written to other
 disks; otherwise k+m new chunks under a new stripe id.
 A rebuilt stripe gets the width of the policy that it was written for, and is narrower where domains.py says
-so. No stripe is widened at the cost of surviving a zone or a server, or of leaving its class.
+so. No stripe is widened at the cost of surviving a zone, a server or a drive, or of leaving its class.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -52,7 +52,7 @@ class Situation:
     suspect_count: int = 0  # those of `usable_count` that placement avoids, such as slow ones
     has_zones: bool = False  # the disks that stay are in several zones
     domains: Mapping[int, FailureDomains] = field(default_factory=dict)
-    """By policy, the sound disks that it writes to, if zones or its class make a difference."""
+    """By policy, the sound disks that it writes to, if zones, drives or its class make a difference."""
 
     def must_survive_server(self, stripe: Stripe) -> bool:
         """Whether the stripe can survive a server, at least when all servers are back and have space."""

@@ -7,10 +7,11 @@ Pure planning for one stripe at a time, against the levels of all disks. Rules, 
 3. Zones: chunks leave a zone that has more of them than a new stripe would have there.
 4. Servers: a chunk moves from one server to another if that one has at least two chunks of the stripe less.
    When no such move is left, no placement outlives the loss of more servers.
-5. Space: a chunk moves from a disk above its share to one below its share, unless that crowds a server.
+5. Drives: chunks leave a drive that has more of them than a new stripe would, unless that crowds a server.
+6. Space: a chunk moves from a disk above its share to one below its share, unless that crowds a server.
 
-Each move is needed by one of the rules, and none is taken back by a later one: only rule 1 may crowd a zone,
-or move a chunk to another class than that of its policy. All hosted disks of one
+Each move is needed by one of the rules, and none is taken back by a later one: only rule 1 may crowd a zone
+or a drive, or move a chunk to another class than that of its policy. All hosted disks of one
 owner count as one server, and take only what core/placement/hosts.py allows.
 """
 
@@ -19,6 +20,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from wormfs.core.model.records import Stripe
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.drives import drive_limit
 from wormfs.core.placement.hosts import chunks_per_owner
 from wormfs.core.placement.moving import Move
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
@@ -47,9 +49,11 @@ class Levels:
         self.drained = frozenset(drained)
         self.node_of = {disk.number: disk.domain for disk in disks}
         self.zone_of = {disk.number: disk.zone for disk in disks if disk.zone}
+        self.drive_of = {disk.number: disk.drive for disk in disks if disk.drive}
         self._disks = disks
         self._classes = {number: each.disk_class for number, each in (policies or {}).items()}
         self._allowed: dict[tuple[str, int, int], tuple[frozenset[int] | None, int]] = {}
+        self._drive_limits: dict[tuple[str, int], int] = {}
         self.owner_of = {disk.number: disk.owner for disk in disks if disk.owner}
         self.used_bytes = {disk.number: used_bytes.get(disk.number, 0) for disk in disks}
         needed = FREE_RESERVE_BYTES + chunk_size_bytes
@@ -67,11 +71,26 @@ class Levels:
         """The disks of the stripe's class, or None if any will do; how many chunks a zone may get."""
         key = wanted, k, m = self._classes.get(stripe.policy, ""), stripe.k, stripe.m
         if key not in self._allowed:
-            own = [disk for disk in self._disks if wanted in ("", disk.disk_class)]
-            domains = FailureDomains.of([disk for disk in own if disk.number in self.open and not disk.owner])
-            numbers = frozenset(disk.number for disk in own) if wanted else None
+            domains = FailureDomains.of(self._open_in(wanted), m)
+            numbers = (
+                frozenset(disk.number for disk in self._disks if disk.disk_class == wanted)
+                if wanted
+                else None
+            )
             self._allowed[key] = numbers, domains.zone_limit(k, m) or m or k
         return self._allowed[key]
+
+    def drive_limit(self, stripe: Stripe) -> int:
+        """How many of the stripe's chunks a drive may get."""
+        key = wanted, m = self._classes.get(stripe.policy, ""), stripe.m
+        if key not in self._drive_limits:
+            self._drive_limits[key] = drive_limit(self._open_in(wanted), m)
+        return self._drive_limits[key] or len(stripe.disks)
+
+    def _open_in(self, disk_class: str) -> list[DiskView]:
+        """The trusted disks of a class that take chunks; of any class if it is empty."""
+        trusted = (disk for disk in self._disks if disk.number in self.open and not disk.owner)
+        return [disk for disk in trusted if disk_class in ("", disk.disk_class)]
 
     def excess(self, disk: int) -> float:
         """How far a disk is above its share, as a part of the share; below 0: it wants more."""
@@ -127,6 +146,8 @@ class _Plan:
         self.on_node = Counter(levels.node_of[disk] for disk in self.disks)
         self.in_zone = Counter(map(levels.zone_of.get, self.disks) if levels.zone_of else ())
         self.of_class, self.zone_limit = levels.allowed(stripe)
+        self.on_drive = Counter(map(levels.drive_of.get, self.disks) if levels.drive_of else ())
+        self.drive_limit = levels.drive_limit(stripe)
         self._m = stripe.m
 
     def is_foreign(self, disk: int) -> bool:
@@ -138,9 +159,21 @@ class _Plan:
         zone = self.levels.zone_of.get(disk)
         return self.in_zone[zone] if zone else 0
 
+    def drive_count(self, disk: int) -> int:
+        """The stripe's chunks on the disk's drive; 0 if the disk shares it with no other."""
+        drive = self.levels.drive_of.get(disk)
+        return self.on_drive[drive] if drive else 0
+
+    def crowds_server(self, disk: int, target: int) -> bool:
+        """Whether a move spreads the stripe less evenly over servers."""
+        here, there = self.levels.node_of[disk], self.levels.node_of[target]
+        return here != there and self.on_node[there] >= self.on_node[here]
+
     def may_move(self, disk: int, target: int) -> bool:
-        """Whether a move keeps to the class, and crowds no zone."""
-        zone_of = self.levels.zone_of
+        """Whether a move keeps to the class, and crowds no zone and no drive."""
+        zone_of, drive_of = self.levels.zone_of, self.levels.drive_of
+        if drive_of.get(disk) != drive_of.get(target) and self.drive_count(target) >= self.drive_limit:
+            return False
         has_space = zone_of.get(disk) == zone_of.get(target) or self.zone_count(target) < self.zone_limit
         return has_space and not self.is_foreign(target)
 
@@ -148,6 +181,7 @@ class _Plan:
         """A chunk comes to a disk, or leaves it."""
         self.on_node[self.levels.node_of[disk]] += change
         self.in_zone[self.levels.zone_of.get(disk)] += change
+        self.on_drive[self.levels.drive_of.get(disk)] += change
 
     def best_target(self, disk: int) -> int | None:
         """Where the chunk on this disk goes if it must leave."""
@@ -164,8 +198,8 @@ class _Plan:
     def targets(self, crowd: int = 0) -> list[int]:
         """Disks that may take a chunk, the best first.
 
-        Surviving a zone, and then a server, comes before the class. The disk that was named comes next, if
-        its server has no more than `crowd` chunks of the stripe.
+        Surviving a zone, a server, and then drives comes before the class. The disk that was named comes
+        next, if its server has no more than `crowd` chunks of the stripe.
         """
         free = filter(self.may_take, self.levels.open.difference(self.disks))
         node_of = self.levels.node_of
@@ -176,6 +210,7 @@ class _Plan:
             return (
                 0 < self._m <= in_zone,
                 0 < self._m <= on_server and not is_named,
+                max(0, self.drive_count(disk) + 1 - self.drive_limit),
                 self.is_foreign(disk),
                 not is_named,
                 in_zone >= self.zone_limit,
@@ -241,20 +276,28 @@ def _spread(plan: _Plan) -> Iterator[Move]:
         yield plan.move(*found)
 
 
+def _leave_crowded_drives(plan: _Plan) -> Iterator[Move]:
+    for index in plan.readable():
+        disk = plan.disks[index]
+        if plan.drive_count(disk) > plan.drive_limit:
+            free = (each for each in plan.targets() if plan.drive_count(each) < plan.drive_limit)
+            fitting = (each for each in free if plan.may_move(disk, each))
+            if target := next((each for each in fitting if not plan.crowds_server(disk, each)), 0):
+                yield plan.move(index, target)
+
+
 def _even_out(plan: _Plan) -> Iterator[Move]:
-    levels, node_of = plan.levels, plan.levels.node_of
+    levels = plan.levels
     gains = levels.gains if plan.of_class is None else levels.evens
     for index in sorted(plan.readable(), key=lambda index: -levels.excess(plan.disks[index])):
         disk = plan.disks[index]
         for target in levels.emptiest():
             if levels.excess(disk) - levels.excess(target) <= TOLERANCE:
                 break  # as all that follow
-            here, there = node_of[disk], node_of[target]
-            crowds = here != there and plan.on_node[there] >= plan.on_node[here]
             is_free = target not in plan.disks and plan.may_take(target)
             if (
                 is_free
-                and not crowds
+                and not plan.crowds_server(disk, target)
                 and plan.may_move(disk, target)
                 and gains(disk, target, plan.length_bytes)
             ):
@@ -273,7 +316,7 @@ def plan_moves(
 ) -> list[Move]:
     """The moves for one stripe; `levels` counts them as done. None while a chunk is on a forgotten disk.
 
-    `classes`, `spread` and `even`: apply the rules for classes, for zones and servers, and for space.
+    `classes`, `spread` and `even`: apply the rules for classes, for zones, servers and drives, and for space.
     `target`: a disk that is taken before others, unless the stripe would survive fewer losses then.
     """
     if not (spread or even or classes) and levels.drained.isdisjoint(stripe.disks):
@@ -287,6 +330,7 @@ def plan_moves(
     if spread:
         moves += _leave_crowded_zones(plan)
         moves += _spread(plan)
+        moves += _leave_crowded_drives(plan)
     if even:
         moves += _even_out(plan)
     return _joined(moves)

@@ -9,13 +9,14 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from wormfs.core.model.records import Stripe
+from wormfs.core.placement.drives import on_needed_drives, stripe_outlives
 from wormfs.core.placement.loss import is_lost
 from wormfs.core.placement.survival import Tolerance, servers_outlived, zones_outlived
 from wormfs.core.types import Policy
 
 ALL = 0
-_ZONES_SHIFT = 8
-"""The table of counts is a released format without a column for zones, so they share that of `servers`."""
+_ZONES_SHIFT, _SHORTFALL_SHIFT, _NEEDS_DRIVE_SHIFT = 8, 16, 24
+"""The table of counts is a released format, so the later fields of a group share the column of `servers`."""
 
 
 def narrow_list(k: int) -> int:
@@ -62,6 +63,13 @@ class StripeGroup(NamedTuple):
     servers: int  # how many servers may fail
     crowd: int  # in the list of a disk: the chunks on its server, if they are more than m; else 0
     zones: int = 0  # how many zones may fail; 0 while zones do not count
+    drive_shortfall: int = 0  # so many drives fewer than m may fail, because chunks share them
+    needs_drive: bool = False  # in the list of a disk: it shares a drive that has more than m chunks
+
+    @property
+    def drives(self) -> int:
+        """How many drives may fail."""
+        return self.m - self.drive_shortfall
 
     @property
     def tolerance(self) -> Tolerance:
@@ -85,11 +93,12 @@ class StripeCounts:
         count: int = 1,
         *,
         zone_of: Mapping[int, int] | None = None,
+        drive_of: Mapping[int, int] | None = None,
     ) -> list[int]:
         """Count a stripe, or with `sign` -1 take it back. Returns its lists, without ALL.
 
         `count`: the layout stands for so many stripes, and has the sum of their lengths.
-        `node_of` and `zone_of`: Topology.disk_servers and Topology.disk_zones.
+        `node_of`, `zone_of` and `drive_of`: Topology.disk_servers, disk_zones and disk_drives.
         """
         number, k, m, is_encrypted, length_bytes, disks = layout
         nodes = [server_of(disk, node_of) for disk in disks]
@@ -98,13 +107,18 @@ class StripeCounts:
         if zone_of:
             servers |= zones_outlived(disks, nodes, m, zone_of) << _ZONES_SHIFT
         crowds = {disk: on_each[node] for disk, node in zip(disks, nodes, strict=True)}
+        needed: Sequence[int] = ()
         if min(nodes, default=0) < 0 and is_lost(layout, node_of):  # accepted: nothing is to be spread
             servers, crowds = m | (m << _ZONES_SHIFT if zone_of else 0), dict.fromkeys(disks, 0)
+        elif drive_of:
+            servers |= (m - stripe_outlives(disks, m, drive_of)) << _SHORTFALL_SHIFT
+            needed = on_needed_drives(disks, m, drive_of)
         policy = policies.get(number)
         if policy is not None and k < policy.k and m == policy.m:  # see core.placement.repair.target_policy
             crowds[narrow_list(k)] = 0
         for each, crowd in (*crowds.items(), (ALL, 0)):
-            sums = self.sums[each, number, k, m, is_encrypted, servers, crowd if crowd > m else 0]
+            packed = servers | (each in needed) << _NEEDS_DRIVE_SHIFT
+            sums = self.sums[each, number, k, m, is_encrypted, packed, crowd if crowd > m else 0]
             sums[0] += sign * count
             sums[1] += sign * length_bytes
         return list(crowds)
@@ -133,5 +147,5 @@ class StripeCounts:
 
 
 def _group(key: Sequence[int]) -> StripeGroup:
-    zones, servers = divmod(key[5], 1 << _ZONES_SHIFT)
-    return StripeGroup._make((*key[:5], servers, key[6], zones))
+    servers, zones, shortfall, needs_drive = key[5].to_bytes(4, "little")
+    return StripeGroup._make((*key[:5], servers, key[6], zones, shortfall, bool(needs_drive)))

@@ -1,7 +1,8 @@
 """How many disks, servers or zones may fail, in the worst case, while files stay readable and writable.
 
 The cluster survives as many failures as its weakest part: the stripes that exist, the stripes of later
-writes, the copies of the metadata, and the members of etcd.
+writes, the copies of the metadata, and the members of etcd. The loss of a disk is that of its drive, with all
+other disks on it.
 """
 
 from collections import Counter
@@ -11,6 +12,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from wormfs.core.placement.domains import FailureDomains
+from wormfs.core.placement.drives import drives_outlived, new_stripe_outlives
 from wormfs.core.placement.new_stripes import DiskView, candidates, writable
 from wormfs.core.types import Policy
 
@@ -136,12 +138,13 @@ def new_stripes(disks: Iterable[DiskView], policy: Policy) -> list[SurvivalPart]
     least = policy.m + 1
     if usable < least:
         return []
-    drawn = FailureDomains.of(candidates(disks, policy))
+    chosen = candidates(disks, policy)
+    drawn, drives = FailureDomains.of(chosen, policy.m), new_stripe_outlives(chosen, policy.m)
     found = Tolerance.of_new(drawn, drawn.best_k(policy.k, policy.m), policy.m)
     return [
-        SurvivalPart(policy.m, found.servers, "files would miss too many chunks", zones=found.zones),
+        SurvivalPart(drives, found.servers, "files would miss too many chunks", zones=found.zones),
         SurvivalPart(
-            usable - least,
+            drives_outlived([disk.drive for disk in disks], usable - least),
             servers_outlived(domains.servers, usable - least),
             f"writing needs {least} disks",
             writing_only=True,

@@ -1,22 +1,21 @@
-"""What fails together: zones, servers, nodes and disks. Pure, and the one place that works it out.
+"""What fails together: zones, servers, nodes, drives and disks. Pure, and the one place that works it out.
 
 - A *server* is a machine. It runs one node, or several that name the same `server` or were found on one
   machine. It has the lowest number among its nodes.
 - A *zone* is a rack or a room. Zones count once the servers name two different ones; a server that names
   none is then a zone of its own. A zone has the lowest number among its servers.
 - A hosted node has an *owner*, and no zone: all disks of an owner fail together.
+- A *drive* is the hardware under a disk. Several disks may share one.
 
-Nodes with the same boot id share a kernel, and so a machine. But the boot id changes at a restart, and a node
-that is offline still has the old one. So only nodes that are online are compared, and the others keep what
-was found before.
-
-While all nodes that are online share one kernel, nothing changes. Either the other machines are away, or the
-whole cluster is a trial on one machine, whose nodes stand for servers.
+hardware.py finds the nodes of one machine, and the disks of one drive.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
+
+from wormfs.core.placement.hardware import connected, renumbered
+from wormfs.core.wording import one_of
 
 
 class NodeFacts(Protocol):
@@ -208,6 +207,16 @@ class Topology:
         """The server of each node, by the node's name."""
         return {node.name: self._servers[number] for number, node in self._nodes.items()}
 
+    def shared_drives(self) -> list[list[int]]:
+        """The disks of each drive that has several."""
+        return connected({disk: {drive} for disk, drive in self.disk_drives.items()})
+
+    def sharing_text(self, disks: Sequence[int]) -> str:
+        """Such as `disks 1 and 2 of a share a drive, and count as one disk`."""
+        nodes = dict.fromkeys(self.node(self.places[disk].node).name for disk in disks)
+        numbers, names = one_of([*map(str, disks)], "and"), one_of([*nodes], "and")
+        return f"disks {numbers} of {names} share a drive, and count as one disk"
+
     def zones(self) -> list[int]:
         """The zones; none while they do not count."""
         return sorted(set(self._zones.values()))
@@ -226,21 +235,9 @@ def _servers(nodes: Iterable[NodeFacts]) -> dict[int, int]:
 
 
 def found_machines(before: Mapping[int, int], kernels: Mapping[int, str]) -> dict[int, int]:
-    """By node, a number that the nodes of one machine share; 0 for a node that was found with no other.
+    """Findings.machines from boot ids alone, which is the rule until the feature `hardware` is enabled.
 
     `before`: the last result, for all nodes. `kernels`: the boot ids of the trusted nodes that are online.
     """
-    groups: defaultdict[str, list[int]] = defaultdict(list)
-    for node, kernel in sorted(kernels.items()):
-        if kernel:
-            groups[kernel].append(node)
-    found, taken = dict(before), set[int]()
-    if len(groups) < 2:
-        return found
-    # The largest group keeps the number that a node has left by moving to another machine.
-    for nodes in sorted(groups.values(), key=len, reverse=True):
-        kept = sorted({before[node] for node in nodes} - taken - {0})
-        machine = kept[0] if kept else max(found.values()) + 1 if len(nodes) > 1 else 0
-        taken.add(machine)
-        found.update(dict.fromkeys(nodes, machine))
-    return found
+    groups = connected({node: {kernel} - {""} for node, kernel in kernels.items()})
+    return renumbered(before, groups) if len(groups) > 1 else dict(before)

@@ -75,7 +75,7 @@ class StripeIndex:
         self._policies = policies
         self._read_topology = partial(read_topology, connection)
         self.topology = Topology()
-        """The counts say how stripes are spread over its servers and zones."""
+        """The counts say how stripes are spread over its drives, servers and zones."""
         self._notes: dict[Key, _Row | None] = {}
         self._place: Key | None = None  # the last key that is indexed; None: the tables are of another state
         self._stored: tuple[int, Key | None] = (0, None)
@@ -185,7 +185,7 @@ class StripeIndex:
     def note_topology(self) -> None:
         """Call after nodes, disks or their labels have changed."""
         old, new = self.topology, self._read_topology()
-        if (old.disk_servers, old.disk_zones) != (new.disk_servers, new.disk_zones):
+        if old.places != new.places:
             self.settle()
             listed = self._execute("SELECT DISTINCT list FROM stripe_counts WHERE list > 0").fetchall()
             disks = [disk for (disk,) in listed]
@@ -222,9 +222,15 @@ class StripeIndex:
         if row is None:
             return ()
         layout = tuple.__new__(CountedStripe, (*row[:-1], unpack_disks(row[-1])))
-        return counts.add(
-            layout, self.topology.disk_servers, self._policies, sign, zone_of=self.topology.disk_zones
+        return self._add(counts, layout, sign)
+
+    def _add(self, counts: StripeCounts, layout: CountedStripe, sign: int, count: int = 1) -> list[int]:
+        servers, zones, drives = (
+            self.topology.disk_servers,
+            self.topology.disk_zones,
+            self.topology.disk_drives,
         )
+        return counts.add(layout, servers, self._policies, sign, count, zone_of=zones, drive_of=drives)
 
     def _write(self, changes: Sequence[_Change]) -> None:
         deltas = StripeCounts()
@@ -286,9 +292,9 @@ class StripeIndex:
         deltas, span = StripeCounts(), (*after, *last)
         disks: set[int] = set()
         narrow: set[tuple[int, int, int, int]] = set()  # a list, and the policy, k and m of its stripes
-        widest, servers, zones = 1, self.topology.disk_servers, self.topology.disk_zones
+        widest = 1
         for layout, count in self._layouts(f"stripes WHERE {_OWN_BETWEEN}", span).items():
-            lists = deltas.add(layout, servers, self._policies, count=count, zone_of=zones)
+            lists = self._add(deltas, layout, 1, count)
             narrow.update((each, *layout[:3]) for each in lists if each < ALL)
             disks.update(layout.disks)
             widest = max(widest, len(layout.disks))

@@ -13,7 +13,7 @@ from wormfs.core.alert_names import AlertName
 from wormfs.core.features import Feature
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.topology import Topology
-from wormfs.core.wording import counted, human_bytes, human_time
+from wormfs.core.wording import counted, human_bytes, human_time, one_of
 from wormfs.etcd.links import LOSES_LARGE
 from wormfs.metadata.etcd_trim import FULL, REMEDY
 from wormfs.node.replica.status import ReplicationStatus
@@ -68,7 +68,7 @@ def find_problems(
         ),
         *_etcd_space(replication.etcd_low() if replication else ""),
         *_repair(reply),
-        *_crowded(reply.repair.spread, has_zones=Topology.of(reply.map).has_zones),
+        *_crowded(reply.repair.spread, Topology.of(reply.map)),
         *_open(reply),
         *_oidc(reply),
     ]
@@ -248,8 +248,10 @@ def _copies(reply: pb.StatusReply, disk_count: int) -> Iterator[Problem]:
         yield Problem(grade, text, remedy, "FewMetadataCopies" if grade is Grade.DEGRADED else "")
 
 
-def _crowded(spread: pb.SpreadStatus, *, has_zones: bool) -> Iterator[Problem]:
-    unit, units = ("zone", "zones or servers") if has_zones else ("server", "servers")
+def _crowded(spread: pb.SpreadStatus, topology: Topology) -> Iterator[Problem]:
+    kinds = ["zone"] * topology.has_zones + ["server"] + ["drive"] * bool(topology.disk_drives)
+    unit = one_of(kinds if topology.disk_drives else kinds[:1])
+    units = one_of([f"{each}s" for each in kinds])
     if spread.crowded_stripes:
         text = f"{counted(spread.crowded_stripes, 'stripe')} could survive the loss of more {units}"
         if spread.failure:
