@@ -30,6 +30,8 @@ def status_text(reply: cluster_pb2.StatusReply, *, paint: Paint = PLAIN, width: 
     say("cluster", f"{found.name or found.cluster_id}: {health}")
     if reply.HasField("survival"):
         say("survives", survival_text(reply))
+        if reply.trial:
+            say("trial", reply.trial)
     elif reply.master:  # the master runs an older program
         for warning in reply.warnings:
             say("problem", escaped(warning))

@@ -48,7 +48,9 @@ def log_labels(
         return
     nodes = [each for each in machine.cluster.nodes() if not each.owner]
     kernels = {each.number: kernel_of(each.machine_id) for each in nodes if is_up(each.number)}
-    machines = found_machines({each.number: each.machine for each in nodes}, kernels)
+    machines = {each.number: each.machine for each in nodes}
+    if not machine.cluster.has(Feature.HARDWARE):  # else hardware.py finds them
+        machines = found_machines(machines, kernels)
     events: list[Event] = []
     for known in nodes:
         told = node if known.number == registered.node else known

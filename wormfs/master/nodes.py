@@ -23,6 +23,7 @@ from wormfs.core.placement.slow_disks import BUSY_LOAD, is_slow
 from wormfs.core.placement.topology import Place, Topology
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
+from wormfs.master.hardware import HardwareReports
 from wormfs.master.labels import check_labels, has_new_labels, log_labels
 from wormfs.master.registration_rules import check_registration, kept_elsewhere, node_number
 from wormfs.metadata.machine.machine import Machine
@@ -80,7 +81,7 @@ def _disk_life(disk: cluster_pb2.DiskInfo) -> _DiskLife:
 
 def _hold_safely(disks: Iterable[DiskView], policy: Policy) -> bool:
     """Whether whole stripes fit on these disks so that they outlive the loss of a zone, or else a server."""
-    domains = FailureDomains.of([replace(disk, owner="") for disk in writable(disks, policy)])
+    domains = FailureDomains.of([replace(disk, owner="") for disk in writable(disks, policy)], policy.m)
     surviving_k = domains.zone_k if domains.zones else domains.surviving_k
     return (surviving_k(policy.k, policy.m) if policy.m else len(domains.servers)) >= policy.k
 
@@ -120,6 +121,7 @@ class Nodes:
         self._map: cluster_pb2.ClusterMap | None = None
         self._node_of: dict[int, int] = {}
         self._topology = Topology()
+        self.hardware = HardwareReports(machine, self.is_up)
         self._uuids: dict[int, str] = {}  # of the disks in the map
         self._offline_since_s: dict[int, float] = {}
         self.drained: frozenset[int] = frozenset()
@@ -168,6 +170,7 @@ class Nodes:
         """Renew the map, and call the listeners."""
         self._renew_map()
         self._learn_nodes()
+        self.hardware.note_change()
         now_s = self._clock_s()
         self._offline_since_s = {
             disk: self._offline_since_s.get(disk, now_s) for disk in self._node_of if not self.is_online(disk)
@@ -246,6 +249,8 @@ class Nodes:
         self._learn_nodes()
         self._hear(number, answer.disks, node.version, request.features, node.load)
         log_labels(self._machine, node, answer, self.is_up)
+        self.hardware.hear(number, request.hardware, answer.disks)
+        self.hardware.log_findings()
         self._topology = self._machine.cluster.topology()
         self._miss(number, {disk.number for disk in answer.disks})
         self.touch(by_host=bool(owner_of(node.name)))
@@ -337,6 +342,7 @@ class Nodes:
         ]
         if any(number and not self.is_online(number) for number in moved):
             return False  # the node that it has left misses it by now
+        self.hardware.hear(request.node, request.hardware, request.disks)
         version = request.version or life.version  # older programs do not send it
         if self._hear(request.node, request.disks, version, request.features, request.load):
             self.touch(by_host=self._is_hosted(request.node))
@@ -371,6 +377,9 @@ class Nodes:
                     reason = f": {disk.problem}" if disk.problem else ""
                     log.warning("disk %d of %s is %s%s", disk.number, self._called(node), state, reason)
             now = self._disks[disk.number] = _disk_life(disk)
+            if disk.file_system and (machine := self._topology.node(node).machine):
+                # Containers name one file system with different boot ids.
+                now.file_system = f"machine {machine}:{disk.file_system.rpartition(':')[2]}"
             was_slow = before is not None and before.is_slow
             if len(disks) == 1 and (was_slow or load <= BUSY_LOAD):  # its node has none to compare it with
                 now.is_slow = self._is_slow(now, was_slow=was_slow)
@@ -409,6 +418,8 @@ class Nodes:
                 self._renew_map()
                 log.info("%s is suspected: silent for %g s", self._called(number), self._suspect_after_s)
         if self._left and self._forget_nodes_left():
+            self.touch()
+        if self.hardware.log_findings():
             self.touch()
         if lost:
             self.touch(by_host=all(map(self._is_hosted, lost)))
@@ -603,6 +614,7 @@ class Nodes:
                 server=place.server,
                 zone=place.zone,
                 disk_class=place.disk_class,
+                drive=place.drive,
             )
         return view
 

@@ -1,5 +1,7 @@
 """Moves log and state to the node's fast disks, and back to its data disks, while the node serves.
 
+A copy also leaves a drive that has another copy, if a data disk on a drive without one takes it.
+
 A move has the steps by which a failed disk is replaced: a new copy joins, the state is copied, the old copy
 is dropped from members.json, and only then deleted. So a crash at any point leaves enough current copies, and
 the next care round goes on from there.
@@ -9,7 +11,8 @@ import logging
 import shutil
 import sqlite3
 import time
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -38,10 +41,12 @@ class Plan:
 
 
 class MetadataMover:
-    """The part of a StateKeeper that follows a plan. Without one, nothing moves."""
+    """The part of a StateKeeper that follows a plan. Without one, no fast disk is used."""
 
     def __init__(self, keeper: Keeper, space: SpaceKeeper, spares: SpareDisks, *, has_peers: bool) -> None:
         self.plan: Plan | None = None
+        self.drives: Mapping[Path, int] = {}
+        """The drive of each data disk that shares one. The node sets it."""
         self._keeper = keeper
         self._log = keeper.log
         self._space = space
@@ -65,10 +70,13 @@ class MetadataMover:
         if plan is not None:
             log.copies_wanted = plan.copies
         self._emptied -= {*log.used_disks()}
-        if plan is None or time.monotonic() < self._rest_until_s:
+        if time.monotonic() < self._rest_until_s:
             return
         began_s = time.monotonic()
         try:
+            await self._separate_copies()
+            if plan is None:
+                return
             await self._add_copies(plan)
             await self._move_state(plan)
             await self._drop_copies(plan)
@@ -101,6 +109,30 @@ class MetadataMover:
         self._spares.note_failed(disk)
         log.drop([disk], "its disk is detached")
         log.copies.failures.pop(disk, None)
+
+    def _sharing_copy(self) -> Path | None:
+        """A copy that may leave, and whose drive has another one."""
+        copies, fixed = self._log.copy_disks(), (self._keeper.disk, *(self.plan.fast if self.plan else ()))
+        counts = Counter(self.drives[disk] for disk in copies if disk in self.drives)
+        return next(
+            (disk for disk in copies[::-1] if disk not in fixed and counts[self.drives.get(disk, 0)] > 1),
+            None,
+        )
+
+    async def _separate_copies(self) -> None:
+        log, budget = self._log, self._space.budget
+        if self._sharing_copy() and len(log.used_disks()) == log.copies_wanted:
+            taken = {self.drives[disk] for disk in log.used_disks() if disk in self.drives}
+            spares = self._spares.with_space(3 * budget.size.used_bytes + budget.reserve_bytes)
+            apart = (disk for disk in spares if self.drives.get(disk) not in taken)
+            if joining := next(([disk] for disk in apart if log.begin_join(disk)), None):
+                await self._keeper.checkpointer.store(joining)
+        if (disk := self._sharing_copy()) and len(log.copy_disks()) > log.copies_wanted:
+            await log.guard.in_thread([disk, self._keeper.disk], _hand_over_past, disk, self._keeper.disk)
+            if disk == self._sharing_copy() and len(log.copy_disks()) > log.copies_wanted:  # none has failed
+                log.drop([disk], "its drive has another copy")
+                log.copies.failures.pop(disk, None)
+                await log.guard.in_thread([disk], _empty, disk, False)
 
     def _staying(self, plan: Plan) -> list[Path]:
         return [disk for disk in self._log.copy_disks() if disk not in plan.unwanted]

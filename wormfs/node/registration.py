@@ -37,6 +37,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.access_messages import table_record
 from wormfs.rpc.chunk_ids import id_from
+from wormfs.rpc.hardware_messages import hardware_message
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext, UnaryHandler
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -46,6 +47,7 @@ from wormfs.rpc.v1.s3_gateways_pb2 import S3Gateway
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.store.disk import Disk
 from wormfs.system import damage
+from wormfs.system.hardware import BootTimes, is_simulated_here
 from wormfs.system.machine import kernel_id
 from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker
@@ -73,6 +75,7 @@ _OF_NODES = (
 """Requests of other nodes, which may know only this one. It sends them to the master."""
 _PAUSE_MIN_S = 0.1
 _PAUSE_MAX_S = 2.0
+_BOOT_TIMES = BootTimes()
 
 
 def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
@@ -91,7 +94,8 @@ def disk_info(disk: Disk, node: int) -> pb.DiskInfo:
         slowness=disk.slowness,
         spins=disk.spins,
         disk_class=disk.disk_class,
-        file_system=f"{kernel_id()}:{status.device}" if kernel_id() else "",
+        file_system=f"{kernel_id()}:{disk.file_system or status.device}" if kernel_id() else "",
+        hardware=hardware_message(disk.hardware),
     )
 
 
@@ -106,6 +110,7 @@ def heartbeat_message(cluster_id: str, own: pb.NodeInfo, disks: Sequence[Disk]) 
         features=list(Feature),
         zone=own.zone,
         server=own.server,
+        hardware=_machine_hardware(),
     )
     request.disks.extend(disk_info(disk, own.number) for disk in disks)
     request.failing_workers.extend(failing_workers())
@@ -130,7 +135,9 @@ class NodeReport:
 
     def registration(self, cluster_id: str) -> pb.RegisterNodeRequest:
         """The request to join, with the disks in their order."""
-        request = pb.RegisterNodeRequest(features=list(Feature), cluster_id=cluster_id, node=self.info)
+        request = pb.RegisterNodeRequest(
+            features=list(Feature), cluster_id=cluster_id, node=self.info, hardware=_machine_hardware()
+        )
         request.disks.extend(disk_info(disk, self.info.number) for disk in self.disks)
         return request
 
@@ -153,6 +160,12 @@ class NodeReport:
         for path, problem in self.missing().items():
             request.missing.add(path=str(path), problem=problem)
         return request
+
+
+def _machine_hardware() -> pb.MachineHardware:
+    if is_simulated_here():
+        return pb.MachineHardware(is_simulated=True)
+    return pb.MachineHardware(boot_times_ns=_BOOT_TIMES.latest_ns())
 
 
 def _load() -> float:

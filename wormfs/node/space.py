@@ -41,6 +41,8 @@ async def reserve_for_metadata(keeper: Callable[[], StateKeeper], disks: Sequenc
             if disk.is_dead and set(keeper().log.copy_disks()) - {disk.path}:  # else see watch_lone_copy
                 keeper().disk_failed(disk.path)
         keeper().avoid([disk.path for disk in disks if disk.is_slow])
+        drives = keeper().identity.cluster.topology().disk_drives
+        keeper().mover.drives = {disk.path: drives[disk.number] for disk in disks if disk.number in drives}
 
     def hangs(disk: Disk) -> bool:
         return keeper().log.guard.hangs(disk.path)

@@ -20,6 +20,7 @@ from wormfs.core.errors import DiskError, NoSpaceError, UnavailableError, WormEr
 from wormfs.core.features import Feature
 from wormfs.core.limits import CHUNK_SIZE_DEFAULT_BYTES
 from wormfs.core.placement.fast_disks import SPINNING_S
+from wormfs.core.placement.hardware import DiskHardware
 from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES
 from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
@@ -30,6 +31,8 @@ from wormfs.store.io_meter import IoMeter
 from wormfs.store.reserved_runs import ReservedRuns
 from wormfs.system import block_devices, spares
 from wormfs.system.durable import NO_SPACE, new_name, spare_name, sync_file_system, write_file
+from wormfs.system.hardware import hardware_of
+from wormfs.system.mount_table import mount_of, read_mounts
 
 logger = logging.getLogger(__name__)
 
@@ -120,6 +123,8 @@ class Disk:
         self.before_move: Callable[[], object] = bool  # is called before the disk gets another node's number
         self.refusal: str | None = None  # why the master does not use it here; None: it has not answered
         self.device = 0
+        self.file_system = 0  # as `device`, but equal for the subvolumes of btrfs
+        self.hardware = DiskHardware()
         self.total_bytes = 0
         self.free_bytes = 0
         self.total_inodes = 0  # 0: the file system has no limit
@@ -382,6 +387,7 @@ class Disk:
                 self._hold_open()
             self._measure_space()
             if probe:
+                self._learn_hardware()  # a volume can move to other drives while it is mounted
                 began_s = perf_counter()
                 with self.writes.timing(expected_s(2)):
                     self._probe()
@@ -443,6 +449,7 @@ class Disk:
         for name in os.listdir(self.temporary_path):
             with suppress(FileNotFoundError):  # a write that hung may be ending just now
                 os.unlink(f"{self.temporary_path}/{name}")
+        self._learn_hardware()
         drive = block_devices.drive_of(self.path)
         self._drive_kind = drive.kind
         self.spins = drive.kind == "hdd" and not drive.device.startswith("/dev/vd")  # virtio always says so
@@ -459,6 +466,13 @@ class Disk:
         # there is durable, and so is every removal.
         sync_file_system(self.path)
         self._measure_space()
+
+    def _learn_hardware(self) -> None:
+        with suppress(OSError):  # no /proc, or a device is just going: the last finding stays
+            mounts = read_mounts()
+            self.hardware = hardware_of(self.path, mounts)
+            major, _, minor = mount_of(self.path.resolve(), mounts).device.partition(":")
+            self.file_system = os.makedev(int(major), int(minor)) if minor else 0
 
     def _relock(self) -> None:
         self.close()

@@ -65,12 +65,17 @@ def encryption_of(folder: Path, source: str, system: Path = Path("/sys")) -> fro
     `source`: of the folder's mount. Raises OSError.
     """
     number = folder.stat().st_dev
-    node = system / f"dev/block/{os.major(number)}:{os.minor(number)}"
-    if node.exists():
-        return _encryption_below(node)
+    devices = devices_of(f"{os.major(number)}:{os.minor(number)}", source, system)
+    return frozenset().union(*map(_encryption_below, devices))
+
+
+def devices_of(device: str, source: str, system: Path = Path("/sys")) -> list[Path]:
+    """The block devices of a file system, in sysfs. `device`: MAJOR:MINOR. `source`: of its mount."""
+    if device and (node := system / "dev/block" / device).exists():
+        return [node]
     name = Path(os.path.realpath(source)).name  # btrfs has a device number of its own, and several devices
     pools = [each for each in system.glob("fs/btrfs/*/devices") if name and (each / name).exists()]
-    return frozenset().union(*(_encryption_below(each) for pool in pools for each in pool.iterdir()))
+    return [each for pool in pools for each in pool.iterdir()]
 
 
 def _encryption_below(node: Path) -> frozenset[bool]:

@@ -9,7 +9,7 @@ import os
 from functools import cache
 from pathlib import Path
 
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 @cache
@@ -27,7 +27,7 @@ def package_version() -> str:
 def kernel_id() -> str:
     """The running kernel's boot id; empty when /proc does not show it."""
     try:
-        return _BOOT_ID.read_text(encoding="ascii").strip()
+        return BOOT_ID.read_text(encoding="ascii").strip()
     except OSError:
         return ""
 

@@ -15,10 +15,12 @@ from wormfs.core.placement.survival import ANY, SurvivalPart, new_stripes, survi
 from wormfs.core.trash.keeping import totals
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
+from wormfs.master.hardware import Survey
 from wormfs.metadata.state.convert import policy_message
 from wormfs.node.admin.clients import add_old_clients, relayed_clients
 from wormfs.node.admin.config import config_problems
 from wormfs.node.admin.disk_care import add_disk_care
+from wormfs.node.admin.hardware import TRIAL, MetadataDrives, hardware_notes, unlogged_parts
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.maintenance_status import with_maintenance
@@ -96,11 +98,12 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     reply.jobs.extend(job_reports(cluster.jobs.shown()))
     hide_job_paths(machine, principal, reply.jobs)
     _add_policies(cluster, reply)
-    _add_survival(cluster, reply, danger, used)
-    crowded = [policy.m for policy in used for part in _new_stripes(cluster, policy)[:1] if not part.servers]
-    reply.weak_points.extend(weak_points(reply, danger, min(crowded, default=ANY)))
+    survey = nodes.hardware.survey()
+    reply.trial = TRIAL if survey.has_stand_ins else ""
+    _add_survival(cluster, reply, danger, used, survey)
+    _add_weak_points(cluster, reply, danger, used)
     _add_services(cluster, principal, reply)
-    _add_problems(cluster, reply, full, used)
+    _add_problems(cluster, reply, full, used, survey)
     cluster.complete_status(reply)
     return reply
 
@@ -123,7 +126,9 @@ def _inline_status(cluster: Cluster) -> pb.InlineStatus:
     )
 
 
-def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequence[Policy]) -> None:
+def _add_problems(
+    cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequence[Policy], survey: Survey
+) -> None:
     """Judge the figures in the reply. `full`: why no metadata can be added; empty if it can."""
     problems = find_problems(
         reply, disk_count=cluster.own_disk_count(), metadata_full=full, replication=cluster.replication
@@ -132,6 +137,7 @@ def _add_problems(cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequ
     problems += _narrowed(cluster)
     problems += old_parity(cluster)
     problems += topology_notes(reply.map)
+    problems += hardware_notes(reply.map, survey.topology)
     problems += member_notes(reply)
     problems += add_classes(cluster, reply, used)
     problems += _without_keys(cluster, reply)
@@ -178,17 +184,21 @@ def _new_stripes(cluster: Cluster, policy: Policy) -> list[SurvivalPart]:
 
 
 def _narrowed(cluster: Cluster) -> Iterator[Problem]:
-    """Policies that have enough disks, but too few servers or zones for their width."""
+    """Policies that have enough disks, but too few drives, servers or zones for their width."""
     nodes = cluster.nodes
     disks = [disk for disk in nodes.views() if disk.number not in nodes.drained]
     for name, policy in sorted({str(policy): policy for policy in _used_policies(cluster)}.items()):
         k, parity = policy.k, policy.m
-        domains = FailureDomains.of((policy.disk_class and of_class(disks, policy)) or disks)
+        usable = (policy.disk_class and of_class(disks, policy)) or disks
+        domains = FailureDomains.of(usable, parity)
         if (best_k := domains.best_k(k, parity)) < domains.fitting_k(k, parity):
             unit = "zone" if domains.zone_k(k, parity) else "server"
             text = f"policy {name} is written as {best_k}+{parity} to survive a {unit}"
             remedy = f"add {unit}s or disks; a stripe uses up to {counted(parity, 'disk')} of each {unit}"
             yield Problem(Grade.NOTE, f"{text}: files take more space", remedy)
+        elif best_k < FailureDomains.of(usable).fitting_k(k, parity):
+            text = f"policy {name} is written as {best_k}+{parity}, because disks share drives"
+            yield Problem(Grade.NOTE, f"{text}: files take more space", "add drives")
 
 
 def _without_keys(cluster: Cluster, reply: pb.StatusReply) -> Iterator[Problem]:
@@ -234,7 +244,16 @@ async def _add_log_members(cluster: Cluster, nodes: LogMembers, reply: pb.Status
         member.node = cluster.members.node_at(member.address) if cluster.members else ""
 
 
-def _add_survival(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy]) -> None:
+def _add_weak_points(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy]) -> None:
+    new = [(policy.m, part) for policy in used for part in _new_stripes(cluster, policy)[:1]]
+    spare = min((m for m, part in new if not part.servers), default=ANY)
+    drive_spare = min((m for m, part in new if not part.disks), default=ANY)
+    reply.weak_points.extend(weak_points(reply, danger, spare, drive_spare))
+
+
+def _add_survival(
+    cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy], survey: Survey
+) -> None:
     parts = [part for policy in used for part in _new_stripes(cluster, policy)]
     parts.append(
         SurvivalPart(danger.disks, danger.servers, "files would miss too many chunks", zones=danger.zones)
@@ -243,13 +262,15 @@ def _add_survival(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used:
         parts.append(SurvivalPart(0, 0, "the chunks of files are still being counted, ask again", zones=0))
     if danger.lost:
         parts.append(SurvivalPart(0, 0, "some files cannot be read already", zones=0))
-    parts += _metadata_parts(cluster, reply, survival(parts).servers)
-    found = survival(parts)
+    drives = MetadataDrives(reply, survey, cluster.nodes.metadata_places)
+    parts += _metadata_parts(cluster, reply, survival(parts).servers, drives)
+    found = survival([*parts, *unlogged_parts(cluster.nodes.topology, survey.topology, survival(parts))])
     reply.survival.disks = min(found.disks, SHOWN_MAX)
     reply.survival.servers = min(found.servers, SHOWN_MAX)
     reply.survival.writable_disks = min(found.writable_disks, SHOWN_MAX)
     reply.survival.writable_servers = min(found.writable_servers, SHOWN_MAX)
-    reply.survival.disks_reason = found.disks_reason
+    sharing = "; disks that share a drive fail together" if survey.topology.disk_drives else ""
+    reply.survival.disks_reason = found.disks_reason + sharing
     reply.survival.servers_reason = found.servers_reason
     if cluster.machine.cluster.topology().has_zones:
         reply.survival.zones = min(found.zones, SHOWN_MAX)
@@ -257,9 +278,11 @@ def _add_survival(cluster: Cluster, reply: pb.StatusReply, danger: Danger, used:
         reply.survival.zones_reason = found.zones_reason
 
 
-def _metadata_parts(cluster: Cluster, reply: pb.StatusReply, others: int) -> list[SurvivalPart]:
+def _metadata_parts(
+    cluster: Cluster, reply: pb.StatusReply, others: int, drives: MetadataDrives
+) -> list[SurvivalPart]:
     """How many failures the metadata survives. `others`: how many servers without metadata may fail."""
-    copies = len(reply.metadata_disks)
+    copies = drives.of_master
     if cluster.replication is None:
         rest = f"; any {others} of the others may fail" if others and len(reply.map.nodes) > 1 else ""
         return [
@@ -270,5 +293,5 @@ def _metadata_parts(cluster: Cluster, reply: pb.StatusReply, others: int) -> lis
     why = "no other server has the newest metadata"
     if cluster.replication.settling:
         why = "the other servers have not reported their copies of the metadata yet, ask again"
-    parts = [replicas_part(reply, max(copies, holding) - 1, holding, why)]
+    parts = [replicas_part(reply, max(0, copies - 1), holding, why, drives.first_sharer)]
     return [*parts, members_part(reply)] if reply.log_members.members else parts

@@ -1,7 +1,7 @@
 """What `status` says about failures: which servers, disks and zones must not fail, and what is survived."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from wormfs.client.stopping import member_nodes, members_of
 from wormfs.core.placement.danger import Danger
@@ -12,10 +12,13 @@ from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 
-def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iterator[pb.WeakPoint]:
+def weak_points(
+    reply: pb.StatusReply, danger: Danger, spare: int = ANY, drive_spare: int = ANY
+) -> Iterator[pb.WeakPoint]:
     """All of them, each with the worst result of its loss. `reply` has all other figures already.
 
     `spare`: a server with more disks than this gets more chunks of a new stripe than the stripe may lose.
+    `drive_spare`: the same for a drive.
     """
     online = [disk for disk in reply.map.disks if disk.state == pb.DISK_STATE_ONLINE]
     topology = Topology.of(reply.map)
@@ -31,8 +34,17 @@ def weak_points(reply: pb.StatusReply, danger: Danger, spare: int = ANY) -> Iter
             yield pb.WeakPoint(node=node.number, text=text, stripe_count=stripe_count)
         for disk in disks:
             stripe_count = danger.needed_disks[disk.number]
-            text = _of_files(reply, stripe_count, 1, spare)
-            if node.master and not reply.replicas and list(reply.metadata_disks) == [disk.path]:
+            sharing = [
+                each for each in online if topology.drive_of(each.number) == topology.drive_of(disk.number)
+            ]
+            text = _of_files(reply, stripe_count, len(sharing), drive_spare if len(sharing) > 1 else spare)
+            paths = {each.path for each in sharing if each.node == node.number}
+            if (
+                node.master
+                and not reply.replicas
+                and reply.metadata_disks
+                and paths.issuperset(reply.metadata_disks)
+            ):
                 text = "the only copy of the metadata would be lost"
             if text:
                 yield pb.WeakPoint(node=node.number, disk=disk.number, text=text, stripe_count=stripe_count)
@@ -62,14 +74,20 @@ def _of_files(reply: pb.StatusReply, stripe_count: int, disk_count: int, spare: 
     return ""
 
 
-def replicas_part(reply: pb.StatusReply, disks: int, holding: int, why: str) -> SurvivalPart:
-    """What the newest metadata survives. `holding` of the replicas that are online have it."""
+def replicas_part(
+    reply: pb.StatusReply, disks: int, holding: int, why: str, first_sharer: Mapping[int, int] | None = None
+) -> SurvivalPart:
+    """What the newest metadata survives. `holding` of the replicas that are online have it.
+
+    `disks`: what the master's own copies survive. `first_sharer`: as in MetadataDrives.
+    """
     topology, numbers = Topology.of(reply.map), {node.name: node.number for node in reply.map.nodes}
     online = [numbers.get(each.name, -at) for at, each in enumerate(reply.replicas) if each.online]
 
     def outlived(domain_of: Callable[[int], int]) -> int:
         return min(holding - 1, servers_outlived(Counter(map(domain_of, online)).values(), holding - 1))
 
+    disks = max(disks, outlived(lambda node: (first_sharer or {}).get(node, node)))
     return SurvivalPart(disks, outlived(topology.server_of), why, zones=outlived(topology.zone_of))
 
 

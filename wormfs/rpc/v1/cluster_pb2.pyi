@@ -63,14 +63,18 @@ class DiskInfo(_message.Message):
     def __init__(self, number: _Optional[int] = ..., uuid: _Optional[str] = ..., node: _Optional[int] = ..., path: _Optional[str] = ..., state: _Optional[_Union[DiskState, str]] = ..., total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., problem: _Optional[str] = ..., file_system: _Optional[str] = ..., slow: _Optional[bool] = ..., spins: _Optional[bool] = ..., slowness: _Optional[float] = ..., disk_class: _Optional[str] = ..., drive: _Optional[int] = ..., hardware: _Optional[_Union[DiskHardware, _Mapping]] = ...) -> None: ...
 
 class DiskHardware(_message.Message):
-    __slots__ = ("drives", "trial_drives", "file_systems")
+    __slots__ = ("drives", "trial_drives", "file_systems", "folder", "folder_in")
     DRIVES_FIELD_NUMBER: _ClassVar[int]
     TRIAL_DRIVES_FIELD_NUMBER: _ClassVar[int]
     FILE_SYSTEMS_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_IN_FIELD_NUMBER: _ClassVar[int]
     drives: _containers.RepeatedScalarFieldContainer[str]
     trial_drives: _containers.RepeatedScalarFieldContainer[str]
     file_systems: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, drives: _Optional[_Iterable[str]] = ..., trial_drives: _Optional[_Iterable[str]] = ..., file_systems: _Optional[_Iterable[str]] = ...) -> None: ...
+    folder: str
+    folder_in: str
+    def __init__(self, drives: _Optional[_Iterable[str]] = ..., trial_drives: _Optional[_Iterable[str]] = ..., file_systems: _Optional[_Iterable[str]] = ..., folder: _Optional[str] = ..., folder_in: _Optional[str] = ...) -> None: ...
 
 class MachineHardware(_message.Message):
     __slots__ = ("boot_times_ns", "is_simulated")
@@ -219,7 +223,14 @@ class HeartbeatRequest(_message.Message):
     def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[DiskInfo, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedChunk, _Mapping]]] = ..., load: _Optional[float] = ..., version: _Optional[str] = ..., features: _Optional[_Iterable[str]] = ..., missing: _Optional[_Iterable[_Union[MissingDisk, _Mapping]]] = ..., may_be_master: _Optional[bool] = ..., cluster_keys: _Optional[_Iterable[int]] = ..., identity: _Optional[str] = ..., knows_identities: _Optional[bool] = ..., authority: _Optional[str] = ..., plain: _Optional[_Iterable[str]] = ..., metadata_damage: _Optional[str] = ..., access_version: _Optional[int] = ..., shortages: _Optional[_Iterable[_Union[Shortage, _Mapping]]] = ..., s3: _Optional[_Union[_s3_gateways_pb2.S3Gateway, _Mapping]] = ..., failing_workers: _Optional[_Iterable[_Union[FailingWorker, _Mapping]]] = ..., metadata_place: _Optional[_Union[MetadataPlace, _Mapping]] = ..., zone: _Optional[str] = ..., server: _Optional[str] = ..., hardware: _Optional[_Union[MachineHardware, _Mapping]] = ..., config: _Optional[_Union[_config_pb2.ConfigReport, _Mapping]] = ...) -> None: ...
 
 class MetadataPlace(_message.Message):
-    __slots__ = ("node", "folders", "state_folder", "is_fast", "problem", "remedy", "has_failed", "is_full")
+    __slots__ = ("node", "folders", "state_folder", "is_fast", "problem", "remedy", "has_failed", "is_full", "hardware")
+    class HardwareEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: DiskHardware
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[DiskHardware, _Mapping]] = ...) -> None: ...
     NODE_FIELD_NUMBER: _ClassVar[int]
     FOLDERS_FIELD_NUMBER: _ClassVar[int]
     STATE_FOLDER_FIELD_NUMBER: _ClassVar[int]
@@ -228,6 +239,7 @@ class MetadataPlace(_message.Message):
     REMEDY_FIELD_NUMBER: _ClassVar[int]
     HAS_FAILED_FIELD_NUMBER: _ClassVar[int]
     IS_FULL_FIELD_NUMBER: _ClassVar[int]
+    HARDWARE_FIELD_NUMBER: _ClassVar[int]
     node: str
     folders: _containers.RepeatedScalarFieldContainer[str]
     state_folder: str
@@ -236,7 +248,8 @@ class MetadataPlace(_message.Message):
     remedy: str
     has_failed: bool
     is_full: bool
-    def __init__(self, node: _Optional[str] = ..., folders: _Optional[_Iterable[str]] = ..., state_folder: _Optional[str] = ..., is_fast: _Optional[bool] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_failed: _Optional[bool] = ..., is_full: _Optional[bool] = ...) -> None: ...
+    hardware: _containers.MessageMap[str, DiskHardware]
+    def __init__(self, node: _Optional[str] = ..., folders: _Optional[_Iterable[str]] = ..., state_folder: _Optional[str] = ..., is_fast: _Optional[bool] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_failed: _Optional[bool] = ..., is_full: _Optional[bool] = ..., hardware: _Optional[_Mapping[str, DiskHardware]] = ...) -> None: ...
 
 class Shortage(_message.Message):
     __slots__ = ("subject", "text", "remedy", "is_certificate")

@@ -22,6 +22,7 @@ export function verdictOf({ status, lost, problem }) {
 function Verdict({ state }) {
   const { tone, title } = verdictOf(state);
   let text = `The cluster survives ${state.status.survives}.`;
+  if (state.status.trial) text += ` This is a trial: ${state.status.trial}.`;
   if (!state.status.master) text = "Nobody can read or write files until a master is back.";
   if (tone === "info") text = "The figures below are the last ones that this page got.";
   return html`

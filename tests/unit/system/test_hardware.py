@@ -1,0 +1,140 @@
+"""The drives under a folder, from an imitation of sysfs; and the kernel under a container."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from wormfs.system import hardware
+from wormfs.system.hardware import BootTimes, hardware_of, is_simulated
+from wormfs.system.machine import BOOT_ID
+from wormfs.system.mount_table import MountEntry, read_mounts
+
+
+class Machine:
+    """Block devices and mounts below a folder, which itself lies on the drive sdz."""
+
+    def __init__(self, folder):
+        self.folder, self.system, self.mounts = folder, folder / "sys", []
+        (self.system / "dev/block").mkdir(parents=True)
+        self.device("sdz")
+        self.mount("", "sdz")
+
+    def device(self, name, *, below=(), image=None, controller=""):
+        node = self.system / "block" / name
+        (node / "slaves").mkdir(parents=True)
+        (self.system / "dev/block" / node.name).symlink_to(node)
+        if "/" in name:
+            (node / "partition").touch()
+        for each in below:
+            (node / "slaves" / each).symlink_to(self.system / "dev/block" / each)
+        if image:
+            (node / "loop").mkdir()
+            (node / "loop/backing_file").write_text(f"{image}\n")
+        if controller:
+            (node / "device").symlink_to(self.system / controller)
+
+    def mount(self, name, device, kind="ext4", source="", root="/"):
+        (self.folder / name).mkdir(exist_ok=True)
+        self.mounts.append(MountEntry(self.folder / name, device, root, kind, source))
+        return self.of(name)
+
+    def of(self, name):
+        (self.folder / name).mkdir(exist_ok=True)
+        return hardware_of(self.folder / name, self.mounts, self.system)
+
+
+@pytest.fixture
+def machine(tmp_path):
+    return Machine(tmp_path)
+
+
+def test_stacks_of_devices_end_at_whole_drives(machine):
+    for name in ("sda", "sda/sda1", "sda/sda2", "sdb"):
+        machine.device(name)
+    machine.device("md0", below=["sda2", "sdb"])
+    machine.device("dm-0", below=["md0"])
+    for name in ("nvme0n1", "nvme0n2", "nvme0n2/nvme0n2p1"):
+        machine.device(name, controller="nvme0")
+    expected = {"sda1": {"sda"}, "dm-0": {"sda", "sdb"}, "nvme0n1": {"nvme0"}, "nvme0n2p1": {"nvme0"}}
+    for device, drives in expected.items():
+        assert machine.mount(device, device) == (drives, drives, {device}, "", "")
+
+
+def test_pools(machine):
+    for name in ("sda", "sdb"):
+        machine.device(name)
+        (machine.system / "fs/btrfs/uuid/devices").mkdir(parents=True, exist_ok=True)
+        (machine.system / "fs/btrfs/uuid/devices" / name).symlink_to(machine.system / "block" / name)
+    assert machine.mount("b", "0:31", "btrfs", "/dev/sdb").drives == {"sda", "sdb"}
+    zfs = [machine.mount(f"z{at}", f"0:4{at}", "zfs", name) for at, name in enumerate(("a/1", "a/2", "b"))]
+    assert zfs[0].drives == zfs[1].drives != zfs[2].drives
+    assert machine.mount("t", "0:50", "tmpfs", "tmpfs") == ({"tmpfs 0:50"}, {"tmpfs 0:50"}, set(), "", "")
+
+
+def test_the_lowest_folder_or_image_stands_for_a_drive(machine):
+    for at, name in enumerate("aab"):
+        (machine.folder / name).touch()
+        machine.device(f"loop{at}", image=machine.folder / name)
+    found = [machine.mount(f"l{at}", f"loop{at}") for at in range(3)]
+    found += [machine.of("l2/inner"), machine.of("plain"), machine.mount("bound", "sdz", root="/x")]
+    assert {(*each.drives, *each.file_systems) for each in found} == {("sdz", "sdz")}
+    assert [each.folder_in for each in found] == ["", "", "", "loop2", "sdz", ""]
+    pairs = {(a, b) for a in range(6) for b in range(a) if found[a].trial_drives & found[b].trial_drives}
+    assert pairs == {(1, 0), (3, 2)}
+
+
+def test_images_that_cannot_be_seen_from_a_container(machine):
+    images = ["/of/host", "/of/host", "/gone (deleted)", "/gone (deleted)", machine.folder / "l4/itself"]
+    for at, image in enumerate(images):
+        machine.device(f"loop{at}", image=image)
+    found = [machine.mount(f"l{at}", f"loop{at}").trial_drives for at in range(5)]
+    assert {(a, b) for a in range(5) for b in range(a) if found[a] & found[b]} == {(1, 0)}
+
+
+def test_the_table_of_mounts_has_escapes(tmp_path):
+    (tmp_path / "t").write_bytes(
+        b"2 1 8:2 /a\\040b /c\\040\xff rw,noatime shared:1 - xfs /dev/d rw,noquota\n"
+    )
+    options = ("rw", "noatime", "rw", "noquota")
+    assert read_mounts(tmp_path / "t") == [(Path("/c \udcff"), "8:2", "/a b", "xfs", "/dev/d", options)]
+
+
+@pytest.mark.parametrize(
+    ("source", "file", "text", "expected"),
+    [
+        ("/.lxc-boot-id", "none", "", False),
+        ("/.#proc-sys-kernel-random-boot-id12//deleted", "none", "", False),
+        ("/id", "run/systemd/container", "lxc-libvirt\n", False),
+        ("/id", "run/host/container-manager", "systemd-nspawn\n", False),
+        ("/id", "proc/1/environ", "A=1\0container=lxc\0", False),
+        ("/id", "run/systemd/container", "by-hand\n", True),
+        ("/id", "none", "", True),
+        ("", "run/systemd/container", "by-hand\n", False),
+    ],
+)
+def test_only_a_boot_id_of_no_known_manager_is_simulated(tmp_path, monkeypatch, source, file, text, expected):
+    monkeypatch.delenv("container", raising=False)
+    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+    (tmp_path / file).write_text(text)
+    mounts = [MountEntry(BOOT_ID if source else Path("/proc"), "0:9", source, "tmpfs")]
+    assert is_simulated(mounts, tmp_path) == expected
+
+
+def test_the_boot_time_before_a_step_of_the_clock_is_kept(monkeypatch):
+    monkeypatch.setattr(hardware, "_boot_time_ns", iter([10**9, 5, 5, 6, 6, 7]).__next__)
+    times = BootTimes()
+    assert [times.latest_ns() for _ in range(6)] == [[], [5], [5], [6, 5], [6, 5], [7, 6]]
+
+
+@pytest.mark.process
+def test_a_time_namespace_has_the_boot_time_of_its_host():
+    within = ["unshare", "--time", "--monotonic=86400", "--fork"]
+    if subprocess.run([*within, "true"], check=False, capture_output=True).returncode:
+        pytest.skip("time namespaces need root")
+    code = "from wormfs.system.hardware import BootTimes; print(BootTimes().latest_ns())"
+    assert (
+        subprocess.check_output([*within, sys.executable, "-c", code], text=True)
+        == f"{BootTimes().latest_ns()}\n"
+    )

@@ -1,0 +1,179 @@
+"""What this machine shows of its hardware: the drives under a folder, and the kernel under a container.
+
+core/placement/hardware.py compares what the nodes find.
+"""
+
+import os
+import stat
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+from wormfs.core.placement.hardware import DiskHardware
+from wormfs.system.block_devices import devices_of
+from wormfs.system.machine import BOOT_ID
+from wormfs.system.mount_table import MountEntry, mount_of, read_mounts
+
+_BTRFS_SUBVOLUME_INODE = 256
+_CLOCK_REALTIME_COARSE, _CLOCK_MONOTONIC_COARSE = 5, 6
+_MANAGERS = ("lxc", "lxd", "incus", "systemd-nspawn", "openvz", "docker", "podman", "oci", "rkt", "pouch")
+"""How the names of container managers begin (systemd's container interface)."""
+_BOOT_ID_FILES = (".lxc-boot-id", "proc-sys-kernel-random-boot-id")
+"""What LXC and systemd-nspawn call the file that they mount over the boot id."""
+
+
+class _Drive(NamedTuple):
+    """A drive under a file, and the lowest of each layer between them. Empty: there is no such layer."""
+
+    name: str
+    is_real: bool
+    stand_ins: frozenset[str] = frozenset()
+    file_system: str = ""
+
+
+def hardware_of(folder: Path, mounts: list[MountEntry], system: Path = Path("/sys")) -> DiskHardware:
+    """Follows partitions, device-mapper, RAID, pools and loop devices. Blocks, and raises OSError."""
+    folder = folder.resolve()
+    mount, seen = mount_of(folder, mounts), folder.stat()
+    is_subvolume = mount.kind == "btrfs" and seen.st_ino == _BTRFS_SUBVOLUME_INODE
+    is_volume = is_subvolume or (folder, "/") == (mount.point, mount.root)
+    names = frozenset(() if is_volume else [_name_of(seen)])
+    drives = list(_Layers(mounts, system).under_file(folder, names))
+    return DiskHardware(
+        frozenset(each.name for each in drives),
+        frozenset(name for each in drives for name in each.stand_ins or [each.name]),
+        frozenset(each.file_system for each in drives if each.is_real),
+        *(("", "") if is_volume or folder == mount.point else (_name_of(seen), mount.device)),
+    )
+
+
+def _name_of(seen: os.stat_result) -> str:
+    """Equal for all paths of a file, also in other containers."""
+    return f"inode {seen.st_dev}:{seen.st_ino}"
+
+
+class _Layers:
+    """One walk down from a folder."""
+
+    def __init__(self, mounts: list[MountEntry], system: Path) -> None:
+        self._mounts, self._system = mounts, system
+        self._open_loops: set[Path] = set()
+
+    def under_file(self, path: Path, names: frozenset[str]) -> Iterator[_Drive]:
+        """`names`: of the file, if it can stand for a drive."""
+        mount = mount_of(path, self._mounts)
+        devices = devices_of(mount.device, mount.source, self._system)
+        for each in [drive for device in devices for drive in self._under_device(device)] or [_pool(mount)]:
+            yield each._replace(
+                stand_ins=each.stand_ins or names, file_system=each.file_system or mount.device
+            )
+
+    def _under_device(self, device: Path) -> Iterator[_Drive]:
+        device = device.resolve()
+        if (device / "partition").exists():
+            device = device.parent
+        if below := list(device.glob("slaves/*")):
+            for each in below:
+                yield from self._under_device(each)
+        elif (device / "loop").exists():
+            yield from self._under_loop(device)
+        else:  # the namespaces of an NVMe drive have its controller, or its subsystem, as their device
+            whole = (device / "device").resolve() if device.name.startswith("nvme") else device
+            yield _Drive(whole.name, is_real=not device.name.startswith(("ram", "zram")))
+
+    def _under_loop(self, device: Path) -> Iterator[_Drive]:
+        image = Path(os.fsdecode((device / "loop/backing_file").read_bytes()).removesuffix("\n"))
+        # In a container the path may be that of the host, and mean nothing here, or a file on this device.
+        names = {device.name} if image.name.endswith(" (deleted)") else {device.name, str(image)}
+        if device in self._open_loops:
+            yield _Drive(device.name, is_real=False, stand_ins=frozenset(names))
+            return
+        self._open_loops.add(device)
+        below = None
+        with suppress(OSError):
+            seen = image.stat()
+            names = {device.name, _name_of(seen)}
+            if stat.S_ISBLK(seen.st_mode):
+                number = f"{os.major(seen.st_rdev)}:{os.minor(seen.st_rdev)}"
+                below = self._under_device(self._system / "dev/block" / number)
+        yield from below or self.under_file(image, frozenset(names))
+        self._open_loops.discard(device)
+
+
+def _pool(mount: MountEntry) -> _Drive:
+    """What stands for the drives of a file system that shows none."""
+    if mount.kind == "zfs":
+        return _Drive(f"zfs {mount.source.partition('/')[0]}", is_real=True)
+    if mount.kind.startswith("nfs"):
+        return _Drive(f"nfs {mount.source.partition(':/')[0]}", is_real=True)
+    return _Drive(f"{mount.kind} {mount.device}", is_real=mount.source.startswith("/dev/"))
+
+
+# --- the machine ----------------------------------------------------------------------------------
+
+
+class BootTimes:
+    """When the kernel began, by its clock. All containers of a machine see the same nanosecond.
+
+    It changes when the clock is set. Nodes notice that one after the other, so the time before is kept.
+    """
+
+    def __init__(self) -> None:
+        self._times_ns: list[int] = []
+
+    def latest_ns(self) -> list[int]:
+        """The time as it is now, and the one before."""
+        now_ns = _boot_time_ns()
+        # A whole second comes from the hardware clock alone, and machines may share it after a power cut.
+        if now_ns % 10**9 and now_ns not in self._times_ns[:1]:
+            self._times_ns = [now_ns, *self._times_ns[:1]]
+        return self._times_ns
+
+
+def _boot_time_ns() -> int:
+    """The coarse clocks advance together at each tick, so their difference is exact."""
+    while True:
+        since_boot_ns = time.clock_gettime_ns(_CLOCK_MONOTONIC_COARSE)
+        wall_ns = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
+        if since_boot_ns == time.clock_gettime_ns(_CLOCK_MONOTONIC_COARSE):
+            return wall_ns - since_boot_ns + _namespace_offset_ns()
+
+
+@cache
+def _namespace_offset_ns() -> int:
+    """What a time namespace adds to the monotonic clock."""
+    with suppress(OSError, ValueError):
+        _, seconds, nanoseconds, *_ = Path("/proc/self/timens_offsets").read_bytes().split()
+        return int(seconds) * 10**9 + int(nanoseconds)
+    return 0
+
+
+@cache
+def is_simulated_here() -> bool:
+    """`is_simulated` for this process."""
+    try:
+        return is_simulated(read_mounts())
+    except OSError:
+        return False
+
+
+def is_simulated(mounts: list[MountEntry], root: Path = Path("/")) -> bool:
+    """Whether something other than a container manager has replaced the boot id, to imitate a machine."""
+    mount = mount_of(BOOT_ID, mounts)
+    if mount.point != BOOT_ID or mount.kind == "proc" or any(name in mount.root for name in _BOOT_ID_FILES):
+        return False
+    return not next(filter(None, _manager_names(root)), "").startswith(_MANAGERS)
+
+
+def _manager_names(root: Path) -> Iterator[str]:
+    yield os.environ.get("container", "")  # noqa: SIM112 - that is its name
+    for file in ("run/systemd/container", "run/host/container-manager"):
+        with suppress(OSError):
+            yield os.fsdecode((root / file).read_bytes())
+    with suppress(OSError):  # only root may read it
+        for entry in os.fsdecode((root / "proc/1/environ").read_bytes()).split("\0"):
+            if entry.startswith("container="):
+                yield entry.removeprefix("container=")
