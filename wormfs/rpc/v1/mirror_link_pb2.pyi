@@ -139,7 +139,7 @@ class LinkOffer(_message.Message):
     def __init__(self, mirror: _Optional[str] = ..., share: _Optional[str] = ..., encrypted: _Optional[bool] = ..., instants: _Optional[_Iterable[str]] = ..., is_current: _Optional[bool] = ..., settings: _Optional[_Union[ShareSettings, _Mapping]] = ..., gives_way: _Optional[bool] = ...) -> None: ...
 
 class LinkAnswer(_message.Message):
-    __slots__ = ("error", "instant", "receiving", "place", "warning", "is_source", "wants_locks", "known")
+    __slots__ = ("error", "instant", "receiving", "place", "warning", "is_source", "wants_locks", "known", "takes_whole_instants")
     ERROR_FIELD_NUMBER: _ClassVar[int]
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     RECEIVING_FIELD_NUMBER: _ClassVar[int]
@@ -148,6 +148,7 @@ class LinkAnswer(_message.Message):
     IS_SOURCE_FIELD_NUMBER: _ClassVar[int]
     WANTS_LOCKS_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FIELD_NUMBER: _ClassVar[int]
+    TAKES_WHOLE_INSTANTS_FIELD_NUMBER: _ClassVar[int]
     error: _types_pb2.ErrorReply
     instant: str
     receiving: str
@@ -156,19 +157,22 @@ class LinkAnswer(_message.Message):
     is_source: bool
     wants_locks: bool
     known: KnownUsers
-    def __init__(self, error: _Optional[_Union[_types_pb2.ErrorReply, _Mapping]] = ..., instant: _Optional[str] = ..., receiving: _Optional[str] = ..., place: _Optional[_Union[_snapshot_stream_pb2.StreamPlace, _Mapping]] = ..., warning: _Optional[str] = ..., is_source: _Optional[bool] = ..., wants_locks: _Optional[bool] = ..., known: _Optional[_Union[KnownUsers, _Mapping]] = ...) -> None: ...
+    takes_whole_instants: bool
+    def __init__(self, error: _Optional[_Union[_types_pb2.ErrorReply, _Mapping]] = ..., instant: _Optional[str] = ..., receiving: _Optional[str] = ..., place: _Optional[_Union[_snapshot_stream_pb2.StreamPlace, _Mapping]] = ..., warning: _Optional[str] = ..., is_source: _Optional[bool] = ..., wants_locks: _Optional[bool] = ..., known: _Optional[_Union[KnownUsers, _Mapping]] = ..., takes_whole_instants: _Optional[bool] = ...) -> None: ...
 
 class LinkStream(_message.Message):
-    __slots__ = ("mirror", "instant", "since", "age_ns")
+    __slots__ = ("mirror", "instant", "since", "age_ns", "settings")
     MIRROR_FIELD_NUMBER: _ClassVar[int]
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     AGE_NS_FIELD_NUMBER: _ClassVar[int]
+    SETTINGS_FIELD_NUMBER: _ClassVar[int]
     mirror: str
     instant: str
     since: str
     age_ns: int
-    def __init__(self, mirror: _Optional[str] = ..., instant: _Optional[str] = ..., since: _Optional[str] = ..., age_ns: _Optional[int] = ...) -> None: ...
+    settings: ShareSettings
+    def __init__(self, mirror: _Optional[str] = ..., instant: _Optional[str] = ..., since: _Optional[str] = ..., age_ns: _Optional[int] = ..., settings: _Optional[_Union[ShareSettings, _Mapping]] = ...) -> None: ...
 
 class LinkRecords(_message.Message):
     __slots__ = ("records",)
