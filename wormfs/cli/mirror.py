@@ -8,8 +8,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from wormfs.cli.connection import add_cluster_options, target_of
-from wormfs.cli.habits import SEE_API, add_json, add_yes, report, report_each
-from wormfs.cli.mirror_text import lag_text, mirrors_text
+from wormfs.cli.habits import SEE_API, add_json, add_yes, report, report_each, types_yes
+from wormfs.cli.mirror_text import lag_text, mirrors_text, removed_text
 from wormfs.cli.output import print_json, time_text
 from wormfs.cli.parsing import (
     Subparsers,
@@ -163,10 +163,18 @@ def _ending_parsers(actions: Subparsers) -> list[argparse.ArgumentParser]:
         "remove",
         _remove,
         "end mirrors at this site; the files of both sites stay",
-        examples=["wormfs mirror remove photos"],
+        examples=[
+            "wormfs mirror remove photos   # `mirror add` can go on from the last common state",
+            "wormfs mirror remove photos --discard --yes",
+        ],
     )
     remove.add_argument("shares", nargs="+", type=argument_text, metavar="SHARE")
-    add_yes(remove, "also of a target, which becomes an ordinary, writable share")
+    remove.add_argument(
+        "--discard",
+        action="store_true",
+        help="also free the old data that is kept for `mirror add`, which then sends all of the share",
+    )
+    add_yes(remove, "do not ask; a script needs it for a target, which becomes an ordinary, writable share")
     unpair = command(
         actions,
         "unpair",
@@ -304,11 +312,10 @@ def _add(arguments: argparse.Namespace) -> int:
                 call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
         raise type(error)(f"no mirror was added: {error.message}") from error
     lines = [
-        f"{each.share}: {escaped(each.problem or each.warning)}"
-        for each in added
-        if each.problem or each.warning
+        f"{each.share}: {escaped(text)}" for each in added for text in (each.problem, each.warning) if text
     ]
-    done = f"added {counted(len(added), 'mirror')}; `wormfs mirror list` shows how far the first copy is"
+    what = "it" if added and all(each.HasField("lag_s") for each in added) else "the first copy"
+    done = f"added {counted(len(added), 'mirror')}; `wormfs mirror list` shows how far {what} is"
     return report(arguments, [to_plain(each) for each in added], *lines, done)
 
 
@@ -453,17 +460,41 @@ def _fail_back(arguments: argparse.Namespace) -> int:
 
 def _remove(arguments: argparse.Namespace) -> int:
     target = _target(arguments)
+    can_go_on = Feature.REMOVED_MIRRORS in master_map(target).features and not arguments.discard
 
     def remove(share: str) -> str:
-        if _status(target, share).role != "source":
-            if not arguments.yes:
-                raise InvalidError(f"{share} is a target, and would become writable: add --yes")
+        listed = _all(target)
+        is_removed = arguments.discard and any(each.share == share for each in listed.removed)
+        is_target = not is_removed and _status(target, share).role != "source"
+        if not arguments.yes:
+            _confirm_removal(share, is_target=is_target, can_go_on=can_go_on)
+        if is_target:
             call_master(target, m.MIRRORS_PROMOTE_MIRROR, pb.MirrorRequest(share=share))
             _wait_for(target, share, "source", _GOES_ON)
-        call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
-        return f"{share} has no mirror any more; the files of both sites stay"
+        call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share, discard=arguments.discard))
+        kept = [each for each in _all(target).removed if each.share == share]
+        return "\n".join(
+            [f"{share} has no mirror any more; the files of both sites stay", *map(removed_text, kept)]
+        )
 
     return report_each(arguments, arguments.shares, remove)
+
+
+def _confirm_removal(share: str, *, is_target: bool, can_go_on: bool) -> None:
+    """Ask on the terminal. Without one only a target needs --yes, as in earlier releases."""
+    if sys.stdin is None or not sys.stdin.isatty():
+        if is_target:
+            raise InvalidError(f"{share} is a target, and would become writable: add --yes")
+        return
+    now = (
+        f"{share} becomes writable, and stops following"
+        if is_target
+        else f"The copy of {share} stops following"
+    )
+    later = "can go on while the old data is kept" if can_go_on else "must send all of the share"
+    print(f"{now}. A new mirror {later}.", file=sys.stderr)
+    if not types_yes():
+        raise InvalidError(f"that was not confirmed: the mirror of {share} stays as it is")
 
 
 def _unpair(arguments: argparse.Namespace) -> int:

@@ -39,6 +39,15 @@ def _peer_row(peer: pb.PeerStatus) -> list[str]:
     ]
 
 
+def removed_text(mirror: pb.MirrorStatus) -> str:
+    """What a removed mirror keeps, and how to end that."""
+    kept, most = human_bytes(mirror.kept_bytes), human_bytes(mirror.limits.keep_bytes)
+    return (
+        f"{mirror.share}: its removed mirror keeps {kept} of old data, and at most {most}, so that it can go "
+        f"on; `wormfs mirror remove {mirror.share} --discard` ends that"
+    )
+
+
 def mirrors_text(reply: pb.ListMirrorsReply) -> str:
     """Both tables, and the problems."""
     rows = [
@@ -64,6 +73,7 @@ def mirrors_text(reply: pb.ListMirrorsReply) -> str:
         if each.kept_bytes and each.problem:
             kept, most = human_bytes(each.kept_bytes), human_bytes(each.limits.keep_bytes)
             lines.append(f"{each.share}: keeps {kept} of old data; the limit for an absent target is {most}")
+    lines += map(removed_text, reply.removed)
     if reply.peers:
         lines += ["", table(["ID", "PEER", "THIS SITE", "STATE"], list(map(_peer_row, reply.peers)))]
     return "\n".join(lines)

@@ -89,6 +89,8 @@ class Feature(StrEnum):
     NODE_IDENTITIES = "node-identities", (0, 7), Needs.FINALIZE, "the identities of nodes in the log"
     ENDED_SESSIONS = "ended-sessions", (0, 7), Needs.FINALIZE, "replies for clients that return late"
     SNAPSHOT_MARKS = "snapshot-marks", (0, 7), Needs.FINALIZE, "marks of incomplete snapshots"
+    REMOVED_MIRRORS = "removed-mirrors", (0, 7), Needs.FINALIZE, "removed mirrors that can go on"
+    FORMER_NAMES = "former-names", (0, 7), Needs.FINALIZE, "new names for shares"
 
 
 ALL_FEATURES = frozenset(Feature)

@@ -54,6 +54,7 @@ from wormfs.core.objects.records import (
 from wormfs.core.objects.tree import entries
 from wormfs.core.retention.rules import decide_set_rule, own_rule
 from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_numbered, share_of
+from wormfs.core.shares.mirrored import has_mirror
 from wormfs.core.shares.share_access import decide_grant, grant_for, revoked_with
 from wormfs.core.state import At, Decision, StateView, Touch
 
@@ -263,7 +264,7 @@ def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[T
             "InvalidBucketState",
             "only an empty bucket can be encrypted: encrypt a new one, and copy the objects into it",
         )
-    if old in view.mirrors.all:
+    if has_mirror(view.mirrors, old):
         raise S3Error.of(
             "InvalidBucketState", "the bucket has a mirror: remove that, or encrypt a new bucket"
         )

@@ -1,5 +1,6 @@
 """Mirrors: pairing with another cluster, and the roles of shares (docs/use/mirrors.md)."""
 
+import math
 import secrets
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import aclosing
@@ -33,6 +34,7 @@ from wormfs.core.namespace.snapshots import (
     stored_schedule,
 )
 from wormfs.core.shares.membership import share_below, share_named
+from wormfs.core.shares.mirrored import has_mirror, is_removed, mirror_count
 from wormfs.core.shares.share_access import check_marked
 from wormfs.core.values.addresses import MIRROR_PORT, complete_address, split_address
 from wormfs.core.wording import human_time, printable
@@ -46,14 +48,14 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 from wormfs.workers.mirroring import roles, tokens
-from wormfs.workers.mirroring.keeper import MirrorKeeper, new_mirror
+from wormfs.workers.mirroring.keeper import MirrorKeeper, begun_with
+from wormfs.workers.mirroring.known_users import stored_settings
 from wormfs.workers.mirroring.pace import URGENT_S, is_behind
+from wormfs.workers.mirroring.roles import SCHEDULE
 from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
 from wormfs.workers.mirroring.verifying import verify
 
 Limited = TypeVar("Limited", Mirror, MirrorPeer)
-SCHEDULE = "hourly=24,daily=30"
-"""Of new targets. Without snapshots of their own they would only repeat what ransomware does."""
 _VALID_S, _VALID_MAX_S = 86400, 30 * 86400
 _ADDRESSES_MAX = 32
 _RATE_MIN_BYTES = 16 << 10
@@ -70,8 +72,11 @@ async def _keeper(cluster: Cluster) -> MirrorKeeper:
     return cluster.mirrors
 
 
-def _mirror(cluster: Cluster, keeper: MirrorKeeper, name: str) -> Mirror:
-    return keeper.site.mirror(cluster.machine.read(lambda state: share_named(state, name)).number)
+def _mirror(cluster: Cluster, keeper: MirrorKeeper, name: str, *, or_removed: bool = False) -> Mirror:
+    mirror = keeper.site.mirror(cluster.machine.read(lambda state: share_named(state, name)).number)
+    if is_removed(mirror) and not or_removed:
+        raise NotFoundError(f"the share {name} has no mirror any more: `wormfs mirror add` lets it go on")
+    return mirror
 
 
 def _addresses(typed: Sequence[str]) -> tuple[str, ...]:
@@ -229,11 +234,11 @@ async def add(cluster: Cluster, principal: Principal, request: pb.AddMirrorReque
         if request.all_shares:
             return [each.number for each in keeper.unmirrored() if each.number not in state.shares.unmarked]
         check_marked(state, share := share_named(state, request.share))
-        if share.number in state.mirrors.all:
+        if has_mirror(state.mirrors, share.number):
             raise ExistsError(f"the share {share.name} has a mirror already, and can have only one")
         return [share.number]
 
-    if len(shares()) + len(keeper.site.mirrors.all) > MIRRORS_MAX:
+    if len(shares()) + mirror_count(keeper.site.mirrors) > MIRRORS_MAX:
         raise NoSpaceError(f"a cluster can have at most {MIRRORS_MAX} mirrors")
     _with_limits(MirrorPeer("", b""), request.limits)
     peer = keeper.site.mirrors.peers[(await _peer_for(cluster, keeper, request)).id]
@@ -243,7 +248,12 @@ async def add(cluster: Cluster, principal: Principal, request: pb.AddMirrorReque
         if request.all_shares
         else peer._replace(rate_bytes=limited.rate_bytes)
     )
-    keeper.site.log(PeerSet(stored), *[MirrorSet(new_mirror(share, limited)) for share in shares()])
+    added, state = shares(), machine.keeper.identity
+    keeper.site.log(
+        PeerSet(stored), *[event for share in added for event in begun_with(state, share, limited)]
+    )
+    for share in added:
+        keeper.hurry(share)
     return await _changed(keeper, principal)
 
 
@@ -267,6 +277,7 @@ def _listing(keeper: MirrorKeeper, principal: Principal, *, with_past: bool = Fa
         mirrors=statuses_for(keeper, principal, with_past=with_past),
         peers=keeper.peer_statuses(),
         past_step_s=PAST_STEP_S,
+        removed=keeper.removed(lambda share: sees_share(principal, share)),
     )
 
 
@@ -291,6 +302,9 @@ async def change(cluster: Cluster, principal: Principal, request: pb.SetMirrorRe
         raise InvalidError("this site listens: change the addresses at the other one")
     if request.resend:
         _check_source(mirror, request.share)
+    has_users = cluster.machine.read(lambda state: stored_settings(state, mirror.share)).has_users
+    if mirror.shown and has_users and request.limits.HasField("users") and not request.limits.users:
+        raise InvalidError(f"the share {request.share} is a target: set --no-users at the source")
     rate_bytes = _with_limits(peer, request.limits).rate_bytes
     peer = peer._replace(rate_bytes=rate_bytes, addresses=_addresses(request.addresses) or peer.addresses)
     keeper.site.log(PeerSet(peer), MirrorSet(_with_limits(mirror, request.limits)))
@@ -309,23 +323,30 @@ def _check_source(mirror: Mirror, name: str) -> None:
 
 async def _end(cluster: Cluster, keeper: MirrorKeeper, share: int) -> None:
     site = keeper.site
-    async with site.alone(share):
-        _check_source(site.mirror(share), site.share(share).name)
+    async with site.alone(share) as progress:
+        _check_source(mirror := site.mirror(share), site.share(share).name)
         state = cluster.machine.keeper.identity
         without = [
             PeerSet(each._replace(left_out=(*filter(state.shares.all.__contains__, each.left_out), share)))
             for each in site.mirrors.peers.values()
-            if each.all_shares
+            if each.all_shares and share not in each.left_out
         ]
-        site.log(*ended_with(state, share), *without)
+        may_go_on = site.mirrors.peers[mirror.peer].cluster_id and state.features.has(Feature.REMOVED_MIRRORS)
+        ended = (MirrorSet(mirror._replace(has_ended=True)),) if may_go_on else ended_with(state, share)
+        site.log(*ended, *without)
+        progress.succeed()
+        progress.contact_s, progress.warning, progress.cancelled = -math.inf, "", ""
 
 
 @operation(m.MIRRORS_REMOVE_MIRROR, Permission.ADMINISTER)
 async def remove(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -> types_pb2.Empty:
     """End a source's mirror. Raises NotFoundError, InvalidError, BusyError."""
     keeper = await _keeper(cluster)
-    _check_source(mirror := _mirror(cluster, keeper, request.share), request.share)
+    mirror = _mirror(cluster, keeper, request.share, or_removed=request.discard)
+    _check_source(mirror, request.share)
     await _end(cluster, keeper, mirror.share)
+    if request.discard:
+        await keeper.old_data.resend(mirror.share)
     await keeper.site.settle()
     return types_pb2.Empty()
 
@@ -394,8 +415,8 @@ async def switch(cluster: Cluster, principal: Principal, request: pb.MirrorReque
 async def fail_back(cluster: Cluster, _: Principal, request: pb.MirrorRequest) -> pb.FailBackReply:
     """Give way to the other site, which is writable, too. Raises InvalidError, UnavailableError."""
     keeper = await _keeper(cluster)
-    mirror, site, name = _mirror(cluster, keeper, request.share), keeper.site, request.share
-    share = mirror.share
+    mirror, site = _mirror(cluster, keeper, request.share, or_removed=True), keeper.site
+    share, name = mirror.share, request.share
     cluster.machine.read(roles.check_may_show)
     try:
         async with site.alone(share) as progress:

@@ -80,10 +80,12 @@ class SetMirrorRequest(_message.Message):
     def __init__(self, share: _Optional[str] = ..., limits: _Optional[_Union[MirrorLimits, _Mapping]] = ..., addresses: _Optional[_Iterable[str]] = ..., resend: _Optional[bool] = ...) -> None: ...
 
 class MirrorRequest(_message.Message):
-    __slots__ = ("share",)
+    __slots__ = ("share", "discard")
     SHARE_FIELD_NUMBER: _ClassVar[int]
+    DISCARD_FIELD_NUMBER: _ClassVar[int]
     share: str
-    def __init__(self, share: _Optional[str] = ...) -> None: ...
+    discard: bool
+    def __init__(self, share: _Optional[str] = ..., discard: _Optional[bool] = ...) -> None: ...
 
 class RemovePeerRequest(_message.Message):
     __slots__ = ("peer", "only_new_shares")
@@ -162,14 +164,16 @@ class PeerStatus(_message.Message):
     def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., listen: _Optional[str] = ..., is_connected: _Optional[bool] = ..., problem: _Optional[str] = ..., all_shares: _Optional[bool] = ..., until_ns: _Optional[int] = ..., left_out: _Optional[int] = ...) -> None: ...
 
 class ListMirrorsReply(_message.Message):
-    __slots__ = ("mirrors", "peers", "past_step_s")
+    __slots__ = ("mirrors", "peers", "past_step_s", "removed")
     MIRRORS_FIELD_NUMBER: _ClassVar[int]
     PEERS_FIELD_NUMBER: _ClassVar[int]
     PAST_STEP_S_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
     mirrors: _containers.RepeatedCompositeFieldContainer[MirrorStatus]
     peers: _containers.RepeatedCompositeFieldContainer[PeerStatus]
     past_step_s: float
-    def __init__(self, mirrors: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., past_step_s: _Optional[float] = ...) -> None: ...
+    removed: _containers.RepeatedCompositeFieldContainer[MirrorStatus]
+    def __init__(self, mirrors: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., past_step_s: _Optional[float] = ..., removed: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ...) -> None: ...
 
 class FailBackReply(_message.Message):
     __slots__ = ("snapshot", "is_locked")

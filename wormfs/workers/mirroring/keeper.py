@@ -12,11 +12,14 @@ import trio
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NoSpaceError, NotMasterError, UnavailableError
-from wormfs.core.events import MirrorSet, PeerRemoved
+from wormfs.core.events import Event, MirrorSet, PeerRemoved
 from wormfs.core.model.mirrors import MIRRORS_MAX, Mirror, MirrorPeer, MirrorRole
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.snapshots import ended_with
 from wormfs.core.shares.membership import RETIRED_PREFIX
+from wormfs.core.shares.mirrored import has_mirror, is_removed, mirror_count
+from wormfs.core.state import StateView
 from wormfs.master.admission import MIRROR_LABEL
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -130,7 +133,7 @@ class MirrorKeeper:
                 self.site.update(mirror.share, synced_ns=progress.equal_ns)
 
     def _due_s(self, mirror: Mirror, progress: MirrorProgress, *, is_equal: bool) -> float:
-        if mirror.role == MirrorRole.TARGET or progress.lock.locked():
+        if mirror.role == MirrorRole.TARGET or is_removed(mirror) or progress.lock.locked():
             return math.inf
         if mirror.role == MirrorRole.SOURCE and not self.site.mirrors.peers[mirror.peer].cluster_id:
             return math.inf  # it was promoted after its peer was removed
@@ -157,7 +160,8 @@ class MirrorKeeper:
     async def _round(self, share: int, progress: MirrorProgress) -> None:
         site = self.site
         try:
-            if site.mirror(share).role == MirrorRole.TARGET or progress.lock.locked():
+            mirror = site.mirror(share)
+            if mirror.role == MirrorRole.TARGET or is_removed(mirror) or progress.lock.locked():
                 return
             async with site.alone(share):
                 with site.noting(share):
@@ -182,7 +186,7 @@ class MirrorKeeper:
             return
         for share in self.unmirrored() if peer.all_shares else ():
             if share.number not in peer.left_out and self._may_mirror(share):
-                site.log(MirrorSet(new_mirror(share.number, peer)))
+                site.log(*begun_with(site.machine.keeper.identity, share.number, peer))
         if self.peers.links[peer.id].connections and now_s >= self._listed_s.get(peer.id, 0):
             self._listed_s[peer.id] = math.inf
             self._start(f"the peer {peer.name}", partial(self._tell_mirrors, peer.id))
@@ -190,7 +194,7 @@ class MirrorKeeper:
     def unmirrored(self) -> list[Share]:
         """The shares that `mirror add --all` is for."""
         state = self.site.machine.keeper.identity
-        shares = [each for each in state.shares.all.values() if each.number not in state.mirrors.all]
+        shares = [each for each in state.shares.all.values() if not has_mirror(state.mirrors, each.number)]
         return [each for each in shares if not each.name.startswith(RETIRED_PREFIX)]
 
     def _may_mirror(self, share: Share) -> bool:
@@ -203,14 +207,15 @@ class MirrorKeeper:
                 is_young and not state.names.has_any(share.inode)
             )
 
-        return len(site.mirrors.all) < MIRRORS_MAX and not site.machine.read(is_new)
+        return mirror_count(site.mirrors) < MIRRORS_MAX and not site.machine.read(is_new)
 
     async def _tell_mirrors(self, peer: str) -> None:
         """So that a target knows a mirror that was removed from one that is late."""
         try:
             with suppress(UnavailableError):
                 async with self.peers.links[peer].lane() as connection:
-                    ids = [each.id for each in self.site.mirrors.all.values() if each.peer == peer]
+                    mirrors = self.site.mirrors.all.values()
+                    ids = [each.id for each in mirrors if each.peer == peer and not is_removed(each)]
                     await connection.send(LinkMessage(listing={"mirrors": ids}))
                     await connection.answer()
         finally:
@@ -226,13 +231,23 @@ class MirrorKeeper:
         found = {
             share: self._status(each, site.progress[share], with_paths=with_paths)
             for share, each in site.mirrors.all.items()
-            if is_shown(share)
+            if is_shown(share) and not is_removed(each)
         }
         if with_past:
             worst = sorted(found, key=lambda each: -max(site.progress[each].past_lags_s, default=0))
             for share in worst[:_CHARTED]:
                 found[share].past_lags_s.extend(site.progress[share].past_lags_s)
         return sorted(found.values(), key=lambda each: each.share)
+
+    def removed(self, is_shown: Callable[[int], bool]) -> list[pb.MirrorStatus]:
+        """Of the removed mirrors of some shares, as far as they keep their last common state."""
+        site = self.site
+        found = [
+            self._status(each, site.progress[share], with_paths=False)
+            for share, each in site.mirrors.all.items()
+            if is_shown(share) and is_removed(each) and site.instants(share)
+        ]
+        return sorted(found, key=lambda each: each.share)
 
     def _status(self, mirror: Mirror, progress: MirrorProgress, *, with_paths: bool) -> pb.MirrorStatus:
         peer, link = self.site.mirrors.peers[mirror.peer], self.peers.links[mirror.peer]
@@ -304,3 +319,11 @@ def new_mirror(share: int, peer: MirrorPeer) -> Mirror:
     """A source, with the limits that the peer's mirrors begin with."""
     limits = {name: getattr(peer, name) for name in ("with_users", "every_s", "lag_limit_s", "keep_bytes")}
     return Mirror(share, secrets.token_hex(16), peer.id, MirrorRole.SOURCE, **limits)
+
+
+def begun_with(view: StateView, share: int, peer: MirrorPeer) -> tuple[Event, ...]:
+    """What to log to give a share a mirror. One that was removed goes on if it was to the same peer."""
+    new, old = new_mirror(share, peer), view.mirrors.all.get(share)
+    if old is not None and old.peer == peer.id:
+        return (MirrorSet(new._replace(id=old.id, synced_ns=old.synced_ns)),)
+    return *ended_with(view, share), MirrorSet(new)

@@ -9,6 +9,7 @@ import trio
 
 from wormfs.core.model.mirrors import Mirror, MirrorRole
 from wormfs.core.model.records import Snapshot
+from wormfs.core.shares.mirrored import is_removed
 from wormfs.core.wording import human_bytes
 from wormfs.master.nodes import Nodes
 from wormfs.master.pacer import Pacer
@@ -20,6 +21,8 @@ log = logging.getLogger(__name__)
 
 ABSENT_S = 300.0
 """A target is absent when its mirror has failed for this long, or for its lag limit if that is less."""
+REMOVED_S = 7 * 86400
+"""A removed mirror keeps old data until its target is so far behind."""
 RESERVE_BYTES = 4 << 30
 """The free space that users may fill between two counts."""
 OUTAGE_S = 300.0
@@ -125,6 +128,9 @@ class OldDataLimit:
             progress.too_much_s = math.inf  # a count may miss the gap between two reboots
         if progress.count_s == math.inf or mirror.role != MirrorRole.SOURCE:
             return False
+        if is_removed(mirror) and not self._site.instants(mirror.share):
+            progress.counted_s = trio.current_time()  # no writer must wait for a count
+            return False
         may_grow = is_resting or self._is_held_up(mirror) or (self._site.lag_s(mirror) or 0) > BEHIND_S
         if not (may_grow or self._is_nearly_full()):
             return False
@@ -196,7 +202,9 @@ class OldDataLimit:
     def _is_too_much(self, mirror: Mirror, progress: MirrorProgress) -> bool:
         """A transfer that advances may exceed `keep_bytes`: a resend would take longer, and keep more."""
         absent_s = 0 if progress.may_advance else trio.current_time() - progress.absent_s
-        is_absent = absent_s > min(ABSENT_S, mirror.max_lag_s)
+        is_absent = is_removed(mirror) or absent_s > min(ABSENT_S, mirror.max_lag_s)
+        if is_removed(mirror) and progress.kept_bytes and (self._site.lag_s(mirror) or 0) > REMOVED_S:
+            return True
         if is_absent and progress.kept_bytes > self.keep_bytes(mirror):
             return True
         free_bytes = self._nodes.available_bytes()
@@ -209,9 +217,11 @@ class OldDataLimit:
         return space_limit_bytes(self.keep_bytes(mirror), free_bytes, sources)
 
     def _is_held_up(self, mirror: Mirror) -> bool:
-        """Whether it is a source that fails or is behind."""
+        """Whether it is a source that fails, is behind, or was removed."""
         problem, lag_s = self._site.progress[mirror.share].problem, self._site.lag_s(mirror)
-        return mirror.role == MirrorRole.SOURCE and (bool(problem) or is_behind(mirror, lag_s))
+        return mirror.role == MirrorRole.SOURCE and (
+            bool(problem) or is_removed(mirror) or is_behind(mirror, lag_s)
+        )
 
     async def resend(self, share: int) -> None:
         """Delete the snapshots of a source, so that its next stream has all of the share."""

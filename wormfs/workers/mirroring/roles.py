@@ -9,21 +9,25 @@ from typing import Any
 import trio
 
 from wormfs.core.errors import BusyError
-from wormfs.core.events import MirrorSet
+from wormfs.core.events import MirrorSet, PeerSet
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_inodes import MIRROR_SLOT
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import shares_with
 from wormfs.core.state import StateView
 from wormfs.master.mirror_gate import Changed
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.changed_names import undo_pages
+from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.undo_records import ENTRIES, INODES
 from wormfs.workers.mirroring.kept_locks import lock_before_failback
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
 from wormfs.workers.mirroring.working_tree import WorkingTree
 
+SCHEDULE = "hourly=24,daily=30"
+"""Of new targets. Without snapshots of their own they would only repeat what ransomware does."""
 RECALLED_MAX = 20_000
 """If more inodes and names have changed, it is quicker to let the readers' leases expire."""
 _PAGE = 1000
@@ -102,7 +106,16 @@ async def demote(site: Site, settings: Settings, snapshot: Snapshot, role: Mirro
 
     await site.master.mirrors.show(share, _all_of_top(site, share), switch)
     site.progress[share].equal_ns = 0
+    accept_new_shares(site, share)
     await settings.suspend(share)
+
+
+def accept_new_shares(site: Site, share: int) -> None:
+    """A first site that follows its peer also takes the shares that were made there, beside this target."""
+    mirror, top = site.mirror(share), site.share(share).inode
+    if not (peer := site.mirrors.peers[mirror.peer]).path:
+        path = site.machine.read(lambda state: path_of(state, existing_inode(state, top).parent))
+        site.log(PeerSet(peer._replace(path=path, schedule=SCHEDULE, takes_users=mirror.with_users)))
 
 
 async def give_way(site: Site, settings: Settings, share: int) -> None:

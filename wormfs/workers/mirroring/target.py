@@ -24,6 +24,7 @@ from wormfs.core.model.records import Snapshot
 from wormfs.core.namespace.changes import decide_make_node
 from wormfs.core.objects.editor import Draft
 from wormfs.core.shares.membership import decide_make_share
+from wormfs.core.shares.mirrored import is_removed, mirror_count
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import Decision
 from wormfs.core.wording import name_text
@@ -129,6 +130,12 @@ class MirrorTarget:
         is_asking = site.progress[share].may_give_way and found.role != MirrorRole.TARGET
         if is_asking or found.role == MirrorRole.YIELDING:  # else both sites could give way
             raise BusyError("it has not finished its failback")
+        if is_removed(found):
+            if offer.gives_way:
+                raise RefusedError("its mirror was removed: add it there again")
+            name = site.share(share).name
+            warning = f"its mirror was removed; `wormfs mirror failback {name}` there lets it follow again"
+            return pb.LinkAnswer(is_source=True, warning=warning)
         if found.role not in (MirrorRole.TARGET, MirrorRole.HANDING_OVER):
             await self._settings.take_revocations(share, offer)
             await site.settle()
@@ -139,6 +146,7 @@ class MirrorTarget:
                 site.update(share, role=MirrorRole.TARGET)
             self._check_role(share)
             site.update(share, has_ended=False)
+            roles.accept_new_shares(site, share)  # release 0.6.0 may have made it a target
             progress.contact_s = trio.current_time()
             with site.noting(share, ends_problem=False):
                 if offer.encrypted and not newest_key(site.machine.keeper.identity, share):
@@ -174,21 +182,25 @@ class MirrorTarget:
     async def _make(self, peer: MirrorPeer, offer: pb.LinkOffer) -> Mirror:
         site, name = self._site, peer.prefix + offer.share
         if not peer.path:
-            raise RefusedError("it takes no new mirrors from this cluster: make a token there")
+            raise RefusedError("it takes no new mirrors from this cluster: fail back there, or make a token")
         if not _ID.fullmatch(offer.mirror):
             raise InvalidError("the mirror has no valid id")
 
         def decide(state: SqliteState) -> Decision:
             roles.check_may_show(state)
-            if len(state.mirrors.all) >= MIRRORS_MAX:
+            if mirror_count(state.mirrors) >= MIRRORS_MAX:
                 raise NoSpaceError(f"it has {MIRRORS_MAX} mirrors already")
             check_name(name, "share")
             if not (parent := directory_at(state, ROOT_INODE, peer.path.strip(b"/"))):
                 raise NotFoundError(f"its directory {name_text(peer.path)} is gone")
-            is_taken = any(each.name == name for each in state.shares.all.values())
-            if is_taken or state.names.get(parent, name.encode()) is not None:
+            if any(each.name == name for each in state.shares.all.values()):
                 raise ExistsError(
-                    f"it has a share or a directory {name} already: remove that, or use `token --prefix`"
+                    f"it has a share {name} already: `wormfs share rename {name} NEW-NAME` there keeps that "
+                    "one with its snapshots"
+                )
+            if state.names.get(parent, name.encode()) is not None:
+                raise ExistsError(
+                    f"it has a directory {name} already: move that away, or use `token --prefix`"
                 )
             at, number = site.machine.next_place(), state.shares.next_number
             made = decide_make_node(
@@ -288,6 +300,8 @@ class MirrorTarget:
 
     async def _take_over(self, mirror: Mirror, instant: str) -> None:
         site, share = self._site, mirror.share
+        if is_removed(mirror):
+            raise RefusedError("its mirror was removed")
         if mirror.role in (MirrorRole.SOURCE, *FROZEN):  # the answer to the first request was lost
             return
         async with site.alone(share):

@@ -17,6 +17,7 @@ from wormfs.core.auth.s3_keys import check_imported, credential_of, is_s3_key
 from wormfs.core.errors import ExistsError, InvalidError
 from wormfs.core.events import AccountRemoved, AccountSet, ApiKeyRemoved, PeerSet, RightsSet
 from wormfs.core.objects.buckets import decide_forget_creator
+from wormfs.core.shares.mirrored import is_removed
 from wormfs.core.wording import printable
 from wormfs.master.pacer import Pacer
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
@@ -169,7 +170,9 @@ class MirroredUsers:
         rights, peer, mirrors = self._users.rights(name), self._users.peer, self._site.mirrors.all
         is_copy, shares = name in peer.accounts, self._machine.keeper.identity.shares.all
         common = {
-            share for share, each in mirrors.items() if each.peer == peer.id and (is_copy or each.with_users)
+            share
+            for share, each in mirrors.items()
+            if each.peer == peer.id and not is_removed(each) and (is_copy or each.with_users)
         }
         has_own_shares = any(each.share in shares and each.share not in common for each in rights.shares)
         return rights.role > (Role.NONE if is_copy else Role.VIEWER) or rights.all_files or has_own_shares

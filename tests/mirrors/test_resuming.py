@@ -1,0 +1,112 @@
+"""A mirror that is removed and added again, and shares that are made during or after a disaster."""
+
+import json
+import os
+import pty
+import subprocess
+
+import pytest
+
+from tests.cluster.trees import describe
+from tests.mirrors.sites import MIB, refusal, snapshots_of, status, wait_in_sync, write
+from tests.support.clusters.harness import wait_until
+
+pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
+
+
+def removed_at(cluster):
+    return [each["share"] for each in json.loads(cluster.wormfs("mirror list", "--json"))["removed"]]
+
+
+def remove_at_a_terminal(cluster, share, typed):
+    ours, theirs = pty.openpty()
+    with open(ours, "w") as keyboard, open(theirs) as terminal:
+        print(typed, file=keyboard, flush=True)
+        command = ["wormfs", "mirror", "remove", share, "--cluster", cluster.addresses]
+        return subprocess.run(command, stdin=terminal, capture_output=True, text=True, check=False)
+
+
+def test_a_mirror_that_is_added_again_goes_on_from_the_last_common_state(sites):
+    here, there = sites.share("again")
+    write(here / "large", os.urandom(8 * MIB))
+    write(here / "gone", b"old")
+    sites.add("again")
+    sites.sync("again")
+    asked = remove_at_a_terminal(sites.a, "again", "no")
+    assert (asked.returncode != 0, "Type yes" in asked.stderr) == (True, True)
+    assert status(sites.a, "again").role == "source"
+    sites.a.wormfs("mirror remove", "again")
+    assert (status(sites.a, "again").role, removed_at(sites.a)) == ("", ["again"])
+    assert "has no mirror" in refusal(sites.a, "mirror", "verify", "again")
+    (here / "gone").unlink()
+    write(here / "new", b"written without a mirror")
+    wait_until(lambda: status(sites.b, "again").state == "ended", "the target knows")
+    assert sorted(os.listdir(there)) == ["gone", "large"]
+
+    before = sites.wan.moved_bytes
+    sites.add("again")
+    sites.sync("again")
+    assert describe(there) == describe(here)
+    assert sites.wan.moved_bytes - before < MIB
+    assert (status(sites.b, "again").state != "ended", removed_at(sites.a)) == (True, [])
+
+    sites.a.wormfs("mirror remove", "again")
+    sites.a.wormfs("mirror remove", "again", "--discard")
+    assert removed_at(sites.a) == []
+    write(here / "new", b"is sent with all the rest")
+    sites.add("again")
+    sites.sync("again")
+    assert describe(there) == describe(here)
+    assert any(each.startswith("before-resend") for each in snapshots_of(sites.b, "again"))
+
+
+def test_a_removed_mirror_keeps_no_more_old_data_than_its_limit(sites):
+    here, _ = sites.share("bounded")
+    write(here / "large", os.urandom(4 * MIB))
+    sites.add("bounded", "--keep", "1MiB")
+    sites.sync("bounded")
+    sites.a.wormfs("mirror remove", "bounded")
+    assert "bounded" in removed_at(sites.a)
+    write(here / "large", os.urandom(4 * MIB))
+    wait_until(lambda: "bounded" not in removed_at(sites.a), "the old data is discarded")
+    sites.a.wormfs("share remove", "bounded")
+
+
+def test_a_target_that_was_made_writable_follows_again_only_if_its_admin_says_so(sites):
+    here, there = sites.share("freed")
+    write(here / "large", os.urandom(4 * MIB))
+    sites.add("freed")
+    sites.sync("freed")
+    sites.a.wormfs("mirror remove", "freed")
+    sites.b.wormfs("mirror remove", "freed", "--yes")
+    write(there / "own", b"of the second site")
+    sites.add("freed")
+    assert "`wormfs mirror failback freed` there" in status(sites.a, "freed").warning
+    assert "removed" in refusal(sites.a, "mirror", "failback", "freed")
+    assert (there / "own").exists()
+
+    before = sites.wan.moved_bytes
+    sites.b.wormfs("mirror failback", "freed")
+    sites.sync("freed")
+    assert describe(there) == describe(here)
+    assert sites.wan.moved_bytes - before < MIB
+
+
+def test_a_share_that_was_made_at_the_promoted_site_is_mirrored_back(sites):
+    sites.share("first")
+    sites.add("first")
+    sites.sync("first")
+    sites.b.wormfs("mirror promote", "first")
+    (sites.at_b / "later").mkdir()
+    sites.b.wormfs("share create", "/later")
+    write(sites.at_b / "later/file", b"made at the second site")
+    peer = status(sites.b, "first").peer
+    assert "takes no new mirrors" in refusal(sites.b, "mirror", "add", "later", "--to", peer)
+    sites.a.wormfs("mirror failback", "first")
+    sites.b.wormfs("mirror add", "later", "--to", peer)
+    wait_in_sync(sites.b, "later")
+    sites.b.wormfs("mirror switch", "later")
+    assert (sites.at_a / "later/file").read_bytes() == b"made at the second site"
+    write(sites.at_a / "later/file", b"and goes on at the first")
+    sites.sync("later")
+    assert describe(sites.at_b / "later") == describe(sites.at_a / "later")
