@@ -91,6 +91,7 @@ class Feature(StrEnum):
     SNAPSHOT_MARKS = "snapshot-marks", (0, 7), Needs.FINALIZE, "marks of incomplete snapshots"
     REMOVED_MIRRORS = "removed-mirrors", (0, 7), Needs.FINALIZE, "removed mirrors that can go on"
     FORMER_NAMES = "former-names", (0, 7), Needs.FINALIZE, "new names for shares"
+    PRIVATE_TRANSFERS = "private-transfers", (0, 7), Needs.FINALIZE, "hidden working files of mirrors"
 
 
 ALL_FEATURES = frozenset(Feature)
