@@ -2,12 +2,12 @@
 
 import argparse
 import os
-import sys
 from datetime import date, timedelta
 from pathlib import Path
 
 import trio
 
+from wormfs.cli.boot_mounts import warn_of_mounts
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.habits import add_json, add_yes, report_each, report_results
 from wormfs.cli.jobs import add_job_options, run_job
@@ -25,7 +25,6 @@ from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
 from wormfs.rpc.v1 import cluster_pb2, disk_care_pb2, job_pb2
 from wormfs.settings.node import NodeConfig, load_node_config
-from wormfs.store.mounting import is_in_fstab, is_mount_point
 
 disk_number = positive_int(1 << 32)
 _HELP = "as `wormfs disk list` shows it"
@@ -169,7 +168,10 @@ def add_own_disk_parsers(actions: Subparsers) -> None:
         "add",
         _add,
         "use more disks on this server, without a restart; a disk of another server keeps its chunks",
-        examples=["mount /dev/sdc /srv/wormfs/disk-3", "wormfs disk add /srv/wormfs/disk-3"],
+        examples=[
+            "mount /dev/sdc /srv/wormfs/disk-3",
+            "wormfs disk add /srv/wormfs/disk-3   # prints its line for /etc/fstab, with nofail",
+        ],
     )
     add.add_argument("--wait", type=seconds, default=WAIT_S, metavar="TIME", help="for the master (20s)")
     detach = command(
@@ -199,13 +201,12 @@ def _add(arguments: argparse.Namespace) -> int:
         before = identity_at(Path(path))
         number = add_disk(arguments.node_config, Path(path), arguments.wait)
         is_adopted = bool(before and before["number"])
-        if is_mount_point(Path(path)) and not is_in_fstab(Path(path)):
-            print(f"wormfs: warning: {path} is not in /etc/fstab: mount it at each boot", file=sys.stderr)
+        fstab = warn_of_mounts([Path(path)])
         if number:
             text = f"{path} is disk {number}{', with its chunks' if is_adopted else ''}"
         else:
             text = f"{path} is added to {arguments.node_config}: start or restart the node to use it"
-        return {"path": path, "number": number, "adopted": is_adopted}, text
+        return {"path": path, "number": number, "adopted": is_adopted} | fstab, text
 
     return report_results(arguments, arguments.paths, add, "added")
 

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from wormfs.cli.boot_mounts import warn_of_mounts
 from wormfs.cli.habits import add_json, report
 from wormfs.cli.node_config import use_own_identity
 from wormfs.cli.output import time_text
@@ -193,6 +194,7 @@ class _Started:
         self._needs_start = again and not self._service.is_managed
         for note in draft.notes:
             print(f"wormfs: {escaped(note)}", file=sys.stderr)
+        self._fstab = warn_of_mounts(draft.config.disks)
         if self._service.is_managed:
             self._service.start(again=again)
 
@@ -245,7 +247,7 @@ class _Started:
     def tell_how_to_start(self) -> int:
         """For a node that systemd does not run."""
         start = self._service.start_command
-        plain = {"name": self._config.name, "online": False, "start": start}
+        plain = {"name": self._config.name, "online": False, "start": start} | self._fstab
         verb = "restart" if self._needs_start else "start"
         text = f"{verb} the node with `{start}`; when it runs, run this command again"
         return report(self._arguments, plain, text)
@@ -254,7 +256,7 @@ class _Started:
         """For --json."""
         config = self._config
         found = {"name": config.name, "online": True, "address": config.address, "page": _page(config)}
-        return found | {"cluster": known.name, "cluster_id": known.cluster_id}
+        return found | {"cluster": known.name, "cluster_id": known.cluster_id} | self._fstab
 
     def headline(self, known: cluster_pb2.ClusterMap, verb: str) -> str:
         """The first line of the result."""

@@ -1,14 +1,14 @@
 """Tells whether a disk is mounted at its folder, or only the plain folder is there."""
 
 import os
-import re
+from contextlib import suppress
 from pathlib import Path
 
 from wormfs.core.errors import DiskError
+from wormfs.system.fstab import line_for
+from wormfs.system.mounts import all_mount_points
 
 FSTAB = Path("/etc/fstab")
-_MOUNT_TABLE = Path("/proc/self/mountinfo")
-_ESCAPE = re.compile(r"\\([0-7]{3})")
 
 
 def refuse_unmounted(path: Path, *, has_identity: bool, was_mounted: bool, only_mounted: bool) -> None:
@@ -36,21 +36,11 @@ def refuse_unmounted(path: Path, *, has_identity: bool, was_mounted: bool, only_
 
 def is_mount_point(path: Path) -> bool:
     """Whether `path` is a mount point. Bind mounts count, too."""
-    return os.path.realpath(path) in _column(_MOUNT_TABLE, 4)
+    with suppress(OSError):
+        return Path(os.path.realpath(path)) in all_mount_points()
+    return False
 
 
 def is_in_fstab(path: Path) -> bool:
     """Whether /etc/fstab has a line that mounts something at `path`."""
-    return not {str(path), os.path.realpath(path)}.isdisjoint(_column(FSTAB, 1))
-
-
-def _column(table: Path, number: int) -> set[str]:
-    """The paths in one column of fstab(5) or of mountinfo (proc(5)); none when it cannot be read."""
-    try:
-        lines = table.read_text(encoding="utf-8", errors="surrogateescape").splitlines()
-    except OSError:
-        return set()
-    rows = [line.split() for line in lines if not line.lstrip().startswith("#")]
-    return {
-        _ESCAPE.sub(lambda match: chr(int(match[1], 8)), row[number]) for row in rows if len(row) > number
-    }
+    return line_for(path, FSTAB) is not None
