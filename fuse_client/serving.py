@@ -155,7 +155,7 @@ def _attach(
     sizes = FileSizes(filesystem, tables, kernel)
     kind = HardOperations if settings.options.hard else MountOperations
     operations = kind(filesystem, tables, sizes, FirstPages(filesystem, kernel.store), settings.flags)
-    share = root.name if root.is_known else root.share or None
+    share = settings.share or (root.name if root.is_known else None)  # as it was asked for, if renamed
     device.attach(
         operations,
         Path(f"/dev/fd/{successor.device}") if successor else settings.point,

@@ -101,6 +101,23 @@ def test_a_node_gets_only_the_shares_of_its_pods(server, controller):
         assert run("mkdir", "/more", "--config", config).returncode == 1
 
 
+def test_a_volume_keeps_its_id_when_its_share_is_renamed(server, controller, one):
+    controller.call("CreateVolume", **claim("renamed"))
+    server.wormfs("share", "rename", "renamed", "other-name")
+    (one.start_pod("renamed") / "file").write_bytes(b"kept")
+    controller.twice(
+        "ControllerExpandVolume", volume_id="renamed", capacity_range={"required_bytes": 99 * MIB}
+    )
+    taken = controller.twice("CreateSnapshot", name="of-renamed", source_volume_id="renamed").snapshot
+    controller.twice("CreateVolume", **claim("of-renamed", 99 * MIB, snapshot=taken.snapshot_id))
+    assert (one.start_pod("of-renamed") / "file").read_bytes() == b"kept"
+    controller.twice("DeleteSnapshot", snapshot_id=taken.snapshot_id)
+    for volume in "renamed", "of-renamed":
+        one.end_pods(volume)
+        controller.twice("DeleteVolume", volume_id=volume)
+    assert "renamed" not in server.wormfs("share", "list")
+
+
 @pytest.mark.parametrize("share", ["photos", pytest.param("b" * 63, marks=pytest.mark.unsampled)])
 def test_a_static_volume_is_an_existing_share_and_is_never_deleted(server, controller, one, share):
     server.wormfs("mkdir", "-p", f"/{share}/old")

@@ -92,6 +92,37 @@ def test_a_target_that_was_made_writable_follows_again_only_if_its_admin_says_so
     assert sites.wan.moved_bytes - before < MIB
 
 
+def test_a_share_that_is_made_again_gets_a_mirror_beside_the_renamed_target(sites):
+    here, there = sites.share("photos")
+    write(here / "file", b"old")
+    sites.add("photos")
+    sites.sync("photos")
+    sites.b.wormfs("snapshot create", "kept", "--share", "photos")
+    sites.a.wormfs("share remove", "photos")
+    write(here / "file", b"new")
+    sites.a.wormfs("share create", "/photos")
+    assert "`wormfs share rename photos " in refusal(sites.a, "mirror", "add", "photos", "--to", sites.token)
+    sites.b.wormfs("share rename", "photos", "photos-old")
+    sites.add("photos")
+    sites.sync("photos")
+    old = sites.at_b / "photos-old"
+    found = [(each / "file").read_bytes() for each in (there, old, old / ".snapshots/kept")]
+    assert found == [b"new", b"old", b"old"]
+
+
+def test_a_mirror_goes_on_when_either_site_renames_its_share(sites):
+    here, _ = sites.share("named")
+    sites.add("named")
+    sites.a.wormfs("share rename", "named", "here")
+    sites.b.wormfs("share rename", "named", "there")
+    write(here / "file", b"arrives")
+    sites.sync("here")
+    sites.a.wormfs("mirror switch", "here")
+    write(sites.at_b / "there/file", b"comes back")
+    wait_in_sync(sites.b, "there")
+    assert (here / "file").read_bytes() == b"comes back"
+
+
 def test_a_share_that_was_made_at_the_promoted_site_is_mirrored_back(sites):
     sites.share("first")
     sites.add("first")

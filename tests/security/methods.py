@@ -45,7 +45,7 @@ FOR_OTHERS = {
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "
     "Heartbeat ListJobs ListPolicies ListShares Locate RegisterNode RemoveShare RepairNow "
     "RevokeShare RotateKey SetPolicy StartJob VerifyMetadata AddLogMember RemoveLogMember ListLocks "
-    "ListWorkers ListFeatures FinalizeUpgrade",
+    "ListWorkers ListFeatures FinalizeUpgrade RenameShare",
     "Enrollment": "AddEnrolled CreateToken GetAuthority GetIdentities ListTokens RevokeToken Rotate",
     # Users, who have no certificate, may call most of these for their own account.
     "StorageCredits": "GetBalance Give ListBalances ListPayments ListStatements Purchase SetPayer Transfer",

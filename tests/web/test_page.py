@@ -224,6 +224,8 @@ def test_a_folder_gets_a_policy_a_share_and_a_user(tab: Tab, browser: Browser) -
     tab.do("Password of ben", {"Password": PASSWORD})
     tab.do("Rights of ben", {"Role": "none"})
     tab.go("access/shares")
+    tab.do("Rename team", {"New name": "crew"})
+    tab.do("Rename crew", {"New name": "team"})
     tab.do("Grant team", {"Machine or user": "user/ben", "Read only": True})
     with open_tab(browser, site) as ben:
         ben.button("Log out").click()

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from wormfs.cli.connection import target_of
-from wormfs.client.calls import Target, master_map, share_path
-from wormfs.core.errors import ConfigError, InvalidError
+from wormfs.client.calls import Target, master_map, present_name, share_path
+from wormfs.core.errors import ConfigError, InvalidError, RefusedError
 from wormfs.core.features import Feature, check_enabled
 from wormfs.settings.client import load_client_config
 from wormfs.system.mounts import kernel_mounts, read_record, with_share
@@ -62,10 +62,13 @@ def places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Targ
 def share_places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Target, str, list[str]]:
     """As `places_of`, with the share at which the paths begin: that of their mount, or of `--share`."""
     found = [without_mount(path, in_share=True) for path in given]
-    shares = {each.share for each in found if each.cluster} | {arguments.share} - {""}
+    target, shares = _target_for(arguments, given, found), {each.share for each in found if each.cluster}
+    with suppress(RefusedError):  # the mount table keeps the name that a share had when it was mounted
+        shares = {each and present_name(target, each) for each in shares}
+    shares |= {arguments.share} - {""}
     if len(shares) > 1:
         raise InvalidError(f"{', '.join(given)}: these paths do not all begin at the same share")
-    return _target_for(arguments, given, found), next(iter(shares), ""), [each.path for each in found]
+    return target, next(iter(shares), ""), [each.path for each in found]
 
 
 def add_snapshot_share(parser: argparse.ArgumentParser, text: str) -> None:

@@ -11,9 +11,10 @@ from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.habits import SEE_API, add_json, for_each, report_each
 from wormfs.cli.output import print_json, printable, table
 from wormfs.cli.parsing import Subparsers, command, command_with_actions
-from wormfs.cli.paths import places_of
-from wormfs.client.calls import Target, call_master
+from wormfs.cli.paths import argument_text, places_of
+from wormfs.client.calls import Target, call_master, master_map
 from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.features import Feature, check_enabled
 from wormfs.core.wording import counted, escaped
 from wormfs.rpc import methods
 from wormfs.rpc.plain import to_plain
@@ -23,7 +24,7 @@ _LOOK_S = 0.3
 
 
 def add_parsers(subparsers: Subparsers) -> None:
-    """Add `share create`, `list`, `grant`, `revoke` and `remove`."""
+    """Add `share create`, `list`, `grant`, `revoke`, `rename` and `remove`."""
     actions = command_with_actions(subparsers, "share")
     create = command(
         actions,
@@ -89,6 +90,7 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs share revoke photos laptop"],
     )
     _add_names(revoke)
+    rename = _rename_parser(actions)
     remove = command(
         actions,
         "remove",
@@ -97,9 +99,22 @@ def add_parsers(subparsers: Subparsers) -> None:
         examples=["wormfs share remove photos"],
     )
     remove.add_argument("names", nargs="+", metavar="SHARE", help="as `wormfs share list` shows it")
-    for parser in (create, listing, grant, revoke, remove):
+    for parser in (create, listing, grant, revoke, rename, remove):
         add_cluster_options(parser)
         add_json(parser, text=SEE_API)
+
+
+def _rename_parser(actions: Subparsers) -> argparse.ArgumentParser:
+    parser = command(
+        actions,
+        "rename",
+        _rename,
+        "give a share another name; its grants, keys, snapshots, mirror and mounts stay",
+        examples=["wormfs share rename photos photos-2026"],
+    )
+    parser.add_argument("name", type=argument_text, metavar="SHARE", help="as `wormfs share list` shows it")
+    parser.add_argument("new_name", type=argument_text, metavar="NEW-NAME", help="also that of its S3 bucket")
+    return parser
 
 
 def _add_names(parser: argparse.ArgumentParser) -> None:
@@ -175,6 +190,13 @@ def _change_users(arguments: argparse.Namespace, change: Callable[[str], pb.Shar
             _show(shares[-1], as_json=arguments.json)
 
 
+def _rename(arguments: argparse.Namespace) -> int:
+    target = target_of(arguments)
+    check_enabled(Feature.FORMER_NAMES, master_map(target).features)
+    request = pb.RenameShareRequest(name=arguments.name, new_name=arguments.new_name)
+    return _show(call_master(target, methods.CLUSTER_RENAME_SHARE, request), as_json=arguments.json)
+
+
 def _remove(arguments: argparse.Namespace) -> int:
     target, names = target_of(arguments), arguments.names
     if len(names) > 1:  # `share remove photos laptop` may mean `share revoke`
@@ -199,8 +221,12 @@ def _show(share: pb.Share, *, as_json: bool) -> int:
     else:
         encrypted = "encrypted; " if share.encrypted else ""
         payer = f"paid by {share.payer}; " if share.payer else ""
-        print(f"{share.name}: {printable(share.path)}; {encrypted}{payer}{_users(share)}")
+        print(f"{_name(share)}: {printable(share.path)}; {encrypted}{payer}{_users(share)}")
     return 0
+
+
+def _name(share: pb.Share) -> str:
+    return share.name + (f" (formerly {', '.join(share.former_names)})" if share.former_names else "")
 
 
 def _users(share: pb.Share) -> str:
@@ -229,7 +255,7 @@ def _list(arguments: argparse.Namespace) -> int:
         print_json([to_plain(share) for share in reply.shares])
     elif reply.shares:
         rows = [
-            [share.name, printable(share.path), "yes" if share.encrypted else "no", _users(share)]
+            [_name(share), printable(share.path), "yes" if share.encrypted else "no", _users(share)]
             for share in reply.shares
         ]
         print(table(["SHARE", "DIRECTORY", "ENCRYPTED", "MACHINES"], rows))

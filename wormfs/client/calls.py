@@ -77,6 +77,12 @@ def share_path(target: Target, name: str) -> bytes:
     raise NotFoundError(f"there is no share {name!r}: `wormfs share list` shows all")
 
 
+def present_name(target: Target, name: str) -> str:
+    """The name of the share that has this former name; else the name itself. Raises as `call_master`."""
+    shares = call_master(target, methods.CLUSTER_LIST_SHARES, shares_pb2.ListSharesRequest()).shares
+    return next((each.name for each in shares if name in each.former_names), name)
+
+
 def wait_for_master(target: Target, limit_s: float) -> None:
     """Return when the cluster's master answers. Raises UnavailableError when it does not within `limit_s`."""
     call_master(

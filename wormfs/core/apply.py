@@ -52,6 +52,7 @@ from wormfs.core.namespace.snapshots import HIDDEN
 from wormfs.core.namespace.space_settings import hand_to_file
 from wormfs.core.namespace.unnamed import unnamed_inode
 from wormfs.core.retention.effects import apply_retention
+from wormfs.core.shares.renaming import former_after
 from wormfs.core.state import At, ContentChange, State
 from wormfs.core.trash.keeping import apply_trash
 
@@ -582,6 +583,7 @@ def _share_made(state: State, event: ev.ShareMade, at: At) -> None:
 
 @_applies(ev.ShareRenamed)
 def _share_renamed(state: State, event: ev.ShareRenamed, _at: At) -> None:
+    state.shares.put_former_names(event.number, former_after(state, event))
     state.shares.put(state.shares.all[event.number]._replace(name=event.name))
 
 

@@ -12,6 +12,7 @@ from wormfs.core.errors import RefusedError
 from wormfs.core.events import AccountSet, LoginBegun
 from wormfs.core.features import Feature
 from wormfs.core.objects.buckets import created_by
+from wormfs.core.shares.renaming import numbers_by_name
 from wormfs.core.state import Decision, StateView
 
 USERS_MAX = 2000
@@ -79,7 +80,7 @@ def decide_rights(
     applying = [rule for rule in rules if rule.group in membership.groups]
     if not applying:
         return _suspend(view, account, now_ns)
-    shares = {share.name: share.number for share in view.shares.all.values()}
+    shares = numbers_by_name(view)
     rights = rights_by_rules(account.identity, _with_buckets(view, account, applying), shares)
     is_same = rights == view.access.table.rights.get(account.identity)
     return Decision(()) if is_same else decide_set_rights(view, rights)

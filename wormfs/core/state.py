@@ -459,6 +459,10 @@ class SharesView(Protocol):
         """All shares by number."""
 
     @property
+    def former(self) -> Mapping[str, int]:
+        """The numbers of renamed shares by their former names. No share has such a name now."""
+
+    @property
     def next_number(self) -> int:
         """The number the next share gets; never one that was used."""
 
@@ -474,7 +478,10 @@ class Shares(SharesView, Protocol):
     """Shares, as `apply` may change them."""
 
     def put(self, share: Share) -> None:
-        """Make a share."""
+        """Make or replace a share. Its name is no former one any more."""
+
+    def put_former_names(self, number: int, names: Iterable[str]) -> None:
+        """Replace those of a share."""
 
     def delete(self, number: int) -> None:
         """Remove a share, with its unmarked directories."""

@@ -21,7 +21,7 @@ from dataclasses import asdict, dataclass, fields, replace
 from functools import partial
 from typing import Any
 
-from wormfs.client.calls import Target, call_master, share_path
+from wormfs.client.calls import Target, call_master, present_name, share_path
 from wormfs.client.gateway import open_gateway
 from wormfs.core.errors import (
     BusyError,
@@ -50,6 +50,7 @@ from wormfs.rpc.v1 import job_pb2, shares_pb2, snapshots_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
+_OF_SHARES = m.CLUSTER_GRANT_SHARE, m.CLUSTER_REVOKE_SHARE, m.CLUSTER_REMOVE_SHARE
 _RECORD = b"trusted.wormfs.csi"
 _DELETED = b"/.deleted"
 _FOR_CLONE = "csi-clone:"
@@ -92,8 +93,17 @@ class Volumes:
         self._root = root
 
     def ask(self, method: Method[Any, Reply], **request: Any) -> Reply:
-        """One admin call, with these fields."""
-        return call_master(self._target, method, method.request(**request))
+        """One admin call, with these fields. A share that was renamed is still named by its volume's id."""
+        field = "name" if method in _OF_SHARES else "share"
+        try:
+            return call_master(self._target, method, method.request(**request))
+        except NotFoundError:
+            if (
+                not request.get(field)
+                or (name := present_name(self._target, request[field])) == request[field]
+            ):
+                raise
+        return call_master(self._target, method, method.request(**request | {field: name}))
 
     def _home(self, volume: str, snapshot: str = "") -> bytes:
         above = b"/%s/%s" % (LIST_NAME, snapshot.encode()) if snapshot else b""
@@ -137,12 +147,13 @@ class Volumes:
         """The snapshots of the cluster and of all shares whose names begin so."""
         request = snapshots_pb2.ListSnapshotsRequest(all_shares=True, prefix=prefix)
         listed = list_snapshots(partial(call_master, self._target), request).snapshots
-        ours = {"", *self.shares(), *[each.name for each in self._retired()]}
+        volumes = {share.name: volume for volume, share in self.shares().items()}
+        ours = {"", *volumes, *[each.name for each in self._retired()]}
 
         def is_ours(taken: snapshots_pb2.Snapshot) -> bool:
             """Another share can have a snapshot of any name."""
-            volume = taken.name.partition("@")[2]
-            fits = not volume or taken.share in ("", volume) or taken.share.startswith(RETIRED_PREFIX)
+            volume, owner = taken.name.partition("@")[2], volumes.get(taken.share, taken.share)
+            fits = not volume or owner in ("", volume) or taken.share.startswith(RETIRED_PREFIX)
             return fits and taken.share in ours
 
         return [each for each in listed if each.name.startswith(prefix) and is_ours(each)]
@@ -166,7 +177,7 @@ class Volumes:
     def shares(self) -> dict[str, shares_pb2.Share]:
         """The shares of volumes, by id."""
         listed = self.ask(m.CLUSTER_LIST_SHARES).shares
-        return {each.name: each for each in listed if each.path == self._files(each.name)}
+        return {name: each for each in listed for name in _names(each) if each.path == self._files(name)}
 
     def share(self, volume: str) -> shares_pb2.Share:
         """The share of a volume. Raises NotFoundError."""
@@ -176,8 +187,8 @@ class Volumes:
         raise NotFoundError(f"the share {volume} was moved or removed: it must be at {path}")
 
     def named_share(self, name: str) -> shares_pb2.Share | None:
-        """The share with this name, whoever made it and wherever it is."""
-        return next((each for each in self.ask(m.CLUSTER_LIST_SHARES).shares if each.name == name), None)
+        """The share with this present or former name, whoever made it and wherever it is."""
+        return next((each for each in self.ask(m.CLUSTER_LIST_SHARES).shares if name in _names(each)), None)
 
     def static_share(self, volume: str) -> shares_pb2.Share | None:
         """The share with this name, if the driver did not make it."""
@@ -417,6 +428,10 @@ class Volumes:
         with suppress(NotFoundError):
             if taken := self.snapshot(name):
                 self.ask(m.SNAPSHOTS_DELETE_SNAPSHOT, name=name, share=taken.share)
+
+
+def _names(share: shares_pb2.Share) -> tuple[str, ...]:
+    return share.name, *share.former_names
 
 
 def _snapshot_for_clone(volume: str) -> str:

@@ -269,7 +269,10 @@ class SessionService:
         reply: metadata_pb2.OpenSessionReply,
     ) -> int:
         """Choose the session's root, and whether it gets exclusive leases. Returns the share, or 0."""
-        mounted = self._gate.mounted(principal, request.share)
+        shares = self._machine.keeper.identity.shares.all.values() if request.share_root else ()
+        # A running client keeps its share, also if another one has taken the name by which it knows it.
+        name = next((each.name for each in shares if each.inode == request.share_root), request.share)
+        mounted = self._gate.mounted(principal, name)
         if mounted is None:
             reply.grants_exclusive = request.answers_itself
             return 0

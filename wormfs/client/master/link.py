@@ -313,6 +313,7 @@ class SessionLink:
             kept_entries=self._kept.all(),
             locks=self.owner.held_locks(),
             share=self.root.share,
+            share_root=self.root.mounted.root if self.root.mounted else 0,
             identity=self.root.identity,
             answers_itself=self.owner.has_kernel
             and self._options.own_answers

@@ -18,7 +18,8 @@ from wormfs.core.errors import (
 from wormfs.core.events import Event
 from wormfs.core.model.records import Share
 from wormfs.core.model.snapshot_inodes import MADE_UP
-from wormfs.core.shares.membership import share_named, share_of
+from wormfs.core.shares.membership import share_of
+from wormfs.core.shares.renaming import share_known_as
 from wormfs.core.state import Decision, StateView
 
 ALL_SHARES = "*"
@@ -90,11 +91,11 @@ def allowed_mode(mode: int, owner: int | None) -> int:
 def share_to_mount(view: StateView, grants: Mapping[int, ShareGrant] | None, name: str) -> Share | None:
     """The share that is the root of a mount; None: the root of the cluster.
 
-    `name`: the share that was asked for, or empty. Raises NotFoundError, RefusedError, InvalidError,
-    UnavailableError.
+    `name`: the present or a former name of the share that was asked for, or empty. Raises NotFoundError,
+    RefusedError, InvalidError, UnavailableError.
     """
     if name:
-        share_named(view, name)  # raises NotFoundError
+        name = share_known_as(view, name).name
     elif grants is None:
         return None
     shares = view.shares.all.values()

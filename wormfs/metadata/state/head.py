@@ -33,6 +33,7 @@ _NEWER = frozenset(
         "fingerprints",
         "features",
         "inherited_keys",
+        "former_names",
         "webhooks",
         "maintenance",
         "joins_used",
@@ -71,6 +72,7 @@ _DEFAULTS: Final[dict[str, int | str]] = {
     "capability_key_ns": 0,
     "features": "",  # the enabled ones, sorted, with spaces between them
     "inherited_keys": "",  # words such as `9,4,7`: share 9 also uses the keys of the removed shares 4 and 7
+    "former_names": "",  # words such as `photos,4`: share 4 was called photos
     "webhooks": "",  # JSON: see progress.py
     "maintenance": "",  # JSON: see cluster.py
     "new_format_used": 0,  # 1: the state may hold what release 0.3.0 does not know

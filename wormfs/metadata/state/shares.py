@@ -18,6 +18,7 @@ class SqliteShares:
         self._unmarked: dict[int, int] = {}
         self.all: Mapping[int, Share] = MappingProxyType(self._rows)
         self.unmarked: Mapping[int, int] = MappingProxyType(self._unmarked)
+        self.former: Mapping[str, int] = {}
 
     def load(self) -> None:
         """Read the tables."""
@@ -26,6 +27,18 @@ class SqliteShares:
             self._rows[row[0]] = Share._make(row)
         self._unmarked.clear()
         self._unmarked.update(self._execute("SELECT share, count(*) FROM unmarked GROUP BY share").fetchall())
+        words = [each.split(",") for each in self._head.texts["former_names"].split()]
+        self.former = {name: int(number) for name, number in words}
+
+    def _set_former(self, former: Mapping[str, int]) -> None:
+        if list(former.items()) != list(self.former.items()):
+            self.former = former
+            self._head.set_text("former_names", " ".join(f"{name},{each}" for name, each in former.items()))
+
+    def put_former_names(self, number: int, names: Iterable[str]) -> None:
+        """Replace those of a share."""
+        others = {name: each for name, each in self.former.items() if each != number}
+        self._set_former(others | dict.fromkeys(names, number))
 
     @property
     def next_number(self) -> int:
@@ -37,6 +50,7 @@ class SqliteShares:
         self._execute("INSERT OR REPLACE INTO shares (number, name, inode) VALUES (?, ?, ?)", share)
         self._rows[share.number] = share
         self._head.raise_to("last_share", share.number)
+        self._set_former({name: each for name, each in self.former.items() if name != share.name})
 
     def delete(self, number: int) -> None:
         """Remove a share, with its unmarked directories."""
@@ -44,6 +58,7 @@ class SqliteShares:
         self._execute("DELETE FROM unmarked WHERE share = ?", (number,))
         self._rows.pop(number, None)
         self._unmarked.pop(number, None)
+        self.put_former_names(number, ())
 
     def next_unmarked(self) -> Unmarked | None:
         """A directory with entries that are not marked yet."""

@@ -7,12 +7,14 @@ from wormfs.core.account_changes import check_known, check_local
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import client_name
 from wormfs.core.auth.rights import ShareGrant
-from wormfs.core.errors import InvalidError, NotDirectoryError, UnavailableError
+from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, UnavailableError
 from wormfs.core.features import Feature
+from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Share
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.namespace.snapshots import deleted_with, ended_with, listed_count
-from wormfs.core.objects.bucket_names import decide_keep_name
+from wormfs.core.objects.bucket_names import decide_follow_rename, decide_keep_name
 from wormfs.core.objects.buckets import creator_of, is_public, reopened
 from wormfs.core.shares.membership import (
     decide_make_share,
@@ -20,9 +22,11 @@ from wormfs.core.shares.membership import (
     decide_retire_share,
     share_named,
 )
+from wormfs.core.shares.mirrored import is_removed
+from wormfs.core.shares.renaming import decide_rename_share, former_names
 from wormfs.core.shares.share_access import decide_grant, decide_revoke, revoked_with
 from wormfs.core.shares.share_keys import newest_key
-from wormfs.core.state import Decision, StateView, Touch
+from wormfs.core.state import At, Decision, StateView, Touch
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -154,6 +158,43 @@ async def revoke_share(cluster: Cluster, _: Principal, request: pb.RevokeShareRe
     return await _changed(cluster, request.name)
 
 
+@operation(m.CLUSTER_RENAME_SHARE, Permission.ADMINISTER)
+async def rename_share(cluster: Cluster, _: Principal, request: pb.RenameShareRequest) -> pb.Share:
+    """Give a share another name. Raises NotFoundError, InvalidError, ExistsError, NotSupportedError."""
+    await cluster.master.admit_to_names()
+    cluster.master.formats.require(Feature.FORMER_NAMES)
+
+    def decide(state: SqliteState) -> Decision:
+        share, at = share_named(state, request.name), cluster.machine.next_place()
+        renamed = decide_rename_share(state, share, request.new_name)
+        parts = (
+            decide_follow_rename(state, at, share),
+            _decide_move(state, at, share, request.new_name),
+            renamed,
+        )
+        touched = tuple([touch for each in parts for touch in each.touched])
+        return Decision(tuple([event for each in parts for event in each.events]), touched=touched)
+
+    await cluster.master.recall(cluster.machine.change(decide).touched)
+    return await _changed(cluster, request.new_name)
+
+
+def _decide_move(state: SqliteState, at: At, share: Share, name: str) -> Decision:
+    """A directory that a mirror has named follows the share's name, to make room for another mirror."""
+    mirror, parent = state.mirrors.all.get(share.number), existing_inode(state, share.inode).parent
+    if mirror is None or not (mirror.role == MirrorRole.TARGET or is_removed(mirror)):
+        return Decision(())
+    old, new = share.name.encode(), name.encode()
+    if (
+        path_of(state, parent) != state.mirrors.peers[mirror.peer].path
+        or state.names.get(parent, old) != share.inode
+    ):
+        return Decision(())
+    if state.names.get(parent, new) is not None:
+        raise ExistsError(f"the share's directory would be renamed, too, but {name} exists beside it")
+    return decide_rename(state, at, parent=parent, name=old, new_parent=parent, new_name=new)
+
+
 @operation(m.CLUSTER_REMOVE_SHARE, Permission.ADMINISTER)
 async def remove_share(cluster: Cluster, _: Principal, request: pb.RemoveShareRequest) -> types_pb2.Empty:
     """Make a share an ordinary directory again, which only identities for all files may use.
@@ -232,6 +273,7 @@ def _without_users(state: SqliteState, share: Share, problem: str) -> pb.Share:
         unmarked_directories=left,
         problem=problem if left else "",
         encrypted=newest_key(state, share.number) > 0,
+        former_names=former_names(state, share.number),
         payer=state.ledger.payers.get(share.number, ""),
         is_public=is_public(state, share),
         snapshot_count=listed_count(state, share.number),

@@ -13,6 +13,7 @@ import trio
 from wormfs.core.auth.accounts import Account
 from wormfs.core.auth.oidc import Claims, Membership
 from wormfs.core.errors import ProviderError, RefusedError, UnclearAnswerError, WormError
+from wormfs.core.shares.renaming import numbers_by_name
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.oidc.users import OidcUsers
 from wormfs.settings.oidc import OidcConfig
@@ -90,7 +91,7 @@ class Rechecks:
         self._doubts.keep_only(self._failures.keys())
         status.suspended_users = sum(map(self._users.is_suspended, accounts))
         status.active_users = len(accounts) - status.suspended_users
-        shares = self._cluster.machine.read(lambda state: {each.name for each in state.shares.all.values()})
+        shares = self._cluster.machine.read(numbers_by_name).keys()
         named = {name for rule in self._config.groups for name in rule.named_shares}
         status.missing_shares[:] = sorted(named - shares)
         if client is None:

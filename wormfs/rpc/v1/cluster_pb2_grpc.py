@@ -168,6 +168,11 @@ class ClusterStub:
                 request_serializer=wormfs_dot_v1_dot_shares__pb2.RevokeShareRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_shares__pb2.Share.FromString,
                 _registered_method=True)
+        self.RenameShare = channel.unary_unary(
+                '/wormfs.v1.Cluster/RenameShare',
+                request_serializer=wormfs_dot_v1_dot_shares__pb2.RenameShareRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_shares__pb2.Share.FromString,
+                _registered_method=True)
         self.RemoveShare = channel.unary_unary(
                 '/wormfs.v1.Cluster/RemoveShare',
                 request_serializer=wormfs_dot_v1_dot_shares__pb2.RemoveShareRequest.SerializeToString,
@@ -366,6 +371,13 @@ class ClusterServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RenameShare(self, request, context):
+        """gives it another name
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def RemoveShare(self, request, context):
         """makes it an ordinary directory again
         """
@@ -511,6 +523,11 @@ def add_ClusterServicer_to_server(servicer, server):
             'RevokeShare': grpc.unary_unary_rpc_method_handler(
                     servicer.RevokeShare,
                     request_deserializer=wormfs_dot_v1_dot_shares__pb2.RevokeShareRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_shares__pb2.Share.SerializeToString,
+            ),
+            'RenameShare': grpc.unary_unary_rpc_method_handler(
+                    servicer.RenameShare,
+                    request_deserializer=wormfs_dot_v1_dot_shares__pb2.RenameShareRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_shares__pb2.Share.SerializeToString,
             ),
             'RemoveShare': grpc.unary_unary_rpc_method_handler(
@@ -1226,6 +1243,33 @@ class Cluster:
             target,
             '/wormfs.v1.Cluster/RevokeShare',
             wormfs_dot_v1_dot_shares__pb2.RevokeShareRequest.SerializeToString,
+            wormfs_dot_v1_dot_shares__pb2.Share.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RenameShare(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/RenameShare',
+            wormfs_dot_v1_dot_shares__pb2.RenameShareRequest.SerializeToString,
             wormfs_dot_v1_dot_shares__pb2.Share.FromString,
             options,
             channel_credentials,

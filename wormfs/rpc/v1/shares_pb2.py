@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16wormfs/v1/shares.proto\x12\twormfs.v1\"\xef\x01\n\x05Share\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\x0c\x12\x1c\n\x14unmarked_directories\x18\x04 \x01(\r\x12\x0f\n\x07problem\x18\x05 \x01(\t\x12\x11\n\tencrypted\x18\x07 \x01(\x08\x12#\n\x05users\x18\x06 \x03(\x0b\x32\x14.wormfs.v1.ShareUser\x12\r\n\x05payer\x18\x08 \x01(\t\x12\x11\n\tis_public\x18\t \x01(\x08\x12\x16\n\x0esnapshot_count\x18\n \x01(\r\x12\x19\n\x11snapshot_schedule\x18\x0b \x01(\t\"t\n\tShareUser\x12\x10\n\x08identity\x18\x01 \x01(\t\x12\x11\n\tread_only\x18\x02 \x01(\x08\x12\x10\n\x03uid\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\x10\n\x03gid\x18\x04 \x01(\rH\x01\x88\x01\x01\x12\x0e\n\x06manage\x18\x05 \x01(\x08\x42\x06\n\x04_uidB\x06\n\x04_gid\"R\n\x12\x43reateShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\x11\n\tencrypted\x18\x03 \x01(\x08\x12\r\n\x05payer\x18\x04 \x01(\t\"\x13\n\x11ListSharesRequest\"3\n\x0fListSharesReply\x12 \n\x06shares\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Share\"S\n\x11GrantShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\"\n\x04user\x18\x02 \x01(\x0b\x32\x14.wormfs.v1.ShareUser\x12\x0c\n\x04only\x18\x03 \x01(\x08\"4\n\x12RevokeShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08identity\x18\x02 \x01(\t\"!\n\x10RotateKeyRequest\x12\r\n\x05share\x18\x01 \x01(\t\" \n\x0eRotateKeyReply\x12\x0e\n\x06number\x18\x01 \x01(\r\":\n\x12RemoveShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x16\n\x0ekeep_snapshots\x18\x02 \x01(\x08\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16wormfs/v1/shares.proto\x12\twormfs.v1\"\x85\x02\n\x05Share\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0c\n\x04path\x18\x03 \x01(\x0c\x12\x1c\n\x14unmarked_directories\x18\x04 \x01(\r\x12\x0f\n\x07problem\x18\x05 \x01(\t\x12\x11\n\tencrypted\x18\x07 \x01(\x08\x12#\n\x05users\x18\x06 \x03(\x0b\x32\x14.wormfs.v1.ShareUser\x12\r\n\x05payer\x18\x08 \x01(\t\x12\x11\n\tis_public\x18\t \x01(\x08\x12\x16\n\x0esnapshot_count\x18\n \x01(\r\x12\x19\n\x11snapshot_schedule\x18\x0b \x01(\t\x12\x14\n\x0c\x66ormer_names\x18\x0c \x03(\t\"t\n\tShareUser\x12\x10\n\x08identity\x18\x01 \x01(\t\x12\x11\n\tread_only\x18\x02 \x01(\x08\x12\x10\n\x03uid\x18\x03 \x01(\rH\x00\x88\x01\x01\x12\x10\n\x03gid\x18\x04 \x01(\rH\x01\x88\x01\x01\x12\x0e\n\x06manage\x18\x05 \x01(\x08\x42\x06\n\x04_uidB\x06\n\x04_gid\"R\n\x12\x43reateShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\x0c\x12\x11\n\tencrypted\x18\x03 \x01(\x08\x12\r\n\x05payer\x18\x04 \x01(\t\"\x13\n\x11ListSharesRequest\"3\n\x0fListSharesReply\x12 \n\x06shares\x18\x01 \x03(\x0b\x32\x10.wormfs.v1.Share\"S\n\x11GrantShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\"\n\x04user\x18\x02 \x01(\x0b\x32\x14.wormfs.v1.ShareUser\x12\x0c\n\x04only\x18\x03 \x01(\x08\"4\n\x12RevokeShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08identity\x18\x02 \x01(\t\"!\n\x10RotateKeyRequest\x12\r\n\x05share\x18\x01 \x01(\t\" \n\x0eRotateKeyReply\x12\x0e\n\x06number\x18\x01 \x01(\r\"4\n\x12RenameShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08new_name\x18\x02 \x01(\t\":\n\x12RemoveShareRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x16\n\x0ekeep_snapshots\x18\x02 \x01(\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,23 +32,25 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'wormfs.v1.shares_pb2', _glo
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SHARE']._serialized_start=38
-  _globals['_SHARE']._serialized_end=277
-  _globals['_SHAREUSER']._serialized_start=279
-  _globals['_SHAREUSER']._serialized_end=395
-  _globals['_CREATESHAREREQUEST']._serialized_start=397
-  _globals['_CREATESHAREREQUEST']._serialized_end=479
-  _globals['_LISTSHARESREQUEST']._serialized_start=481
-  _globals['_LISTSHARESREQUEST']._serialized_end=500
-  _globals['_LISTSHARESREPLY']._serialized_start=502
-  _globals['_LISTSHARESREPLY']._serialized_end=553
-  _globals['_GRANTSHAREREQUEST']._serialized_start=555
-  _globals['_GRANTSHAREREQUEST']._serialized_end=638
-  _globals['_REVOKESHAREREQUEST']._serialized_start=640
-  _globals['_REVOKESHAREREQUEST']._serialized_end=692
-  _globals['_ROTATEKEYREQUEST']._serialized_start=694
-  _globals['_ROTATEKEYREQUEST']._serialized_end=727
-  _globals['_ROTATEKEYREPLY']._serialized_start=729
-  _globals['_ROTATEKEYREPLY']._serialized_end=761
-  _globals['_REMOVESHAREREQUEST']._serialized_start=763
-  _globals['_REMOVESHAREREQUEST']._serialized_end=821
+  _globals['_SHARE']._serialized_end=299
+  _globals['_SHAREUSER']._serialized_start=301
+  _globals['_SHAREUSER']._serialized_end=417
+  _globals['_CREATESHAREREQUEST']._serialized_start=419
+  _globals['_CREATESHAREREQUEST']._serialized_end=501
+  _globals['_LISTSHARESREQUEST']._serialized_start=503
+  _globals['_LISTSHARESREQUEST']._serialized_end=522
+  _globals['_LISTSHARESREPLY']._serialized_start=524
+  _globals['_LISTSHARESREPLY']._serialized_end=575
+  _globals['_GRANTSHAREREQUEST']._serialized_start=577
+  _globals['_GRANTSHAREREQUEST']._serialized_end=660
+  _globals['_REVOKESHAREREQUEST']._serialized_start=662
+  _globals['_REVOKESHAREREQUEST']._serialized_end=714
+  _globals['_ROTATEKEYREQUEST']._serialized_start=716
+  _globals['_ROTATEKEYREQUEST']._serialized_end=749
+  _globals['_ROTATEKEYREPLY']._serialized_start=751
+  _globals['_ROTATEKEYREPLY']._serialized_end=783
+  _globals['_RENAMESHAREREQUEST']._serialized_start=785
+  _globals['_RENAMESHAREREQUEST']._serialized_end=837
+  _globals['_REMOVESHAREREQUEST']._serialized_start=839
+  _globals['_REMOVESHAREREQUEST']._serialized_end=897
 # @@protoc_insertion_point(module_scope)

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Share(_message.Message):
-    __slots__ = ("number", "name", "path", "unmarked_directories", "problem", "encrypted", "users", "payer", "is_public", "snapshot_count", "snapshot_schedule")
+    __slots__ = ("number", "name", "path", "unmarked_directories", "problem", "encrypted", "users", "payer", "is_public", "snapshot_count", "snapshot_schedule", "former_names")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
@@ -19,6 +19,7 @@ class Share(_message.Message):
     IS_PUBLIC_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_COUNT_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    FORMER_NAMES_FIELD_NUMBER: _ClassVar[int]
     number: int
     name: str
     path: bytes
@@ -30,7 +31,8 @@ class Share(_message.Message):
     is_public: bool
     snapshot_count: int
     snapshot_schedule: str
-    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., path: _Optional[bytes] = ..., unmarked_directories: _Optional[int] = ..., problem: _Optional[str] = ..., encrypted: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[ShareUser, _Mapping]]] = ..., payer: _Optional[str] = ..., is_public: _Optional[bool] = ..., snapshot_count: _Optional[int] = ..., snapshot_schedule: _Optional[str] = ...) -> None: ...
+    former_names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, number: _Optional[int] = ..., name: _Optional[str] = ..., path: _Optional[bytes] = ..., unmarked_directories: _Optional[int] = ..., problem: _Optional[str] = ..., encrypted: _Optional[bool] = ..., users: _Optional[_Iterable[_Union[ShareUser, _Mapping]]] = ..., payer: _Optional[str] = ..., is_public: _Optional[bool] = ..., snapshot_count: _Optional[int] = ..., snapshot_schedule: _Optional[str] = ..., former_names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ShareUser(_message.Message):
     __slots__ = ("identity", "read_only", "uid", "gid", "manage")
@@ -97,6 +99,14 @@ class RotateKeyReply(_message.Message):
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     number: int
     def __init__(self, number: _Optional[int] = ...) -> None: ...
+
+class RenameShareRequest(_message.Message):
+    __slots__ = ("name", "new_name")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NEW_NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    new_name: str
+    def __init__(self, name: _Optional[str] = ..., new_name: _Optional[str] = ...) -> None: ...
 
 class RemoveShareRequest(_message.Message):
     __slots__ = ("name", "keep_snapshots")

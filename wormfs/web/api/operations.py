@@ -214,6 +214,9 @@ ROUTES = {
         Route("GET /shares", m.CLUSTER_LIST_SHARES, "List shares"),
         Route("POST /shares", m.CLUSTER_CREATE_SHARE, "Create a share", {"name": "photos", **_DIRECTORY}),
         Route("DELETE /shares/{name}", m.CLUSTER_REMOVE_SHARE, "Remove a share"),
+        Route(
+            "POST /shares/{name}/rename", m.CLUSTER_RENAME_SHARE, "Rename a share", {"new_name": "pictures"}
+        ),
         Route("POST /shares/{name}/grants", m.CLUSTER_GRANT_SHARE, "Grant a share", _GRANT),
         Route("DELETE /shares/{name}/grants/{identity:path}", m.CLUSTER_REVOKE_SHARE, "Revoke a grant"),
         Route("POST /keys/rotate", m.CLUSTER_ROTATE_KEY, "Rotate an encryption key"),

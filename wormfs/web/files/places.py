@@ -31,7 +31,7 @@ from wormfs.rpc.v1.shares_pb2 import ListSharesRequest
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 _NAMES_S = 10.0
-"""Names of shares are kept for this long. Only a restore of the metadata gives a number another name."""
+"""Names of shares are kept for this long, unless a path has an unknown one."""
 _IDLE_S = 30.0
 # No caches: transfers move whole stripes (transfer.py), and memory must not grow with the number of people.
 _OPTIONS = ClientOptions(
@@ -116,6 +116,7 @@ class VisitorPaths:
         self._label = label
         self.sessions = SessionPool(lambda: node.addresses, _OPTIONS, _IDLE_S)
         self._names: dict[int, bytes] = {}  # of all shares, by number
+        self._former: dict[bytes, bytes] = {}  # their present names, so that sharing links outlast a rename
         self._names_until_s = 0.0
 
     @asynccontextmanager
@@ -146,9 +147,12 @@ class VisitorPaths:
         names = split_path(path)
         if person.rights.all_files:
             return "", names
-        if not names or names[0] not in await self.shares(person):
+        if names and names[0] not in await self.shares(person) and names[0] not in self._former:
+            self._names_until_s = 0  # it may have been renamed
+        granted = await self.shares(person)
+        if not names or (name := self._former.get(names[0], names[0])) not in granted:
             raise errors.AccessDeniedError
-        return names[0].decode(), names[1:]
+        return name.decode(), names[1:]
 
     async def attributes(self, person: Person, path: str, *, follow: bool = True) -> Attributes:
         """Of the inode at a path."""
@@ -174,6 +178,7 @@ class VisitorPaths:
         if granted - self._names.keys() or trio.current_time() > self._names_until_s:
             shares = (await self._node.call(m.CLUSTER_LIST_SHARES, ListSharesRequest())).shares
             self._names = {share.number: share.name.encode() for share in shares}
+            self._former = {old.encode(): each.name.encode() for each in shares for old in each.former_names}
             self._names_until_s = trio.current_time() + _NAMES_S
         return sorted(self._names[number] for number in granted if number in self._names)
 

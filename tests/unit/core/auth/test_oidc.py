@@ -13,6 +13,7 @@ from wormfs.core.events import AccountRemoved, ClusterFormed, FeaturesEnabled
 from wormfs.core.features import Feature
 from wormfs.core.objects.buckets import decide_create_bucket
 from wormfs.core.oidc_changes import decide_confirm, decide_rights, find_account, find_membership, new_account
+from wormfs.core.shares.renaming import decide_rename_share
 from wormfs.core.state import At, Decision
 from wormfs.core.types import Policy
 from wormfs.hosting.admin.sign_up import check_free
@@ -56,6 +57,13 @@ def test_a_user_who_is_not_confirmed_in_time_is_suspended(state, rules):
 def test_access_follows_the_rule_of_the_group(state):
     assert is_suspended(state, [GroupRule("others", Role.ADMIN)], 2)
     assert not is_suspended(state, RULES, 3)
+
+
+def test_a_group_keeps_a_share_that_is_renamed(state):
+    log(state, decide_create_bucket(state, At(9, 9), "photos", "user/root", None, object_lock=False))
+    log(state, decide_rename_share(state, state.shares.all[1], "pictures"))
+    assert not is_suspended(state, [GroupRule("staff", Role.VIEWER, shares=("photos",))], 2)
+    assert state.access.table.rights["user/anna"].shares == (ShareGrant(1),)
 
 
 def test_a_backup_brings_no_group_back(state):

@@ -37,6 +37,15 @@ function grant({ name }) {
   });
 }
 
+function rename({ name }) {
+  ask(`Rename ${name}`, {
+    text: "Grants, keys, snapshots and mounts stay. S3 clients must use the new name.",
+    fields: { new_name: { label: "New name", value: name } },
+    verb: "Rename",
+    run: (values) => api.post(`/shares/${name}/rename`, values).then(() => `${name} is called ${values.new_name} now.`),
+  });
+}
+
 const usedOf = (quota) => html`<${Quota} ...${quota} bytes=${quota.used_bytes} files=${quota.used_files} />`;
 const nameOf = ({ path, uid }) => path || `user ${uid}`;
 const QUOTAS = { "Folder or user": nameOf, Used: usedOf };
@@ -66,6 +75,7 @@ export function Shares() {
       empty="No folder is a share yet." actions=${(share) => html`
         <${RowButton} verb="Grant" of=${share.name} onClick=${() => grant(share)} />
         <${RowButton} verb="Quota" of="of ${share.name}" onClick=${() => changeQuota(share.name, { share: share.name }, share.quota)} />
+        <${RowButton} verb="Rename" of=${share.name} onClick=${() => rename(share)} />
         <${Remove} of=${share.name} path="/shares/${share.name}" text="All grants end. The folder and its files stay." />`} />
     <${ListCard} title="Grants" hint="Who may use all files needs no grant." loaded=${loaded} rows=${grants}
       columns=${GRANTS} empty="Nobody has got a share." actions=${({ name, identity }) => html`
