@@ -6,6 +6,8 @@ from typing import NamedTuple, Protocol
 
 MIRRORED = "mirror"
 """The `period` of a snapshot that a mirror needs. Its note names the *instant*, which both sites have."""
+STAND_IN = "stand-in"
+"""The `period` of a target's snapshot that a snapshot of the cluster shows in place of the working tree."""
 MIRRORS_MAX = 2_000
 PEERS_MAX = 64
 EVERY_S = 5
@@ -13,6 +15,21 @@ EVERY_S = 5
 LAG_LIMIT_S = 300
 UNKNOWN = "?"
 """In `Mirror.receiving`: the working tree differs from the shown snapshot, and no stream can go on."""
+
+
+def instant_digits(*, is_whole: bool) -> int:
+    """How many hexadecimal digits a new instant has."""
+    return 32 if is_whole else 16
+
+
+def is_whole(instant: str) -> bool:
+    """Whether an instant has all names. Those of release 0.6.0 lack SUPERSEDED_NAME in the share's top."""
+    return len(instant) == instant_digits(is_whole=True)
+
+
+def stand_in_name(snapshot: int) -> str:
+    """Of the stand-ins for the snapshot of the cluster with this number. No user can choose such a name."""
+    return f".{STAND_IN}-{snapshot}"
 
 
 class MirrorRole(IntEnum):

@@ -12,7 +12,7 @@ that was switched off costs one old snapshot of each period, and never all.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import chain
 from typing import NamedTuple
@@ -30,7 +30,7 @@ from wormfs.core.events import (
     SnapshotTaken,
 )
 from wormfs.core.features import Feature
-from wormfs.core.model.mirrors import MIRRORED, MirrorRole
+from wormfs.core.model.mirrors import MIRRORED, STAND_IN, MirrorRole, stand_in_name
 from wormfs.core.model.records import Share, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock, StoredLock, with_date
 from wormfs.core.model.snapshot_inodes import (
@@ -58,7 +58,7 @@ _BEYOND_LIMIT = 1_000
 NOTE_MAX_BYTES = 1024
 TEMPORARY = "temporary"
 """The `period` of a snapshot that the master needs while it clones a tree. `.snapshots` does not list it."""
-HIDDEN = (TEMPORARY, MIRRORED)
+HIDDEN = (TEMPORARY, MIRRORED, STAND_IN)
 """The periods of the snapshots that no list shows."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:+@-]{0,127}")
 KEPT_MAX = 1_000
@@ -160,11 +160,26 @@ def decide_take(
     after = like - SLOTS if like else view.snapshots.last_number + (SLOTS if period == MIRRORED else 0)
     number = number_with(_free_slot(view, share), after)
     is_marked = is_incomplete and view.features.has(Feature.SNAPSHOT_MARKS)
-    events = NewFormatUsed(), SnapshotTaken(number, name, period, share, wanted.note, like, is_marked)
+    taken = SnapshotTaken(number, name, period, share, wanted.note, like, is_marked)
+    events = NewFormatUsed(), taken, *(() if share else _take_stand_ins(view, number))
     if lock == NO_LOCK:
         return Decision(events)
     release_ns = with_date(StoredLock(), view.retention.tick, now_ns, lock.mode, lock.until_ns).release_ns
     return Decision((*events, SnapshotLockSet(number, *lock, release_ns)))
+
+
+def _take_stand_ins(view: StateView, snapshot: int) -> Iterator[SnapshotTaken]:
+    """A snapshot of the cluster has each working tree. Keep what the users of an unfinished one see, too."""
+    for share, mirror in view.mirrors.all.items() if view.features.has(Feature.PRIVATE_TRANSFERS) else ():
+        if mirror.shown and mirror.receiving:
+            number = number_with(_free_slot(view, share), mirror.shown - SLOTS)
+            yield SnapshotTaken(number, stand_in_name(snapshot), STAND_IN, share, "", mirror.shown)
+
+
+def stand_ins(view: StateView, snapshot: Snapshot) -> list[Snapshot]:
+    """The snapshots that one of the cluster shows in place of working trees."""
+    name, shares = stand_in_name(snapshot.number), () if snapshot.share else view.shares.all
+    return [found for share in shares if (found := view.snapshots.of(share).by_name.get(name))]
 
 
 def _check_count(view: StateView, share: int, *, may_exceed: bool) -> None:
@@ -196,11 +211,14 @@ def decide_delete(view: StateView, name: str, share: int = CLUSTER) -> Decision:
     """Delete a snapshot. Raises NotFoundError, RetainedError."""
     snapshot = snapshot_named(view, name, share)
     check_deletable(view, snapshot)
-    return Decision((SnapshotDeleted(snapshot.number),))
+    return Decision(tuple([SnapshotDeleted(each.number) for each in (snapshot, *stand_ins(view, snapshot))]))
 
 
 def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
-    """What else to log when a share is removed. Raises BusyError for listed snapshots, or a target."""
+    """What else to log when a share is removed.
+
+    Raises BusyError for listed snapshots, or a target; RetainedError if a locked snapshot would change.
+    """
     ended = ended_with(view, share.number)
     if count := listed_count(view, share.number):
         raise BusyError(
@@ -208,6 +226,9 @@ def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
             f"`wormfs snapshot remove --all --share {share.name}`"
         )
     own = view.snapshots.of(share.number).in_order
+    for whole in view.snapshots.by_name.values():
+        if stand_in_name(whole.number) in view.snapshots.of(share.number).by_name:
+            check_deletable(view, whole)
     return *ended, *[SnapshotDeleted(each.number) for each in own if each.period != MIRRORED]
 
 

@@ -81,7 +81,7 @@ def top_of(kept: SqliteUndoRecords, directory: int, snapshot: Snapshot | None) -
     """
     if snapshot is None or snapshot.period in HIDDEN:
         return None
-    then, now = kept.row_in(snapshot, directory), kept.last_row(directory)
+    then, now = kept.row_in(kept.shown_for(snapshot, directory), directory), kept.last_row(directory)
     if then is None or now is None or not then.is_dir or then.share != now.share:
         return None
     return Shown(directory, slot_of(snapshot.number)).number

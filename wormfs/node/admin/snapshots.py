@@ -18,7 +18,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.model.mirrors import MIRRORED
+from wormfs.core.model.mirrors import MIRRORED, STAND_IN
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, number_in, parts_of, real_inode
@@ -32,7 +32,6 @@ from wormfs.core.namespace.snapshots import (
     decide_set_limit,
     decide_set_schedule,
     limit_of,
-    listed_count,
     snapshot_named,
     snapshot_shown,
     stored_schedule,
@@ -104,7 +103,10 @@ async def delete(
     """Delete a snapshot. Raises NotFoundError, RetainedError."""
     await cluster.master.admit()
     share = share_number(cluster.machine, principal, request.share)
-    if cluster.machine.read(lambda state: snapshot_named(state, request.name, share)).period == MIRRORED:
+    period = cluster.machine.read(lambda state: snapshot_named(state, request.name, share)).period
+    if period == STAND_IN:
+        raise BusyError(f"the snapshot {request.name} is a part of one of the whole cluster: remove that")
+    if period == MIRRORED:
         raise BusyError(f"a mirror needs the snapshot {request.name}: `wormfs mirror remove` ends that")
     await cluster.snapshots.delete(request.name, share)
     return types_pb2.Empty()
@@ -321,10 +323,8 @@ def _listing(state: SqliteState, shares: list[int], prefix: str = "") -> pb.List
     reply.purging = sum([each.period != MIRRORED for each in own.deleted])
     reply.purging += sum([each.period == TEMPORARY for each in own.in_order])
     if not first:
-        hidden = [
-            len(state.snapshots.of(each).in_order) - listed_count(state, each) for each in state.mirrors.all
-        ]
-        reply.of_shares = len(state.snapshots.by_number) - len(own.in_order) - sum(hidden)
+        of_all = state.snapshots.by_number.values()
+        reply.of_shares = sum([each.share != CLUSTER and each.period not in HIDDEN for each in of_all])
     scanned = 0
     for share in shares:
         if len(reply.snapshots) >= _LISTED_PAGE or scanned >= _SCANNED_PAGE:
