@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from wormfs.core import events as ev
 from wormfs.core.errors import DataLossError, InvalidError
+from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE, TRASH_KEEP_MAX_S
 from wormfs.core.model.records import Inode
 from wormfs.core.model.trash import NO_SHARE, Restore, ShareTrash, TrashRow
@@ -78,8 +79,10 @@ def _keep(state: State, at: At, parent: int, name: bytes, inode: int, *, is_repl
 
 
 def _is_own_directory(view: StateView, directory: Inode) -> bool:
-    """Whether it holds parts of uploads or older versions of objects. Such directories are all private."""
-    if directory.mode & 0o077:
+    """Whether it is in a mirror's working tree, or holds parts of uploads or older versions of objects."""
+    if view.mirrors.shown(directory.share) and view.features.has(Feature.PRIVATE_TRANSFERS):
+        return True
+    if directory.mode & 0o077:  # the others are all private
         return False
     if has_name_with_prefix(view.names, directory.parent, directory.inode, UPLOAD_PREFIX):
         return True
