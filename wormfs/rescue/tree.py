@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
+from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SUPERSEDED_NAME
 from wormfs.core.namespace.xattrs import inline_values, ordinary_names
 from wormfs.core.walk import Search, items_of
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -71,6 +72,8 @@ class RescueWalk:
         self._set_attributes(*directory)
 
     def _entries(self, directory: int) -> Iterator[tuple[bytes, int]]:
+        if aside := self._state.names.get(directory, SET_ASIDE_NAME):
+            yield b"%s-%d" % (SUPERSEDED_NAME, aside), aside
         after = b""
         while page := self._state.names.page(directory, after, _PAGE):
             yield from page

@@ -52,6 +52,7 @@ from wormfs.core.model.inline_xattrs import INLINE_FIELDS, without_capability
 from wormfs.core.model.inode_flags import check_changeable, check_flags, check_not_immutable, check_not_sealed
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved
+from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.namespace.xattrs import check_xattr_flags, check_xattr_space, set_inline
 from wormfs.core.placement.policies import policy_below
 from wormfs.core.shares.membership import check_no_share, share_below, share_of
@@ -177,6 +178,11 @@ def attributes_set(row: Inode, event: AttributesSet, at: At) -> Inode:
         ctime_ns=event.ctime_ns,
         change=at.sequence,
     )
+
+
+def mtime_kept(row: Inode, at: At) -> AttributesSet:
+    """Follows a change of a directory's entries that its users are not to notice."""
+    return AttributesSet(row.inode, None, None, None, None, row.mtime_ns, at.time_ns, None)
 
 
 def flags_set(row: Inode, flags: int, at: At) -> Inode:
@@ -311,10 +317,20 @@ def decide_remove_dir(view: StateView, at: At, *, parent: int, name: bytes) -> D
     if not row.is_dir:
         raise NotDirectoryError(f"{name!r} in directory {parent} is not a directory")
     check_no_share(view, row)  # first, so that `rm -r` can learn it before it empties the share
+    events = [directory_removed(parent, name, row)]
     if view.names.has_any(row.inode):
-        raise NotEmptyError(f"directory {name!r} in directory {parent} has entries")
-    event = EntryRemoved(parent, name, row.inode, row.mode, row.uid, row.gid, row.inline_xattrs)
-    return Decision((event,), relinked(row, -1, at), (Touch(parent, (name,)), Touch(row.inode)))
+        aside = view.names.get(row.inode, SET_ASIDE_NAME)  # it may have been the target of a mirror
+        if aside is None or view.names.page(row.inode, b"", 1):
+            raise NotEmptyError(f"directory {name!r} in directory {parent} has entries")
+        if view.names.has_any(aside):
+            raise NotEmptyError(f"directory {name!r} has files in {SET_ASIDE_PATH.decode()}")
+        events.insert(0, directory_removed(row.inode, SET_ASIDE_NAME, existing_inode(view, aside)))
+    return Decision(tuple(events), relinked(row, -1, at), (Touch(parent, (name,)), Touch(row.inode)))
+
+
+def directory_removed(parent: int, name: bytes, row: Inode) -> EntryRemoved:
+    """The event for the removal of an empty directory."""
+    return EntryRemoved(parent, name, row.inode, row.mode, row.uid, row.gid, row.inline_xattrs)
 
 
 def check_removable(holder: Inode, row: Inode) -> None:

@@ -1,5 +1,9 @@
 """Names of the files and directories that WormFS itself keeps among those of users."""
 
+from collections.abc import Iterator
+
+from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.core.state import NamesView
 
 _PREFIX_PAGE = 16
@@ -10,7 +14,18 @@ UPLOAD_PREFIX = b".wormfs-upload-"
 S3_NAME = b".wormfs-s3"
 """A directory with parts of uploads, delete markers and older versions of objects."""
 SUPERSEDED_NAME = b".wormfs-superseded"
-"""A directory with locked versions whose paths a received snapshot has needed."""
+"""A directory with locked versions whose paths a received snapshot has needed.
+
+Mirrors of release 0.6.0 use it, too. Users may have the name as well: see `is_set_aside`.
+"""
+SET_ASIDE_NAME = b""
+"""The directory in a share's top with the sealed files whose paths a mirror's transfer has needed.
+
+No request can make an entry with this name, and no listing has it: listings begin behind the empty name.
+"""
+SET_ASIDE_LINK = b".superseded"
+"""The name in `.snapshots` that leads to that directory."""
+SET_ASIDE_PATH = LIST_NAME + b"/" + SET_ASIDE_LINK
 
 
 def is_upload_name(name: bytes) -> bool:
@@ -20,7 +35,17 @@ def is_upload_name(name: bytes) -> bool:
 
 def is_own_name(name: bytes) -> bool:
     """Whether a name is one of these."""
-    return name in (S3_NAME, SUPERSEDED_NAME) or is_upload_name(name)
+    return name in (S3_NAME, SUPERSEDED_NAME, SET_ASIDE_NAME) or is_upload_name(name)
+
+
+def set_aside_names(row: Inode) -> Iterator[bytes]:
+    """The names that a file may get when it is set aside, one for each of its links."""
+    return (b"%d" % row.inode + (b"-%d" % each if each else b"") for each in range(row.nlink))
+
+
+def is_set_aside(name: bytes, inode: int) -> bool:
+    """Whether an entry has such a name. Users' files have theirs before they get a number."""
+    return name.partition(b"-")[0] == b"%d" % inode
 
 
 def has_name_with_prefix(names: NamesView, parent: int, inode: int, prefix: bytes) -> bool:

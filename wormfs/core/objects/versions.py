@@ -9,9 +9,9 @@ import stat
 
 from wormfs.core.auth.permissions import READ, may_access
 from wormfs.core.errors import RetainedError
-from wormfs.core.events import EntryRenamed
-from wormfs.core.namespace.changes import decide_make_node, directory, existing_child
-from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.events import EntryRenamed, InodeMade
+from wormfs.core.namespace.changes import directory, existing_child, mtime_kept
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME, set_aside_names
 from wormfs.core.objects.editor import BucketEditor, Draft
 from wormfs.core.objects.keys import Names, escaped_path
 from wormfs.core.objects.records import (
@@ -147,18 +147,20 @@ def decide_set_aside(view: StateView, at: At, *, top: int, parent: int, name: by
     return decide_supersede(view, at, top=top, parent=parent, name=name)
 
 
-def decide_supersede(view: StateView, at: At, *, top: int, parent: int, name: bytes) -> Decision:
-    """Move any file to SUPERSEDED_NAME in `top`, with its lock. Raises RetainedError."""
+def decide_supersede(
+    view: StateView, at: At, *, top: int, parent: int, name: bytes, holder_name: bytes = SUPERSEDED_NAME
+) -> Decision:
+    """Move any file into a directory in `top`, with its lock. Raises RetainedError."""
     row, draft = existing_child(view, parent, name), Draft(view, at)
-    if view.names.get(top, SUPERSEDED_NAME) is None:
-        draft.add(
-            decide_make_node(
-                view, at, parent=top, name=SUPERSEDED_NAME, mode=stat.S_IFDIR | 0o700, uid=0, gid=0
-            )
+    if view.names.get(top, holder_name) is None:
+        above = directory(view, top)
+        kind = stat.S_IFDIR | 0o700, 0, 0, 0, b""
+        made = InodeMade(
+            view.inodes.next_number, top, holder_name, *kind, above.stripe_size_bytes, 0, above.share
         )
-    holder = directory(draft.view, existing_child(draft.view, top, SUPERSEDED_NAME).inode)
-    names = (b"%d" % row.inode + (b"-%d" % each if each else b"") for each in range(row.nlink))
-    new_name = next((each for each in names if not draft.names.get(holder.inode, each)), None)
+        draft.add(Decision((made, mtime_kept(above, at)), touched=(Touch(top, (holder_name,)),)))
+    holder = directory(draft.view, existing_child(draft.view, top, holder_name).inode)
+    new_name = next((each for each in set_aside_names(row) if not draft.names.get(holder.inode, each)), None)
     if not row.is_file or new_name is None:
         raise _sealed()
     check_same_share(draft.view, directory(view, parent), holder)

@@ -23,6 +23,7 @@ from wormfs.core.events import Event, InodesMarked, ShareMade, ShareRemoved, Sha
 from wormfs.core.inheritance import setting_directory
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode, Share
+from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.state import Decision, StateView
 
 RETIRED_PREFIX = "removed-"
@@ -176,7 +177,8 @@ def decide_mark_page(view: StateView, page_size: int) -> Decision:
         return Decision(())
     page = view.names.page(place.directory, place.after, page_size)
     marked = []
-    for name, inode in page:
+    aside = None if place.after else view.names.get(place.directory, SET_ASIDE_NAME)
+    for name, inode in [(SET_ASIDE_PATH, aside), *page] if aside else page:
         row = view.inodes.get(inode)
         if row is None or row.share == place.share:
             continue

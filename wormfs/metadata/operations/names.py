@@ -21,6 +21,7 @@ from wormfs.core.namespace.changes import (
     existing_inode,
 )
 from wormfs.core.namespace.conditions import check_condition
+from wormfs.core.namespace.own_names import SET_ASIDE_LINK, SET_ASIDE_NAME
 from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.namespace.replacement import Destination, check_destination, decide_publish
 from wormfs.core.namespace.unnamed import decide_make_unnamed
@@ -50,7 +51,10 @@ def resolve_child(state: "SqliteState", parent: int, name: bytes) -> Inode:
     holder = directory(state, parent)
     if name == b"..":
         return directory(state, holder.parent)
-    found = state.names.get(parent, name)
+    found = state.names.get(parent, name) if name != SET_ASIDE_NAME else None
+    if name == SET_ASIDE_LINK and parent == Shown(real_inode(parent)).number:
+        is_target = state.mirrors.shown(holder.share)  # its working tree is closed
+        found = None if is_target else state.names.get(real_inode(parent), SET_ASIDE_NAME)
     if found is None and name == LIST_NAME and (parent < REAL_END or parent == in_mirror(real_inode(parent))):
         found = Shown(real_inode(parent)).number
     row = None if found is None else state.inodes.get(found)

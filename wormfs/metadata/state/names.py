@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
+from wormfs.core.namespace.own_names import SET_ASIDE_PATH
 from wormfs.metadata.state.inodes import SqliteInodes, shown_entry, shown_page
 from wormfs.metadata.state.undo_records import ENTRIES, SqliteUndoRecords
 
@@ -55,7 +56,8 @@ class SqliteNames:
         key = (parent, name)
         row = self._execute("SELECT inode FROM entries WHERE parent = ? AND name = ?", key).fetchone()
         if row is None and parent not in self._whole:
-            page = self.page(parent, b"", LOADED_NAMES)
+            query = "SELECT name, inode FROM entries WHERE parent = ? LIMIT ?"  # also SET_ASIDE_NAME
+            page = self._execute(query, (parent, LOADED_NAMES)).fetchall()
             self._whole[parent] = dict(page) if len(page) < LOADED_NAMES else None
             self._count_cached(len(page) + 1)
         return None if row is None else row[0]
@@ -70,8 +72,8 @@ class SqliteNames:
 
     def of_inode(self, parent: int, inode: int) -> bytes:
         """A name of an inode that the directory holds. Looks through all of the directory's names."""
-        row = self._execute("SELECT name FROM entries WHERE parent = ? AND inode = ?", (parent, inode))
-        return bytes(row.fetchone()[0])
+        row = self._kept.select("SELECT name FROM entries WHERE parent = ? AND inode = ?", (parent, inode))
+        return bytes(row.fetchone()[0]) or SET_ASIDE_PATH
 
     def put(self, parent: int, name: bytes, inode: int) -> None:
         """Make or replace."""
@@ -137,7 +139,7 @@ class SqliteNames:
             "FROM entries e CROSS JOIN inodes i ON i.inode = e.inode "
             "LEFT JOIN xattrs x ON x.inode = e.inode AND x.name = ? "
             "WHERE e.parent = ? AND e.name >= ? ORDER BY e.name",
-            (xattr, parent, first),
+            (xattr, parent, first or b"\0"),  # not SET_ASIDE_NAME
         )
 
     def _stored_listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:

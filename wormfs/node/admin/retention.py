@@ -10,7 +10,7 @@ from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, Retain
 from wormfs.core.model.records import Inode
 from wormfs.core.model.retention import SECOND_NS, Lock, Rule, left_ns, snapshot_subject
 from wormfs.core.namespace.changes import check_name, directory, existing_inode
-from wormfs.core.namespace.own_names import is_own_name
+from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SET_ASIDE_PATH, is_own_name
 from wormfs.core.namespace.snapshots import HIDDEN as HIDDEN_PERIODS
 from wormfs.core.namespace.snapshots import snapshot_named
 from wormfs.core.objects.versions import decide_set_aside
@@ -270,17 +270,21 @@ def _walk(state: SqliteState, top: int, after: bytes, only_pinned: bool) -> Iter
         return row.is_dir and (not only_pinned or state.retention.is_pinned(row.inode))
 
     def entries(inode: int, above: bytes, last: bytes) -> Iterator[tuple[bytes, Inode]]:
+        if only_pinned and not last and (aside := state.names.get(inode, SET_ASIDE_NAME)):
+            yield posixpath.join(above, SET_ASIDE_PATH), directory(state, aside)
         while page := state.names.listing(inode, last, _LISTED):
             yield from [(posixpath.join(above, name), row) for name, row in page]
             last = page[-1][0]
 
     stack, above = [], b""
     row: Inode | None = directory(state, top)
-    for name in (*after.split(b"/"), b""):
+    first = b"\0"  # stands for SET_ASIDE_PATH, and sorts before all names
+    for name in (*after.replace(SET_ASIDE_PATH, first).split(b"/"), b"") if after else (b"",):
         if row is None or not enters(row):
             break
         stack.append(entries(row.inode, above, name))
-        row, above = state.inodes.get(state.names.get(row.inode, name) or 0), posixpath.join(above, name)
+        row = state.inodes.get((name and state.names.get(row.inode, name.strip(first))) or 0)
+        above = posixpath.join(above, name.replace(first, SET_ASIDE_PATH))
     while stack:
         if (found := next(stack[-1], None)) is None:
             stack.pop()
