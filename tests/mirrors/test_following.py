@@ -155,7 +155,7 @@ def test_an_encrypted_share_is_plaintext_neither_on_the_link_nor_on_the_target(s
     assert [each for each in files if each.exists() and mark in each.read_bytes()] == []
 
 
-def test_directories_move_into_and_out_of_the_one_that_is_not_mirrored(sites):
+def test_a_directory_with_the_name_of_superseded_files_is_mirrored(sites):
     here, there = sites.share("aside")
     for path in ".wormfs-superseded/old", "d/new":
         (here / path).mkdir(parents=True)
@@ -164,7 +164,7 @@ def test_directories_move_into_and_out_of_the_one_that_is_not_mirrored(sites):
     sites.sync("aside")
     (here / "d").rename(here / ".wormfs-superseded/d")
     sites.sync("aside")
-    assert os.listdir(there) == []
+    assert describe(there) == describe(here)
     (here / ".wormfs-superseded").rename(here / "recovered")
     sites.sync("aside")
     assert describe(there) == describe(here)

@@ -350,7 +350,11 @@ def test_a_sealed_file_with_other_bytes_does_not_come_back(sites):
     sites.sync("forged")
     assert (there / "deed").read_bytes()[-1:] == b"b"
     sites.a.wormfs("mirror switch", "forged")
-    assert [each.read_bytes()[-1:] for each in (there / ".wormfs-superseded").iterdir()] == [b"a"]
+    assert os.listdir(there) == ["deed"]
+    (aside,) = (there / ".snapshots/.superseded").iterdir()
+    assert (aside.read_bytes()[-1:], errno_of(aside.unlink)) == (b"a", errno.EPERM)
+    assert str(aside.relative_to(sites.at_b)) in sites.b.wormfs("retention list", "/forged")
+    sites.b.fsck()
 
 
 def test_a_resend_keeps_the_state_that_it_replaces(sites):

@@ -134,7 +134,7 @@ class OneSite:
         await self.master.recall(self.machine.change(decide).touched)
 
     async def lock(self, path, **lock):
-        inode = await self.inode(path)
+        inode = path if isinstance(path, int) else await self.inode(path)
         await self.change(
             lambda state: decide_follow_lock(state, self.machine.next_place(), inode=inode, lock=Lock(**lock))
         )

@@ -233,7 +233,14 @@ def decide_abandon(view: StateView, *, session_id: int, stripe_ids: Sequence[int
 
 
 def is_orphan(view: StateView, row: Inode) -> bool:
-    """Whether an inode has no name, not even in the trash. One that was made without a name may get both."""
+    """Whether an inode has no name, not even in the trash. One that was made without a name may get both.
+
+    Snapshots have no settings, so a directory with its own stays while a transfer may be taken back.
+    """
+    if row.inode in view.space_settings.of_directories:
+        mirror = view.mirrors.all.get(row.share)
+        if mirror is not None and mirror.receiving:
+            return False
     return not row.nlink and view.trash.of_inode(row.inode) is None
 
 

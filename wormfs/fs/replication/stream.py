@@ -102,6 +102,11 @@ def order_of(place: StreamPlace) -> tuple[int, int]:
     return place.change, place.offset_bytes
 
 
+def path_of_record(record: StreamRecord) -> bytes:
+    """The path that a record changes; empty for the top, and for records without one."""
+    return record.begin.change.path or record.content.path or record.finish.path or record.xattr.path
+
+
 def token_of(since: int, snapshot: int, place: StreamPlace) -> str:
     """What `send --resume` takes: the times of both snapshots, and a place."""
     return f"{since}-{snapshot}-{place.change}-{place.offset_bytes}"

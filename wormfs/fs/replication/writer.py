@@ -34,12 +34,13 @@ from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import check_name
-from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME, is_set_aside
 from wormfs.core.namespace.renaming import RENAME_NOREPLACE
 from wormfs.fs.namespace import DirectoryReader
 from wormfs.fs.replacing import copy_content
 from wormfs.fs.replication.attributes import complete_inode, keeps_rights, narrow_rights, set_xattr
 from wormfs.fs.replication.directory_path import DirectoryPath
+from wormfs.fs.replication.stream import path_of_record
 from wormfs.rpc.v1.metadata_pb2 import FileTimes
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamBytes, StreamChange, StreamHead, StreamRecord
 from wormfs.rpc.v1.snapshots_pb2 import PathChange
@@ -142,8 +143,7 @@ class TreeWriter:
 
     async def follow(self, record: StreamRecord) -> None:
         """Do what one record says. An error names the path."""
-        change = record.begin.change
-        path = change.path or record.content.path or record.finish.path or record.xattr.path
+        change, path = record.begin.change, path_of_record(record)
         with _naming(path):
             try:
                 await self._follow(record)
@@ -244,13 +244,15 @@ class TreeWriter:
     async def remove_superseded(self) -> None:
         """Remove the files that earlier receives have set aside, and whose locks have ended."""
         with suppress(NotFoundError, NotDirectoryError, NotEmptyError):
-            directory = await self._find(self._top, SUPERSEDED_NAME)
+            directory, is_ours = await self._find(self._top, SUPERSEDED_NAME), False
             async for page in DirectoryReader(self._fs, directory):
                 for name, found in page:
-                    if stat.S_ISREG(found.mode) and not found.flags & SEALED:
+                    if is_set_aside(name, found.inode) and not found.flags & SEALED:
                         with suppress(RetainedError):
                             await self._fs.unlink(directory, name)
-            await self._fs.rmdir(self._top, SUPERSEDED_NAME)
+                            is_ours = True
+            if is_ours:  # else it has come with a stream
+                await self._fs.rmdir(self._top, SUPERSEDED_NAME)
 
     async def _unlink(self, path: bytes) -> None:
         try:

@@ -4,11 +4,13 @@ import posixpath
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import AsyncExitStack
 from functools import partial
+from typing import NamedTuple
 
 from wormfs.core.auth.acls import mode_without_acl
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import KEPT
+from wormfs.core.model.mirrors import is_whole
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_inode
 from wormfs.core.namespace.changes import check_content, existing_inode
@@ -29,6 +31,21 @@ _REPLY_BYTES = 1 << 20
 _XATTRS_BYTES = 2 << 20
 
 
+class _Lacks(NamedTuple):
+    """Which of two instants of a mirror leave out SUPERSEDED_NAME, although their snapshots may have it."""
+
+    old: bool
+    new: bool
+
+    def apply(self, found: Iterator[PathPair]) -> Iterator[PathPair]:
+        """The pairs of the two instants."""
+        for pair in found:
+            if not (self.old or self.new) or pair.path.partition(b"/")[0] != SUPERSEDED_NAME:
+                yield pair
+            elif not self.new and pair.new is not None:
+                yield pair._replace(old=None)
+
+
 async def differences(
     machine: Machine,
     earlier: Snapshot | None,
@@ -47,14 +64,15 @@ async def differences(
             request.for_mirror and earlier is not None and changed is None
         ):  # a resumed stream must be the same
             raise UnavailableError("the master is counting the files after an upgrade")
-        if changed is not None and not await _may_skip(machine, changed, old, new, request):
+        lacks = _Lacks(
+            *[request.for_mirror and not (each and is_whole(each.note)) for each in (earlier, later)]
+        )
+        if changed is not None and not await _may_skip(machine, changed, old, new, request, lacks):
             changed = None
         reply, compared = pb.DiffReply(), 0
-        for pair, change in _changes(machine, old, new, request, changed):
+        for pair, change in _changes(machine, old, new, request, changed, lacks):
             compared += not pair.leaves
-            if request.for_mirror and pair.path.partition(b"/")[0] == SUPERSEDED_NAME:
-                change = None  # noqa: PLW2901
-            elif request.for_mirror:
+            if request.for_mirror:
                 reply.retained.extend(machine.read(partial(_protection, pair=pair)))
             elif with_retention and pair.new is not None and not pair.leaves:
                 retained = machine.read(partial(retained_now, path=pair.path, shown=pair.new))
@@ -72,7 +90,12 @@ async def differences(
 
 
 async def _may_skip(
-    machine: Machine, changed: ChangedNames, old: Inode | None, new: Inode | None, request: pb.DiffRequest
+    machine: Machine,
+    changed: ChangedNames,
+    old: Inode | None,
+    new: Inode | None,
+    request: pb.DiffRequest,
+    lacks: _Lacks,
 ) -> bool:
     """Whether a diff needs no unchanged paths. It finds the moves that the request asks for.
 
@@ -85,9 +108,13 @@ async def _may_skip(
         and machine.read(lambda state: state.retention.is_pinned(top))
     ):
         return False
+    if lacks.old != lacks.new and machine.read(
+        lambda state: any(row and state.names.get(row.inode, SUPERSEDED_NAME) for row in (old, new))
+    ):
+        return False
     if request.follow_moves or request.details:
         tops = (old, new) if request.follow_moves else (None, None)
-        await changed.follow_moves(*tops, left_out=SUPERSEDED_NAME if request.for_mirror else b"")
+        await changed.follow_moves(*tops, left_out=SUPERSEDED_NAME if lacks.new else b"")
     return not (request.details and changed.has_other_moves)
 
 
@@ -116,6 +143,7 @@ def _changes(
     new: Inode | None,
     request: pb.DiffRequest,
     changed: ChangedNames | None,
+    lacks: _Lacks,
 ) -> Iterator[tuple[PathPair, pb.PathChange | None]]:
     """The compared paths of two trees, with what a diff says about each."""
     details = request.details
@@ -123,7 +151,7 @@ def _changes(
         departure = PathPair(path, changed.old_row(inode) if changed else None, None, has_moved=True)
         yield departure, machine.read(partial(_change, pair=departure, request=request))
     last_path = None  # of the last change; a directory is named again only if something in it was named
-    for pair in pairs(machine, old, new, changed):
+    for pair in lacks.apply(pairs(machine, old, new, changed)):
         holds_last = last_path is not None and (last_path + b"/").startswith(posixpath.join(pair.path, b""))
         if (details and holds_last) if pair.leaves else pair.differs:
             last_path = pair.path

@@ -6,7 +6,7 @@ it would remove may be that file under another name, or its successor.
 """
 
 import os
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -54,6 +54,8 @@ class TreeCopy:
         self._changed: ChangedNames | None = None
         self.left_alone = b"/"
         """An entry of the top that is not compared."""
+        self.bring_back: Callable[[int, int, bytes], Awaitable[None]] | None = None
+        """Gives a directory that has moved a parent and a name. The caller has taken it out of the way."""
         self._progress = pb.CopyProgress()
 
     async def run(
@@ -61,8 +63,8 @@ class TreeCopy:
     ) -> AsyncGenerator[pb.CopyProgress, None]:
         """Do it, and report now and then. Paths that cannot be changed are reported, and left.
 
-        `changed`: as for `pairs`, without moves. Raises StaleError if a snapshot is deleted meanwhile,
-        NoSpaceError, UnavailableError.
+        `changed`: as for `pairs`; with moves only if `bring_back` is set. Raises StaleError if a snapshot is
+        deleted meanwhile, NoSpaceError, UnavailableError.
         """
         self._changed = changed
         progress, pacer, reported_s = self._progress, Pacer(self._machine), 0.0
@@ -165,7 +167,9 @@ class TreeCopy:
             self._machine.read(lambda state: check_restorable(state, parent, old, new))
         if enters and parent and old is not None:
             self._directories[-1] = real_inode(old.inode)
-            await self._narrow(old, new)
+            await self._narrow(old, new, has_moved=pair.has_moved)
+            if pair.has_moved and self.bring_back is not None:
+                await self.bring_back(real_inode(old.inode), parent, name)
         elif enters and parent and new is not None:
             self._directories[-1] = await self._clone(new, parent, name, replace=False)
         elif not parent or (pair.leaves and not left) or not (pair.leaves or pair.differs):
@@ -179,9 +183,9 @@ class TreeCopy:
             if new.nlink > 1:
                 self._copies[new.inode] = made
 
-    async def _narrow(self, old: Inode, new: Inode | None) -> None:
+    async def _narrow(self, old: Inode, new: Inode | None, *, has_moved: bool) -> None:
         """A directory gets its attributes after its entries, and until then must not give them away."""
-        if new is not None and (rights := narrowed(old, new)) is not None:
+        if new is not None and (rights := narrowed(old, new, has_moved=has_moved)) is not None:
             request = fs.SetAttrRequest(inode=real_inode(old.inode), mode=rights.mode, uid=rights.uid)
             with suppress(NotPermittedError):  # its flags keep its rights, which the last step reports
                 await self._perform(attributes.SET_ATTR, request)

@@ -8,8 +8,9 @@ from one snapshot to the next, so files change under their readers as in any sha
 from collections.abc import Iterator
 from typing import Any, cast
 
+from wormfs.core.model.mirrors import is_whole
 from wormfs.core.model.records import Inode
-from wormfs.core.model.snapshot_inodes import MADE_UP, in_mirror, real_inode
+from wormfs.core.model.snapshot_inodes import MADE_UP, in_mirror, parts_of, real_inode
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.metadata.state.sqlite_state import SqliteState
 
@@ -52,10 +53,15 @@ class _Inodes(_Part):
 
 
 class _Names(_Part):
+    def _left_out(self, top: int) -> bytes | None:
+        """The name in a top that is no part of the shown instant."""
+        shown = self._state.kept.snapshot_of(parts_of(in_mirror(top)))
+        return None if shown is not None and is_whole(shown.note) else SUPERSEDED_NAME
+
     def get(self, parent: int, name: bytes) -> int | None:
         if not self._is_top(parent):
             return self._state.names.get(parent, name)
-        return None if name == SUPERSEDED_NAME else self._state.names.get(in_mirror(parent), name)
+        return None if name == self._left_out(parent) else self._state.names.get(in_mirror(parent), name)
 
     def has_any(self, parent: int) -> bool:
         return bool(self.page(parent, b"", 1))
@@ -64,13 +70,15 @@ class _Names(_Part):
         if not self._is_top(parent):
             return self._state.names.page(parent, after, limit)
         page = self._state.names.page(in_mirror(parent), after, limit + 1)
-        return [each for each in page if each[0] != SUPERSEDED_NAME][:limit]
+        left_out = self._left_out(parent)
+        return [each for each in page if each[0] != left_out][:limit]
 
     def listing(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, Inode]]:
         if not self._is_top(parent):
             return [(name, self._shown(row)) for name, row in self._state.names.listing(parent, after, limit)]
         page = self._state.names.listing(in_mirror(parent), after, limit + 1)
-        return [each for each in page if each[0] != SUPERSEDED_NAME][:limit]
+        left_out = self._left_out(parent)
+        return [each for each in page if each[0] != left_out][:limit]
 
     def briefs(
         self, parent: int, first: bytes, xattr: bytes
@@ -78,7 +86,7 @@ class _Names(_Part):
         if parent < MADE_UP and not self._is_top(parent):
             yield from self._state.names.briefs(parent, first, xattr)
             return
-        found, inodes = self.get(parent, first), self._state.inodes
+        found, inodes = self.get(parent, first) if first else None, self._state.inodes
         row = None if found is None else inodes.get(found)
         page = [(first, row)] if row is not None else self.listing(parent, first, _PAGE)
         while page:

@@ -36,6 +36,7 @@ from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import PAST_STEP_S, MirrorProgress, Site
 from wormfs.workers.mirroring.source import MirrorSource
+from wormfs.workers.mirroring.stalls import stall_problem
 from wormfs.workers.mirroring.target import MirrorTarget
 
 LOOK_S = 0.5
@@ -257,6 +258,7 @@ class MirrorKeeper:
             problem = "a transfer has failed; an admin of all files can see why"
         if problem and progress.is_transferring:
             problem = f"an earlier attempt failed: {problem}"
+        problem = stall_problem(mirror, progress, with_paths=with_paths) or problem
         if not link.connections and not problem:
             problem = link.problem or ("the other site is not connected" if is_target else "")
         if has_ended := mirror.has_ended or not peer.cluster_id:

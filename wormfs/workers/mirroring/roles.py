@@ -2,6 +2,7 @@
 
 import math
 from collections import defaultdict
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 import trio
 
 from wormfs.core.errors import BusyError
-from wormfs.core.events import MirrorSet, PeerSet
+from wormfs.core.events import Event, MirrorSet, PeerSet
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_inodes import MIRROR_SLOT
@@ -61,13 +62,19 @@ def _all_of_top(site: Site, share: int) -> Changed | None:
     return Changed((), {top: [name for name, _ in page]}, ends_all=True) if len(page) <= _PAGE else None
 
 
-async def show(site: Site, snapshot: Snapshot, **fields: Any) -> None:
-    """Let a target's users see another of its snapshots, and change these fields of the mirror with it."""
+async def show(site: Site, snapshot: Snapshot, *events: Callable[[], Sequence[Event]], **fields: Any) -> None:
+    """Let a target's users see another of its snapshots.
+
+    The same log entry has what `events` return, and changes these fields of the mirror.
+    """
+
+    def switch() -> None:
+        mirror = site.mirror(snapshot.share)._replace(shown=snapshot.number, **fields)
+        site.log(*[event for each in events for event in each()], MirrorSet(mirror))
+
     old = site.shown(snapshot.share)
     changed = Changed((), {}) if old is None else await _changed_between(site, old, snapshot)
-    await site.master.mirrors.show(
-        snapshot.share, changed, partial(site.update, snapshot.share, shown=snapshot.number, **fields)
-    )
+    await site.master.mirrors.show(snapshot.share, changed, switch)
 
 
 def make_read_only(site: Site, share: int, role: MirrorRole) -> None:

@@ -9,10 +9,11 @@ from functools import partial
 from wormfs.client.filesystem import FileSystem
 from wormfs.core import events as ev
 from wormfs.core.errors import ChunksOfflineError, ChunksRefusedError, DataLossError
+from wormfs.core.features import Feature
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SUPERSEDED_NAME
 from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.retention.rules import is_sealed
 from wormfs.core.state import Decision, Touch
@@ -24,6 +25,11 @@ from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.workers.mirroring.settings import inode_at
 
 
+def holder_name(state: SqliteState) -> bytes:
+    """Of the directory in a share's top into which sealed files are set aside."""
+    return SET_ASIDE_NAME if state.features.has(Feature.PRIVATE_TRANSFERS) else SUPERSEDED_NAME
+
+
 def _attributes(state: SqliteState, row: Inode) -> object:
     xattrs = {name: state.inodes.xattr(row.inode, name) for name in state.inodes.xattr_names(row.inode)}
     if record := xattrs.get(RECORD_XATTR):
@@ -33,7 +39,7 @@ def _attributes(state: SqliteState, row: Inode) -> object:
 
 def earlier_copy(state: SqliteState, top: int, shown_top: int, path: bytes, new: Inode) -> int:
     """The file that was set aside from this path, if its attributes equal those of `new`; else 0."""
-    holder = state.names.get(top, SUPERSEDED_NAME)
+    holder = state.names.get(top, holder_name(state))
     if holder is None or is_sealed(new) or new.nlink != 1:
         return 0
     shown = state.inodes.get(inode_at(state, shown_top, path))
@@ -65,7 +71,7 @@ def decide_put_back(
     state: SqliteState, *, top: int, old: int, parent: int, name: bytes, now_ns: int
 ) -> Decision:
     """Move the file `old` over its new copy. The directory keeps the time that the stream has given it."""
-    holder, new = state.names.get(top, SUPERSEDED_NAME), state.names.get(parent, name)
+    holder, new = state.names.get(top, holder_name(state)), state.names.get(parent, name)
     if holder is None or new is None or state.names.get(holder, aside := b"%d" % old) != old:
         return Decision(())
     events: list[ev.Event] = [

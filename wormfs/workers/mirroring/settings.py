@@ -1,7 +1,8 @@
 """What belongs to a share but not to its snapshots: quotas, rules of retention, and users.
 
 A target only stores the quotas, because a transfer may exceed them for a moment. They come into force when it
-is promoted. Its rules are marked as received until then, so that they seal nothing.
+is promoted. Its rules are marked as received until then, so that they seal nothing. Both are stored with the
+paths that their directories have in the shown instant.
 """
 
 import logging
@@ -17,7 +18,10 @@ from wormfs.core.events import (
     FilesWatched,
     MirrorSettingsSet,
 )
+from wormfs.core.model.mirrors import MirrorRole
+from wormfs.core.model.records import Snapshot
 from wormfs.core.model.retention import Rule, rule_text
+from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.retention.rules import decide_set_rule, own_rule, rule_below, ruling_directory
 from wormfs.core.shares.membership import share_with
@@ -58,6 +62,23 @@ def _path_below(state: SqliteState, top: int, directory: int) -> bytes:
     return posixpath.join(b"", *reversed(names))
 
 
+def _path_in(state: SqliteState, snapshot: Snapshot, top: int, directory: int) -> bytes | None:
+    """As `_path_below`, in a snapshot of the share. None if that does not have the directory."""
+    names = []
+    while directory != top:
+        if (row := state.kept.row_in(snapshot, directory)) is None:
+            return None
+        names.append(state.names.of_inode(number_in(snapshot.number, row.parent), directory))
+        directory = row.parent
+    return posixpath.join(b"", *reversed(names))
+
+
+def check_size(sent: ShareSettings) -> None:
+    """Check that a target can store these quotas and rules. Raises InvalidError."""
+    if ShareSettings(quotas=sent.quotas, rules=sent.rules).ByteSize() > STORED_MAX_BYTES:
+        raise InvalidError(f"the share's quotas and rules have over {STORED_MAX_BYTES >> 10} KiB")
+
+
 class Settings:
     """Collects them on a source, and follows them on a target."""
 
@@ -85,10 +106,19 @@ class Settings:
         offer_users(self._site, share, found)
         return found
 
-    def _collect(self, state: SqliteState, share: int, is_fresh: bool) -> ShareSettings:
+    def as_of(self, snapshot: Snapshot) -> ShareSettings:
+        """For a stream: the quotas and rules, with the paths that their directories have in its snapshot."""
+        is_fresh = self._site.mirror(snapshot.share).role != MirrorRole.SOURCE
+        return self._machine.read(lambda state: self._collect(state, snapshot.share, is_fresh, snapshot))
+
+    def _collect(
+        self, state: SqliteState, share: int, is_fresh: bool, snapshot: Snapshot | None = None
+    ) -> ShareSettings:
         found, top = ShareSettings(), self._site.share(share).inode
         for inode in dict.fromkeys((top, *self._directories(state, share, is_fresh=is_fresh))):
-            path = _path_below(state, top, inode)
+            path = _path_in(state, snapshot, top, inode) if snapshot else _path_below(state, top, inode)
+            if path is None:
+                continue
             if limits := state.quotas.all.get(inode):
                 found.quotas.add(path=path, bytes_max=limits.bytes, files_max=limits.files)
             if rule := own_rule(state, ruling_directory(state, top) if inode == top else inode):
@@ -103,21 +133,38 @@ class Settings:
 
     # --- the target ---------------------------------------------------------------------------
 
-    async def follow(self, share: int, sent: ShareSettings, answer: LinkAnswer) -> str:
-        """Take a source's settings. Returns what was left out, if anything. Raises InvalidError."""
-        new = ShareSettings(quotas=sent.quotas, rules=sent.rules, has_users=sent.has_users)
-        if new.ByteSize() > STORED_MAX_BYTES:
-            raise InvalidError(f"the share's quotas and rules have over {STORED_MAX_BYTES >> 10} KiB")
+    async def follow(
+        self, share: int, sent: ShareSettings, answer: LinkAnswer, *, is_equal: bool = True
+    ) -> str:
+        """Take the settings of an offer. Returns what was left out, if anything. Raises InvalidError.
+
+        `is_equal`: the source is as the shown instant. Else its paths may mean other directories here, and
+        its quotas and rules come with the next instant.
+        """
+        check_size(sent)
         async with self._following_users:
             user_left_out = await MirroredUsers(self._site, share, sent).follow(answer)
-        own = self._machine.read(partial(stored_settings, share=share))
-        new.known.CopyFrom(own.known)
-        if new != own:
+        self._site.progress[share].offered = ShareSettings(quotas=sent.quotas, rules=sent.rules)
+        self._site.log(*self.events_to_store(share, sent if is_equal else None, has_users=sent.has_users))
+        left_out = self.mark_rules(share)
+        return user_left_out or left_out
+
+    def events_to_store(
+        self, share: int, sent: ShareSettings | None, *, has_users: bool | None = None
+    ) -> list[MirrorSettingsSet]:
+        """What to log to replace a target's quotas and rules by those of `sent`. None: that part stays."""
+        own, new = [self._machine.read(partial(stored_settings, share=share)) for _ in range(2)]
+        new.has_users = own.has_users if has_users is None else has_users
+        if sent is not None:
+            del new.quotas[:], new.rules[:]
+            new.MergeFrom(ShareSettings(quotas=sent.quotas, rules=sent.rules))
             if self._site.mirror(share).wants_locks:  # after a failback, this site's own ones may be stored
                 self._log_replaced(share, own, sent)
-            self._site.log(MirrorSettingsSet(share, new.SerializeToString()))
-        left_out = "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
-        return user_left_out or left_out
+        return [MirrorSettingsSet(share, new.SerializeToString())] if new != own else []
+
+    def mark_rules(self, share: int) -> str:
+        """Give a target's directories the stored rules, unless they are moving. Returns what was left out."""
+        return "" if self._site.mirror(share).receiving else self._set_rules(share, received=True)
 
     def _log_replaced(self, share: int, own: ShareSettings, sent: ShareSettings) -> None:
         name = self._site.share(share).name

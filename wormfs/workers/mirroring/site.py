@@ -14,7 +14,8 @@ import trio
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import BusyError, NotFoundError, UnavailableError, WormError
 from wormfs.core.events import Event, MirrorSet
-from wormfs.core.model.mirrors import MIRRORED, Mirror
+from wormfs.core.features import Feature
+from wormfs.core.model.mirrors import MIRRORED, Mirror, instant_digits
 from wormfs.core.model.records import Inode, Share, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in
 from wormfs.core.namespace.changes import existing_inode
@@ -27,6 +28,7 @@ from wormfs.master.service import MasterService
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.mirrors import MirrorRows
+from wormfs.rpc.v1.mirror_link_pb2 import ShareSettings
 from wormfs.system.worker import Worker
 from wormfs.workers.mirroring.link import TEXT_MAX
 from wormfs.workers.mirroring.pace import Pace
@@ -61,6 +63,10 @@ class MirrorProgress:
     place: tuple[int, ...] = ()  # the number of the snapshot that is sent, and where it last resumed
     advanced_ns: int = 0  # since when it is there
     refusals: int = 0  # the failures there that were not the link's
+    step_began_s: float | None = None  # a target works on a record since then; a source waits for its target
+    step_path: bytes = b""  # of that record
+    stalls: int = 0  # transfers in a row that the source has given up because they did not advance
+    offered: ShareSettings | None = None  # the quotas and rules of a target's last offer
     kept_as: Snapshot | None = None  # by a failback
     warning: str = ""
     frozen_s: float = -math.inf  # when a switch or failback made the source read-only
@@ -89,6 +95,15 @@ class MirrorProgress:
         """Whether a transfer runs that has not failed at its present place."""
         return self.is_transferring and not self.refusals
 
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """For a source while it waits for its target to take more."""
+        self.step_began_s = trio.current_time()
+        try:
+            yield
+        finally:
+            self.step_began_s = None
+
     def end_problem(self) -> None:
         """Forget the earlier failures, and with them their alert."""
         self.problem, self.failing_s, self.failures = "", math.inf, 0
@@ -97,7 +112,7 @@ class MirrorProgress:
         """Nothing is wrong any more."""
         self.end_problem()
         self.absent_s = self.too_much_s = math.inf
-        self.dropped, self.is_writable_twice, self.refusals = "", False, 0
+        self.dropped, self.is_writable_twice, self.refusals, self.stalls = "", False, 0, 0
 
 
 @dataclass(slots=True)
@@ -176,9 +191,18 @@ class Site:
         """The snapshot that a target shows."""
         return self.machine.keeper.identity.snapshots.by_number.get(self.mirrors.shown(share))
 
+    @property
+    def has_whole_instants(self) -> bool:
+        """Whether this cluster's mirrors can carry all names: see `is_whole`."""
+        return self.machine.keeper.identity.features.has(Feature.PRIVATE_TRANSFERS)
+
+    def new_instant(self, *, may_be_whole: bool = True) -> str:
+        """A name that no instant has."""
+        return secrets.token_hex(instant_digits(is_whole=may_be_whole and self.has_whole_instants) // 2)
+
     async def take(self, share: int, instant: str = "", *, flushes: bool = True) -> Snapshot:
         """A snapshot of the working tree. Without `instant` it is a new one. Raises WormError."""
-        wanted = Wanted(share, instant or secrets.token_hex(8), of_working_tree=True)
+        wanted = Wanted(share, instant or self.new_instant(), of_working_tree=True)
         name = f"{MIRRORED}-{secrets.token_hex(6)}"
         return await self.snapshots.take(name, MIRRORED, wanted=wanted, flushes=flushes)
 
@@ -229,6 +253,7 @@ class Site:
                     return
                 finally:
                     progress.holder, progress.is_transferring, progress.may_give_way = None, False, False
+                    progress.step_began_s = None
         raise InterruptedWorkError("another operation on the mirror has come between: try again")
 
     @contextmanager

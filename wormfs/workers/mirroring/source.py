@@ -8,7 +8,7 @@ import trio
 
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import BusyError, DataLossError
-from wormfs.core.model.mirrors import MirrorRole
+from wormfs.core.model.mirrors import MirrorRole, is_whole
 from wormfs.core.model.records import Snapshot
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import shares_with
@@ -32,6 +32,7 @@ from wormfs.workers.mirroring.pace import RECOVERED_S, has_recovered, may_rest
 from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
+from wormfs.workers.mirroring.stalls import StalledError, until_stalled
 from wormfs.workers.mirroring.users import confirm_users
 from wormfs.workers.space_work import read_by_map
 
@@ -155,11 +156,12 @@ class MirrorSource:
             await site.keep_only(share, since)
             raise InterruptedWorkError("the transfer begins anew")
         await site.keep_only(share, since, new)
+        wants_names = answer.takes_whole_instants and site.has_whole_instants and not is_whole(answer.instant)
         if (
             since is not None
             and new is None
             and self.is_unchanged(share, since.number)
-            and not answer.wants_locks
+            and not (answer.wants_locks or wants_names)
         ):
             progress.acknowledged = since.number
             return since
@@ -167,10 +169,16 @@ class MirrorSource:
             answer.ClearField("place")
             await self._flush_mounts(share)
             kept = self._machine.keeper.identity.kept
-            new = await site.take(share, flushes=False)
+            new = await site.take(
+                share, site.new_instant(may_be_whole=answer.takes_whole_instants), flushes=False
+            )
             progress.watched = kept, new.number
         try:
-            await self._send(share, connection, since, new, answer)
+            async with until_stalled(site, new, partial(self.is_unchanged, share, new.number)):
+                await self._send(share, connection, since, new, answer)
+        except StalledError:
+            await site.keep_only(share, since)  # the next round sends the share's present state
+            raise
         except (DataLossError, PeerError):
             progress.refusals += 1
             raise
@@ -215,7 +223,8 @@ class MirrorSource:
             await link.pace(len(packed), site.mirrors.peers[mirror.peer].rate_bytes)
             if connection.has_message:
                 await connection.answer()  # before the end it can only be an error
-            await connection.send_packed(packed)
+            with progress.waiting():
+                await connection.send_packed(packed)
             progress.link_bytes += len(packed)
             progress.changes_done = max(progress.changes_done, *[each.after.change for each in records])
             reading_s = trio.current_time()
@@ -232,16 +241,15 @@ class MirrorSource:
             await self._collect(changes, since, new, with_all_locks=answer.wants_locks)
             progress.changes = changes.count
             age_ns, builds_on = machine.now_ns() - new.taken_ns, since.note if since else ""
-            await connection.send(
-                pb.LinkMessage(
-                    stream={"mirror": mirror.id, "instant": new.note, "since": builds_on, "age_ns": age_ns}
-                )
-            )
+            stream = pb.LinkStream(mirror=mirror.id, instant=new.note, since=builds_on, age_ns=age_ns)
+            stream.settings.CopyFrom(self._settings.as_of(new))
+            await connection.send(pb.LinkMessage(stream=stream))
             async with site.client() as filesystem:
                 short_file = partial(self._short_file, filesystem)
                 began_s = reading_s = trio.current_time()
                 await StreamSource(filesystem, changes, ranges_of, short_file).send(write)
-        await connection.answer()
+        with progress.waiting():
+            await connection.answer()
         progress.contact_s, progress.is_transferring = trio.current_time(), False
 
     async def _rest(self, new: Snapshot, worked_s: float) -> None:

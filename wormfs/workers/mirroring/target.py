@@ -29,7 +29,7 @@ from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import Decision
 from wormfs.core.wording import name_text
 from wormfs.fs.replication.receiver import Place, follow_stream
-from wormfs.fs.replication.stream import order_of
+from wormfs.fs.replication.stream import order_of, path_of_record
 from wormfs.fs.replication.writer import TreeWriter
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.errors_wire import to_reply
@@ -40,7 +40,7 @@ from wormfs.workers.mirroring.direct_requests import DirectRequests
 from wormfs.workers.mirroring.kept_locks import keep_before_resend, lock_after_resend
 from wormfs.workers.mirroring.link import LinkConnection
 from wormfs.workers.mirroring.pace import has_recovered
-from wormfs.workers.mirroring.settings import Settings, directory_at
+from wormfs.workers.mirroring.settings import Settings, check_size, directory_at
 from wormfs.workers.mirroring.site import MirrorProgress, Site
 from wormfs.workers.mirroring.verifying import send_digests
 from wormfs.workers.mirroring.working_tree import WorkingTree
@@ -153,8 +153,14 @@ class MirrorTarget:
                     raise RefusedError("its copy is not encrypted: remove that share, and it is made anew")
                 answer = await self._position(share, list(offer.instants))
                 answer.wants_locks = site.mirror(share).wants_locks
-                answer.warning = progress.warning = await self._settings.follow(share, offer.settings, answer)
-            if offer.is_current and [answer.instant] == offer.instants[-1:] and not answer.receiving:
+                answer.takes_whole_instants = await WorkingTree(site, share).make_room_for_all_names()
+                is_equal = (
+                    offer.is_current and [answer.instant] == offer.instants[-1:] and not answer.receiving
+                )
+                answer.warning = progress.warning = await self._settings.follow(
+                    share, offer.settings, answer, is_equal=is_equal
+                )
+            if is_equal:
                 progress.equal_ns = site.machine.now_ns()
                 progress.succeed()
         await site.settle()
@@ -235,6 +241,7 @@ class MirrorTarget:
         site, equal_ns = self._site, self._site.machine.now_ns() - max(request.age_ns, 0)
         if not _ID.fullmatch(request.instant):
             raise InvalidError("the stream has no valid instant")
+        check_size(request.settings)
         async with site.alone(share) as progress:
             with site.noting(share):
                 mirror, shown, tree = self._check_role(share), site.shown(share), WorkingTree(site, share)
@@ -248,16 +255,21 @@ class MirrorTarget:
                     progress.old_paths.clear()
                     if not request.since:
                         await self._settings.suspend(share)
-                        await tree.clear()
+                        await tree.clear(request.instant)
                     site.update(
                         share, receiving=request.instant, since=request.since, change=0, offset_bytes=0
                     )
                 base = site.top_in(shown).inode if request.since else 0
                 await self._follow(share, tree, _Records(connection, progress), base, may_repeat=resumes)
                 new = await self._take_received(mirror, shown, request)
-                await roles.show(site, new, receiving="", since="", synced_ns=equal_ns, wants_locks=False)
+                sent = request.settings if request.HasField("settings") else progress.offered
+                store = partial(self._settings.events_to_store, share, sent)
+                await roles.show(
+                    site, new, store, receiving="", since="", synced_ns=equal_ns, wants_locks=False
+                )
                 progress.equal_ns, progress.contact_s = equal_ns, trio.current_time()
                 progress.old_paths.clear()
+                self._settings.mark_rules(share)
                 await site.keep_only(share)
                 await tree.remove_superseded()
 
@@ -321,6 +333,7 @@ class _Records:
 
     async def read(self) -> StreamRecord:
         """Raises UnavailableError, InvalidError."""
+        self._progress.step_began_s = None
         while not self._waiting:
             message = await self._connection.receive()
             if not message.HasField("records"):
@@ -328,4 +341,6 @@ class _Records:
             self._progress.link_bytes += message.ByteSize()
             self._progress.contact_s = trio.current_time()
             self._waiting.extend(message.records.records)
-        return self._waiting.popleft()
+        record = self._waiting.popleft()
+        self._progress.step_began_s, self._progress.step_path = trio.current_time(), path_of_record(record)
+        return record

@@ -1,0 +1,145 @@
+"""What an unfinished transfer leaves in snapshots of the cluster, in the trash, and after a promotion."""
+
+from functools import partial
+
+import pytest
+
+from tests.unit.workers.two_sites import SHARE, two_sites
+from wormfs.core.errors import RetainedError
+from wormfs.core.events import TrashSet
+from wormfs.core.model.mirrors import STAND_IN
+from wormfs.core.model.retention import Lock, Mode, Rule
+from wormfs.core.namespace.snapshots import deleted_with
+from wormfs.core.namespace.space_settings import decide_set_settings
+from wormfs.core.retention.rules import decide_set_rule
+from wormfs.core.trash.keeping import totals
+
+PATHS = "kept", "kept/inner", "moved", "moved/inner", "removed"
+
+
+async def first_state(a):
+    for path in PATHS:
+        await a.mkdir(path)
+        await a.write(f"{path}/file", path.encode())
+
+
+async def second_state(a):
+    await a.rename("moved", "kept/arrived")
+    await a.rename("kept/inner", "moved")
+    await a.remove("removed/file")
+    await a.remove("removed")
+    await a.rename("kept/file", "kept/renamed")
+    await a.write("moved/file", b"other bytes")
+    await a.write("new", b"new")
+
+
+async def interrupted(a, b, records):
+    """Returns the tree that the target shows."""
+    await first_state(a)
+    await a.send(b)
+    shown = await a.tree()
+    await second_state(a)
+    assert await a.send(b, records) is None
+    return shown
+
+
+async def test_a_snapshot_of_the_cluster_has_the_shown_instant(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        shown = await interrupted(a, b, 18)
+        await b.snapshots.take("whole")
+        for _ in range(2):
+            assert await b.tree(".snapshots/whole") == shown
+            assert await b.tree(f"../.snapshots/whole{b.path.decode()}") == shown
+            assert await b.names("kept/.snapshots/whole") == ["file", "inner"]
+            await a.send(b)
+            await b.snapshots._purge()
+        assert await b.names(".snapshots") == ["whole"]
+        assert await b.tree() == await a.tree()
+        await b.snapshots.delete("whole")
+        assert STAND_IN not in {
+            each.period for each in b.machine.keeper.identity.snapshots.by_number.values()
+        }
+        await b.snapshots._purge()
+        assert await b.world.node.fsck() == []
+
+
+async def test_a_snapshot_of_the_cluster_has_nothing_of_a_first_copy(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        await first_state(a)
+        assert await a.send(b, 12) is None
+        await b.snapshots.take("whole", lock=Lock(legal_hold=True))
+        await a.send(b)
+        assert await b.names(".snapshots/whole") == await b.names("kept/.snapshots") == []
+        await b.promote()
+        with pytest.raises(RetainedError, match="the snapshot whole"):
+            b.machine.read(lambda state: deleted_with(state, b.site.share(SHARE)))
+
+
+async def test_neither_a_transfer_nor_a_promotion_fills_the_trash(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        b.site.log(TrashSet(0, 86400, inherits=False))
+        await interrupted(a, b, 18)
+        await a.send(b)
+        await a.write("half", b"data")
+        await a.remove("new")
+        assert await a.send(b, 5) is None
+        await b.promote()
+        assert b.machine.read(totals).entries == 0
+        await b.remove("new")
+        await b.world.closed()
+        assert b.machine.read(totals).entries == 1
+
+
+async def directories(site):
+    """For each directory of the first state: its own policy, settings and retention rule."""
+    state, found = site.machine.keeper.state, {}
+    for path in PATHS:
+        inode = await site.inode(path)
+        found[path] = (
+            state.inodes.get(inode).policy,
+            state.space_settings.own(inode),
+            state.retention.rules.get(inode),
+            state.quotas.all.get(inode),
+        )
+    return found
+
+
+@pytest.mark.parametrize("records", [2, 5, 9, 14, 18])
+async def test_a_promotion_in_mid_transfer_gives_the_shown_instant_with_all_settings(tmp_path, records):
+    async with two_sites(tmp_path) as (a, b):
+        await first_state(a)
+        await a.send(b)
+        await a.switch(b)
+        for number, path in enumerate(PATHS, 1):
+            await b.master.quotas.set_quota(await b.inode(path), number << 30, 0)
+        rule = Rule(Mode.GOVERNANCE, 60, 3600)
+        inode = await b.inode("kept")
+        await b.change(partial(decide_set_rule, at=b.machine.next_place(), inode=inode, rule=rule))
+        await b.switch(a)
+        for path in PATHS:
+            row = a.world.row(await a.inode(path))
+            await a.change(partial(decide_set_settings, row=row, changes={"compression": "zstd"}))
+        shown, settings = await a.tree(), await directories(a)
+        assert [quota.bytes >> 30 for *_, quota in settings.values()] == [1, 2, 3, 4, 5]
+        moved = await a.inode("moved/inner/file")
+        await a.switch(b)
+        await second_state(b)
+        assert await b.send(a, records) is None
+        for inode in a.machine.garbage.orphans():
+            a.machine.garbage.free_orphan(inode)
+        await a.promote()
+        assert await a.tree() == shown
+        assert await directories(a) == settings
+        assert await a.inode("moved/inner/file") == moved
+        assert list(a.machine.check_namespace()) == []
+
+
+async def test_quotas_belong_to_the_instant_although_the_source_has_moved_on(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        await first_state(a)
+        await a.master.quotas.set_quota(await a.inode("moved"), 1 << 30, 0)
+        assert await a.send(b, 5) is None
+        await a.rename("moved", "elsewhere")
+        await a.send(b)  # the rest of the first transfer
+        await b.promote()
+        assert list(b.machine.keeper.state.quotas.all) == [await b.inode("moved")]
