@@ -8,8 +8,9 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.mirrors import SET_ASIDE_NAME
 from wormfs.core.model.records import Inode
-from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SUPERSEDED_NAME
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.xattrs import inline_values, ordinary_names
 from wormfs.core.walk import Search, items_of
 from wormfs.metadata.state.sqlite_state import SqliteState

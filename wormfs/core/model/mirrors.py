@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from enum import IntEnum
 from typing import NamedTuple, Protocol
 
+from wormfs.core.model.snapshot_inodes import LIST_NAME
+
 MIRRORED = "mirror"
 """The `period` of a snapshot that a mirror needs. Its note names the *instant*, which both sites have."""
 STAND_IN = "stand-in"
@@ -15,6 +17,14 @@ EVERY_S = 5
 LAG_LIMIT_S = 300
 UNKNOWN = "?"
 """In `Mirror.receiving`: the working tree differs from the shown snapshot, and no stream can go on."""
+SET_ASIDE_NAME = b""
+"""The directory in a share's top with the sealed files whose paths a mirror's transfer has needed.
+
+No request can make an entry with this name, and no listing has it: listings begin behind the empty name.
+"""
+SET_ASIDE_LINK = b".superseded"
+"""The name in `.snapshots` that leads to that directory."""
+SET_ASIDE_PATH = LIST_NAME + b"/" + SET_ASIDE_LINK
 
 
 def instant_digits(*, is_whole: bool) -> int:

@@ -50,9 +50,9 @@ from wormfs.core.limits import (
 )
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS, without_capability
 from wormfs.core.model.inode_flags import check_changeable, check_flags, check_not_immutable, check_not_sealed
+from wormfs.core.model.mirrors import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import check_not_reserved
-from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.namespace.xattrs import check_xattr_flags, check_xattr_space, set_inline
 from wormfs.core.placement.policies import policy_below
 from wormfs.core.shares.membership import check_no_share, share_below, share_of

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterator
 
+from wormfs.core.model.mirrors import SET_ASIDE_NAME as SET_ASIDE_NAME  # noqa: PLC0414
+from wormfs.core.model.mirrors import SET_ASIDE_PATH as SET_ASIDE_PATH  # noqa: PLC0414
 from wormfs.core.model.records import Inode
-from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.core.state import NamesView
 
 _PREFIX_PAGE = 16
@@ -18,14 +19,6 @@ SUPERSEDED_NAME = b".wormfs-superseded"
 
 Mirrors of release 0.6.0 use it, too. Users may have the name as well: see `is_set_aside`.
 """
-SET_ASIDE_NAME = b""
-"""The directory in a share's top with the sealed files whose paths a mirror's transfer has needed.
-
-No request can make an entry with this name, and no listing has it: listings begin behind the empty name.
-"""
-SET_ASIDE_LINK = b".superseded"
-"""The name in `.snapshots` that leads to that directory."""
-SET_ASIDE_PATH = LIST_NAME + b"/" + SET_ASIDE_LINK
 
 
 def is_upload_name(name: bytes) -> bool:

@@ -22,8 +22,8 @@ from wormfs.core.errors import BusyError, CrossShareError, ExistsError, InvalidE
 from wormfs.core.events import Event, InodesMarked, ShareMade, ShareRemoved, ShareRenamed
 from wormfs.core.inheritance import setting_directory
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.mirrors import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.model.records import Inode, Share
-from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.state import Decision, StateView
 
 RETIRED_PREFIX = "removed-"

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from wormfs.core.auth.access import Permission
 from wormfs.core.auth.permissions import User
 from wormfs.core.errors import NotFoundError, StaleError
+from wormfs.core.model.mirrors import SET_ASIDE_LINK, SET_ASIDE_NAME
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import LIST_NAME, MADE_UP, REAL_END, Shown, in_mirror, real_inode
 from wormfs.core.namespace.changes import (
@@ -21,7 +22,6 @@ from wormfs.core.namespace.changes import (
     existing_inode,
 )
 from wormfs.core.namespace.conditions import check_condition
-from wormfs.core.namespace.own_names import SET_ASIDE_LINK, SET_ASIDE_NAME
 from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.namespace.replacement import Destination, check_destination, decide_publish
 from wormfs.core.namespace.unnamed import decide_make_unnamed

@@ -7,9 +7,9 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator
 
+from wormfs.core.model.mirrors import SET_ASIDE_PATH
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
-from wormfs.core.namespace.own_names import SET_ASIDE_PATH
 from wormfs.metadata.state.inodes import SqliteInodes, shown_entry, shown_page
 from wormfs.metadata.state.undo_records import ENTRIES, SqliteUndoRecords
 

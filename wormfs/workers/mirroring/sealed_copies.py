@@ -10,10 +10,11 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.core import events as ev
 from wormfs.core.errors import ChunksOfflineError, ChunksRefusedError, DataLossError
 from wormfs.core.features import Feature
+from wormfs.core.model.mirrors import SET_ASIDE_NAME
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SUPERSEDED_NAME
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.objects.records import RECORD_XATTR, for_mirror
 from wormfs.core.retention.rules import is_sealed
 from wormfs.core.state import Decision, Touch
