@@ -1,6 +1,9 @@
 """What its mirror means for a share: whether it has one, and what an admin may change of a target."""
 
+from wormfs.core.errors import InvalidError
 from wormfs.core.model.mirrors import Mirror, MirrorRole, MirrorsView
+from wormfs.core.shares.membership import share_with
+from wormfs.core.state import StateView
 
 
 def is_removed(mirror: Mirror) -> bool:
@@ -16,3 +19,21 @@ def has_mirror(mirrors: MirrorsView, share: int) -> bool:
 def mirror_count(mirrors: MirrorsView) -> int:
     """Without those that were removed."""
     return sum(not is_removed(each) for each in mirrors.all.values())
+
+
+def check_no_target(view: StateView, inode: int, what: str, *, is_own_at_top: bool = False) -> None:
+    """Raise InvalidError before an admin sets something in a target, where a transfer would replace it.
+
+    `is_own_at_top`: no mirror sends it, and a transfer may replace any inode but the share's directory.
+    """
+    share = view.shares.all.get(share_with(view, inode))
+    mirror = share and view.mirrors.all.get(share.number)
+    if (
+        not share
+        or not mirror
+        or mirror.role == MirrorRole.SOURCE
+        or (is_own_at_top and inode == share.inode)
+    ):
+        return
+    where = "on the share's own directory" if is_own_at_top else "at the source"
+    raise InvalidError(f"the share {share.name} is the target of a mirror: set its {what} {where}")

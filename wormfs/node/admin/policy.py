@@ -17,6 +17,7 @@ from wormfs.core.placement.free_space import space_of
 from wormfs.core.placement.new_stripes import writable
 from wormfs.core.placement.policies import check_disks
 from wormfs.core.placement.survival import is_as_safe, new_stripes
+from wormfs.core.shares.mirrored import check_no_target
 from wormfs.core.types import Codec, Policy
 from wormfs.core.values.labels import LABEL_FORM, is_label
 from wormfs.core.wording import counted, human_bytes
@@ -58,6 +59,7 @@ async def set_policy(cluster: Cluster, _: Principal, request: pb.SetPolicyReques
         raise NotDirectoryError(
             f"{shown} is not a directory: files have the policy of the one they are made in"
         )
+    cluster.machine.read(lambda state: check_no_target(state, inode, "policy", is_own_at_top=True))
     if request.HasField("policy"):
         before = cluster.machine.read(lambda state: policy_at(state, inode)).policy
         policy = _checked(request.policy, before.chunk_size_bytes)

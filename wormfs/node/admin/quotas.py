@@ -8,7 +8,8 @@ from wormfs.core.features import Feature
 from wormfs.core.model.records import Amount
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.quotas.subjects import uid_of, user_subject
-from wormfs.core.shares.membership import share_named, share_with
+from wormfs.core.shares.membership import share_named
+from wormfs.core.shares.mirrored import check_no_target
 from wormfs.master.dirty_data import DirtyFile
 from wormfs.master.figures import used_now
 from wormfs.metadata.state.policy_places import path_of
@@ -35,9 +36,9 @@ async def set_quota(cluster: Cluster, _: Principal, request: pb.SetQuotaRequest)
         bytes_max = files_max = 0
     if bytes_max or files_max:
         master.formats.require(Feature.QUOTAS)
-        if subject > 0 and machine.read(lambda state: share_with(state, subject) in state.mirrors.read_only):
-            raise InvalidError("this share is the target of a mirror: set its quotas at the source")
     await master.figures.dirty_files()  # no quota before the totals are counted: writers would wait
+    if subject > 0:
+        machine.read(lambda state: check_no_target(state, subject, "quotas"))
     await master.quotas.set_quota(subject, bytes_max, files_max)
     await machine.log.wait_durable(machine.sequence)
     files = await master.figures.dirty_files()

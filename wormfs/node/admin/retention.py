@@ -29,6 +29,7 @@ from wormfs.core.retention.rules import (
     rule_below,
     ruling_directory,
 )
+from wormfs.core.shares.mirrored import check_no_target
 from wormfs.fs.errors import naming
 from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
@@ -105,6 +106,7 @@ async def adopt(cluster: Cluster, principal: Principal, request: pb.AdoptRequest
     if request.superseded:
         above, name = posixpath.split(_below(request.path, request.superseded))
         top, parent = (_inode_at(machine, principal, each) for each in (request.path, above))
+        machine.read(lambda state: check_no_target(state, parent, "locks"))
         at = machine.next_place()
         moved = machine.change(partial(decide_set_aside, at=at, top=top, parent=parent, name=name))
         await cluster.master.recall(moved.touched)
@@ -141,6 +143,7 @@ def _lock(machine: Machine, subject: int) -> Lock:
 
 
 def _put_rule(machine: Machine, path: bytes, inode: int, rule: Rule | None) -> None:
+    machine.read(lambda state: check_no_target(state, inode, "retention rules"))
     at = machine.next_place()
     with naming(path):
         machine.change(lambda state: decide_set_rule(state, at, inode=inode, rule=rule))
@@ -169,7 +172,7 @@ async def _change_tree(
     files, following = page_of_files(machine, principal, request.path, request.after, only_sealed=only_sealed)
     reply, pacer = pb.ChangeLockReply(next=following), Pacer(machine)
     for path, row in files:
-        is_ours = not only_sealed and any(map(is_own_name, path.split(b"/")))
+        is_ours = not only_sealed and any(is_own_name(name) for name in path.split(b"/") if name)
         if is_ours or (action == Action.EXTEND and not _lock(machine, row.inode).mode):
             continue
         try:

@@ -5,6 +5,7 @@ from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.namespace.space_settings import CHOICES, decide_set_settings, setting_source, settings_for
+from wormfs.core.shares.mirrored import check_no_target
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import check_all_files, resolve
@@ -62,6 +63,7 @@ async def set_settings(cluster: Cluster, _: Principal, request: pb.SetSettingsRe
     await cluster.master.admit_to_names()
     machine = cluster.machine
     inode = resolve(machine, request.path)
+    machine.read(lambda state: check_no_target(state, inode, "settings", is_own_at_top=True))
     changes = {field.name: value for field, value in request.ListFields() if field.name in CHOICES}
     if any(changes.values()):
         cluster.master.formats.require(Feature.SPACE_SAVING)
