@@ -1,6 +1,9 @@
 """One seed: its buckets, its choices, its steps so far, and what went wrong."""
 
+import os
 from random import Random
+
+import pytest
 
 from tests.protocols.model import ANONYMOUS, NAMES, ROOT, Data
 from tests.protocols.ways import RefusedError
@@ -15,19 +18,17 @@ _SIZES = (0, 100, 3000, 3000, 40_000, 70_000, 70_000, 192_000, 300_000)
 _USERS = (ROOT, ROOT, ROOT, ROOT, ANNA, ANNA, ANNA, BERT, BERT, CARL, CARL, ANONYMOUS)
 
 
-class Run:
-    def __init__(self, ways, seed):
-        self.ways, self.seed, self.random = ways, seed, Random(seed)
-        self.admin, self.s3 = ways.admin, ways[ROOT, "s3"]
-        self.name = str(seed)
-        """Part of the names of its buckets and snapshots: seeds share a cluster."""
-        self.buckets = []
-        self.keys = self.random.sample(KEYS, self.random.randint(2, 3))
-        self.key = self.keys[0]
-        self.secret = Random(f"secret {seed}").randbytes(16)
-        """All data for the encrypted bucket has these bytes, many times."""
+def seeds(first, count):
+    low, _, high = os.environ.get("WORMFS_SEED", "").partition("-")
+    return range(int(low), int(high or low) + 1) if low else range(first, first + count)
+
+
+class Story:
+    """The steps of a seed, and the promises that they have broken."""
+
+    def __init__(self, seed):
+        self.seed, self.random = seed, Random(seed)
         self.number, self.lines = 0, []
-        self.was_refused = False
         self.violations = {}
         """The first of each kind. A run goes on from the state that it finds."""
 
@@ -43,6 +44,30 @@ class Run:
     def report(self):
         found = [f"step {number}: {line}" for number, line in self.violations.values()]
         return "\n".join([*self.lines, f"Replay it with WORMFS_SEED={self.seed}.", *found])
+
+    def play(self, steps):
+        try:
+            steps(self)
+        except BaseException:
+            print(self.report())
+            raise
+        if self.violations:
+            pytest.fail(self.report(), pytrace=False)
+
+
+class Run(Story):
+    def __init__(self, ways, seed):
+        super().__init__(seed)
+        self.ways = ways
+        self.admin, self.s3 = ways.admin, ways[ROOT, "s3"]
+        self.name = str(seed)
+        """Part of the names of its buckets and snapshots: seeds share a cluster."""
+        self.buckets = []
+        self.keys = self.random.sample(KEYS, self.random.randint(2, 3))
+        self.key = self.keys[0]
+        self.secret = Random(f"secret {seed}").randbytes(16)
+        """All data for the encrypted bucket has these bytes, many times."""
+        self.was_refused = False
 
     def attempt(self, bucket, text, verdict, action, *, kind="change", keys=()):
         """Do something, and compare the outcome with the verdict. Returns "ok" or the kind of the refusal.

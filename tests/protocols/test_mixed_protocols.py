@@ -9,7 +9,7 @@ import pytest
 
 from tests.protocols import admin_steps, file_steps, name_steps
 from tests.protocols.checks import Checks
-from tests.protocols.run import Run
+from tests.protocols.run import Run, seeds
 from tests.protocols.ways import Ways
 from tests.s3.clusters import s3_cluster
 from tests.support.run.sampling import rounds, runs_unsampled
@@ -35,11 +35,6 @@ DIRECTORY_LIFE = (
     (file_steps.upload, admin_steps.restore),
 )
 """That of a key's directory: it is made, guarded, emptied, and filled again."""
-
-
-def seeds(first, count):
-    low, _, high = os.environ.get("WORMFS_SEED", "").partition("-")
-    return range(int(low), int(high or low) + 1) if low else range(first, first + count)
 
 
 @pytest.fixture(scope="module")
@@ -84,25 +79,14 @@ def _steps(run):
     checks.disks()
 
 
-def _play(ways, seed):
-    run = Run(ways, seed)
-    try:
-        _steps(run)
-    except BaseException:
-        print(run.report())
-        raise
-    if run.violations:
-        pytest.fail(run.report(), pytrace=False)
-
-
 @pytest.mark.parametrize("seed", seeds(3, rounds(1, 40)))
 @pytest.mark.parametrize("ways", [1], indirect=True)
 def test_one_server_keeps_its_promises(ways, seed):
-    _play(ways, seed)
+    Run(ways, seed).play(_steps)
 
 
 @pytest.mark.unsampled
 @pytest.mark.parametrize("seed", seeds(1000, rounds(1, 10)))
 @pytest.mark.parametrize("ways", [3], indirect=True)
 def test_three_servers_keep_their_promises(ways, seed):
-    _play(ways, seed)
+    Run(ways, seed).play(_steps)
