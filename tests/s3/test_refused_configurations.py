@@ -1,12 +1,13 @@
 """What would be stored and then ignored is refused, and `status` names what an older release has stored."""
 
 import json
+import os
 
 import pytest
 
 from tests.s3.clusters import s3_cluster
 from tests.s3.raw import Raw
-from tests.support.clusters.harness import run
+from tests.support.clusters.harness import run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -118,3 +119,29 @@ def test_an_unknown_storage_class_is_invalid(admin, bucket):
         ),
     ]
     assert {(each.status, each.outcome) for each in replies} == {(400, "InvalidStorageClass")}
+
+
+@pytest.mark.fuse
+def test_stored_ones_keep_loading_and_status_names_them(s3, admin):
+    def notes():
+        return [
+            each for each in json.loads(s3.cluster.wormfs("status", "--json"))["warnings"] if "bucket" in each
+        ]
+
+    admin.ok("PUT /old")
+    for key in "k", "secret/k":
+        admin.ok(f"PUT /old/{key}", "text", x_amz_acl="public-read")
+    assert notes() == []
+    stored = {"policy": denial("original/secret/*", Principal="*"), "lifecycle": rule(xml("Expiration", ""))}
+    top = s3.cluster.mount() / "old"
+    for name, text in stored.items():
+        os.setxattr(top, f"trusted.s3.{name}", text.encode())
+        assert admin.ok(f"GET /old?{name}").body == text.encode()
+    assert [Raw(s3.endpoint).send(f"GET /old/{key}").status for key in ("k", "secret/k")] == [200, 403]
+    lifecycle, policy = notes()
+    assert "lifecycle configuration of the bucket old" in lifecycle
+    assert "policy of the bucket old" in policy
+    assert "secret" not in policy, "viewers see no paths"
+    admin.ok("PUT /old?policy", denial("old/secret/*", Principal="*"))
+    admin.ok("DELETE /old?lifecycle")
+    wait_until(lambda: not notes(), "the notes are gone")

@@ -38,6 +38,7 @@ from wormfs.node.admin.paths import hide_job_paths
 from wormfs.node.admin.policy import add_classes, old_parity
 from wormfs.node.admin.problems import Grade, Problem, find_problems, judge
 from wormfs.node.admin.retention import retention_figures
+from wormfs.node.admin.s3_notes import configuration_notes
 from wormfs.node.admin.servers import layout_problems
 from wormfs.node.admin.survival import member_notes, members_part, replicas_part, topology_notes, weak_points
 from wormfs.node.admin.trust_status import trust_problems
@@ -147,6 +148,7 @@ def _add_problems(
     problems += worker_problems(cluster.nodes)
     problems += config_problems(cluster)
     problems += webhook_problems(reply.webhooks, cluster.machine.now_ns())
+    problems += cluster.machine.read(configuration_notes)
     problems += mirror_problems(reply.mirrors)
     problems += running_out(cluster, reply)
     problems += trust_problems(cluster, reply.master)
