@@ -20,7 +20,7 @@ from wormfs.fs.reading import next_data
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 COPY_BYTES = 1 << 30
-"""One request copies at most this much, so that progress can be shown."""
+"""One request copies at most this much data, so that progress can be shown."""
 _OLDER_NODE = errors.ProtocolError
 """The answer of release 0.5.0 to CreateUnnamed and Publish. Uploads to it need a temporary name."""
 
@@ -150,16 +150,11 @@ async def copy_content(
     offset = 0
     while offset < size_bytes:
         is_far = size_bytes - offset > COPY_BYTES
-        start = await _next_stripe_to_copy(backend, source, offset, size_bytes) if is_far else offset
-        count = await backend.copy_range(source, start, target, start, min(COPY_BYTES, size_bytes - start))
+        data = await next_data(backend, source, offset, size_bytes) if is_far else offset  # holes are quick
+        count = await backend.copy_range(
+            source, offset, target, offset, min(data + COPY_BYTES, size_bytes) - offset
+        )
         if not count:
             raise errors.BusyError("its source was cut while it was copied; copy it again")
-        copied(start + count - offset)
-        offset = start + count
-
-
-async def _next_stripe_to_copy(backend: Backend, source: Handle, offset: int, size_bytes: int) -> int:
-    """The start of the next stripe with data, or else of the last one, whose copy sets the size."""
-    stripe_bytes = (await backend.getattr(source.inode)).attributes.stripe_size_bytes
-    data = min(await next_data(backend, source, offset, size_bytes), size_bytes - 1)
-    return max(offset, data - data % stripe_bytes)
+        offset += count
+        copied(count)

@@ -12,7 +12,7 @@ from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.requests.reading import ReadRequests, check_open_for_reading
 from wormfs.client.requests.sparse_files import SparseFiles
 from wormfs.client.requests.writing import WriteRequests, check_open_for_writing
-from wormfs.core.content.copying import shareable_bytes
+from wormfs.core.content.copying import COPY_MAX_STRIPES, shareable_bytes
 from wormfs.core.errors import (
     InvalidError,
     NotFoundError,
@@ -67,7 +67,7 @@ class CopyRequests:
         try:
             while copied < length:
                 places = source, source_offset + copied, target, target_offset + copied, length - copied
-                count = await self._share(*places)
+                count = await self._copy_long_hole(*places) or await self._share(*places)
                 shared += count
                 if not count and (shared or copied >= COPY_MAX_BYTES):
                     break  # the next request begins at the border of a stripe, and perhaps shares more
@@ -79,6 +79,22 @@ class CopyRequests:
             if not copied:
                 raise
         return copied
+
+    async def _copy_long_hole(
+        self, source: Handle, source_offset: int, target: Handle, target_offset: int, length_bytes: int
+    ) -> int:
+        """Copy a hole that one request to share stripes would not cover, up to a stripe's border. Else 0."""
+        size = source.state.stripe_size_bytes
+        if length_bytes <= COPY_MAX_STRIPES * size:
+            return 0
+        check_open_for_reading(source)
+        check_open_for_writing(target)
+        data, end = await self._sparse.next_data(source.state, source_offset), source_offset + length_bytes
+        end = min(end, source.state.size_bytes if data is None else data.offset_bytes // size * size)
+        if (hole_bytes := end - source_offset) <= COPY_MAX_STRIPES * size:
+            return 0
+        await self._copy_hole(target.state, target_offset, hole_bytes, last=True)
+        return hole_bytes
 
     async def _copy_part(
         self, source: Handle, source_offset: int, target: Handle, target_offset: int, length_bytes: int
