@@ -309,7 +309,7 @@ def change_at_random(end, name, random):
     return (before or set()) - (end.has(name) or set()) - {ONE, TWO}
 
 
-@pytest.mark.parametrize("seed", [*range(4), 45, 51])
+@pytest.mark.parametrize("seed", [*range(4), 45, 51, 198])
 async def test_no_secret_comes_back_in_any_order_of_rounds_and_roles(it, seed):
     random, names, revoked = Random(seed), ["anna", "bert"], set()
     for _ in range(80):

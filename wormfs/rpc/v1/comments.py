@@ -1676,7 +1676,7 @@ COMMENTS = {
     'KnownUser.is_copy': 'the other site has made the account',
     'KnownUser.removed_ns': 'when a user of this name was last removed; 0: never',
     'KnownUser.prints': 'fingerprints of its password, keys and grant',
-    'KnownUser.unconfirmed': 'only stored: those that may or may not have crossed the link',
+    'KnownUser.unconfirmed': 'stored: those that may have crossed the link. Offered: revoked ones',
     'KnownUser.peer_removed_ns': "only stored: the other site's `removed_ns`",
     'KnownUsers': 'The users who go along with a share, or have done so.',
     'KnownUsers.present': 'by name; also those whose grant has ended',

@@ -74,7 +74,8 @@ class KnownUser(NamedTuple):
     prints: frozenset[bytes] = frozenset()
     """The fingerprints that it has. Of a remembered user: those that both sites have had."""
     unconfirmed: frozenset[bytes] = frozenset()
-    """Further ones that were offered, and may or may not have arrived."""
+    """Further ones that were offered, and may or may not have arrived. In an offer: those that came through
+    a mirror in the other direction, and were revoked before this mirror has sent them."""
     peer_removed_ns: int | None = None
     """The other site's `removed_ns`, once it has named the user."""
 
@@ -146,6 +147,7 @@ class SiteUsers:
         self._machine = site.machine
         self._share = share
         self._keys: tuple[AccessTable | None, dict[str, list[ApiKey]]] = None, {}
+        self._of_targets: dict[int, KnownUsers] = {}
 
     @property
     def peer(self) -> MirrorPeer:
@@ -243,6 +245,17 @@ class SiteUsers:
         if not stored.HasField("known") or stored.known != message:
             stored.known.CopyFrom(message)
             self._site.log(MirrorSettingsSet(self._share, stored.SerializeToString()))
+
+    def received(self, name: str) -> frozenset[bytes]:
+        """The passwords and keys that a user has in common with the peer through targets at this site."""
+        found = set[bytes]()
+        for grant in self.rights(name).shares:
+            if self._site.mirrors.shown(grant.share) and self._site.mirror(grant.share).peer == self.peer.id:
+                if grant.share not in self._of_targets:
+                    self._of_targets[grant.share] = SiteUsers(self._site, grant.share).load()
+                user = self._of_targets[grant.share].present.get(name)
+                found.update(user.prints if user else ())
+        return frozenset(each for each in found if not each.startswith(GRANTED))
 
     def of_other_mirrors(self, names: Iterable[str]) -> Iterator[tuple["SiteUsers", KnownUsers]]:
         """What other mirrors to the peer remember, if that may include one of these users."""

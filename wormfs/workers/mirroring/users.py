@@ -20,6 +20,7 @@ from wormfs.core.objects.buckets import decide_forget_creator
 from wormfs.core.shares.mirrored import is_removed
 from wormfs.core.wording import printable
 from wormfs.master.pacer import Pacer
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.access_messages import api_key_message, api_key_record, rights_message, rights_record
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.workers.mirroring.key_policies import name_share, take_names
@@ -51,9 +52,10 @@ def offer_users(site: Site, share: int, settings: pb.ShareSettings) -> None:
         room = max(USERS_MAX + 1 - len(known.present), 0)  # with one too many, the target names its limit
         for now in filter(None, map(users.now, [*known.present, *new[:room]])):
             before = known.present.get(now.name) or now._replace(prints=frozenset())
-            known.present[now.name], offered.present[now.name] = before.offering(now.prints), now
-            if GRANTED in now.prints:
-                settings.users.append(_user_message(site, users, now.name))
+            known.present[now.name] = before.offering(now.prints)
+            offered.present[now.name] = now._replace(unconfirmed=users.received(now.name) - now.prints)
+        granted = site.machine.read(lambda state: list(users_of(site, state, share)))
+        settings.users.extend(each for each in granted if each.name in offered.present)
         for name, user in known.removed.items():
             offered.removed[name] = KnownUser(name, user.is_copy, users.removed_ns(name))
         name_share(settings.users, site.share(share))
@@ -62,16 +64,20 @@ def offer_users(site: Site, share: int, settings: pb.ShareSettings) -> None:
     users.store(known)
 
 
-def _user_message(site: Site, users: SiteUsers, name: str) -> pb.MirroredUser:
-    rights = rights_message(users.grant(name))
-    user = pb.MirroredUser(name=name, password_hash=users.password_hash(name), rights=rights)
-    for key in users.keys(name):
-        sent = user.keys.add(key=api_key_message(key._replace(share=min(key.share, 1))))
-        if is_s3_key(key):
-            credential, sent.key.secret_hash = credential_of(key), ""
-            sent.access_key = credential.access_key
-            sent.secret_key = site.master.share_keys.s3_secret(credential)
-    return user
+def users_of(site: Site, state: SqliteState, share: int) -> Iterator[pb.MirroredUser]:
+    """Those with a grant for a source. Raises NoKeyError."""
+    users = SiteUsers(site, share)
+    for account in filter(None, map(state.accounts.get, users.granted())):
+        rights = rights_message(users.grant(account.name))
+        user = pb.MirroredUser(name=account.name, password_hash=account.password_hash, rights=rights)
+        for key in users.keys(account.name):
+            sent = user.keys.add(key=api_key_message(key._replace(share=min(key.share, 1))))
+            if is_s3_key(key):
+                credential, sent.key.secret_hash = credential_of(key), ""
+                sent.access_key = credential.access_key
+                sent.secret_key = site.master.share_keys.s3_secret(credential)
+        if not account.is_oidc:
+            yield user
 
 
 def confirm_users(site: Site, share: int, sent: pb.ShareSettings, answer: pb.LinkAnswer) -> None:
@@ -191,7 +197,7 @@ class MirroredUsers:
             if self._is_removed_there(user):
                 self._remove(user.name)
             elif theirs is not None:
-                self._revoke(user.name, now.prints & had - theirs.prints)
+                self._revoke(user.name, now.prints & (had | theirs.unconfirmed) - theirs.prints)
             elif user.is_copy:  # the source was restored, sends no users any more, or runs release 0.6.0
                 self._revoke(user.name, now.prints & had & {GRANTED})
             await self._pacer.rest_if_due()
