@@ -1,9 +1,12 @@
 """What an unfinished transfer leaves in snapshots of the cluster, in the trash, and after a promotion."""
 
 from functools import partial
+from random import Random
 
 import pytest
 
+from tests.property.test_mirror_streams import change, described
+from tests.support.run.sampling import rounds
 from tests.unit.workers.two_sites import SHARE, two_sites
 from wormfs.core.errors import RetainedError
 from wormfs.core.events import TrashSet
@@ -143,3 +146,24 @@ async def test_quotas_belong_to_the_instant_although_the_source_has_moved_on(tmp
         await a.send(b)  # the rest of the first transfer
         await b.promote()
         assert list(b.machine.keeper.state.quotas.all) == [await b.inode("moved")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(rounds(2, 60)))
+async def test_a_transfer_of_random_changes_can_be_taken_back_anywhere(tmp_path, seed):
+    random = Random(seed)
+    async with two_sites(tmp_path) as (a, b):
+        for _ in range(2):
+            for _ in range(40):
+                await change(a.fs, await a.inode(), random)
+            await a.send(b)
+        shown = await described(a.fs, await a.inode())
+        for _ in range(40):
+            await change(a.fs, await a.inode(), random)
+        if await a.send(b, random.randrange(1, 25)):
+            shown = await described(a.fs, await a.inode())
+        await b.snapshots.take("whole")
+        await b.promote()
+        for path in "", ".snapshots/whole":
+            assert await described(b.fs, await b.inode(path)) == shown
+        assert list(b.machine.check_namespace()) == []

@@ -2,8 +2,7 @@
 
 from collections.abc import Iterator
 
-from wormfs.core.model.mirrors import SET_ASIDE_NAME as SET_ASIDE_NAME  # noqa: PLC0414
-from wormfs.core.model.mirrors import SET_ASIDE_PATH as SET_ASIDE_PATH  # noqa: PLC0414
+from wormfs.core.model.mirrors import SET_ASIDE_NAME
 from wormfs.core.model.records import Inode
 from wormfs.core.state import NamesView
 

@@ -7,10 +7,11 @@ from itertools import islice
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, RetainedError, StaleError
+from wormfs.core.model.mirrors import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.model.records import Inode
 from wormfs.core.model.retention import SECOND_NS, Lock, Rule, left_ns, snapshot_subject
 from wormfs.core.namespace.changes import check_name, directory, existing_inode
-from wormfs.core.namespace.own_names import SET_ASIDE_NAME, SET_ASIDE_PATH, is_own_name
+from wormfs.core.namespace.own_names import is_own_name
 from wormfs.core.namespace.snapshots import HIDDEN as HIDDEN_PERIODS
 from wormfs.core.namespace.snapshots import snapshot_named
 from wormfs.core.objects.versions import decide_set_aside
