@@ -10,8 +10,10 @@ from tests.support.run.sampling import rounds
 from tests.unit.workers.two_sites import SHARE, two_sites
 from wormfs.core.errors import RetainedError
 from wormfs.core.events import TrashSet
+from wormfs.core.model.inode_flags import IMMUTABLE, SEALED
 from wormfs.core.model.mirrors import STAND_IN
 from wormfs.core.model.retention import Lock, Mode, Rule
+from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.snapshots import deleted_with
 from wormfs.core.namespace.space_settings import decide_set_settings
 from wormfs.core.retention.rules import decide_set_rule
@@ -167,3 +169,22 @@ async def test_a_transfer_of_random_changes_can_be_taken_back_anywhere(tmp_path,
         for path in "", ".snapshots/whole":
             assert await described(b.fs, await b.inode(path)) == shown
         assert list(b.machine.check_namespace()) == []
+
+
+async def test_a_directory_with_flags_and_sealed_files_moves_back_as_it_is(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        await first_state(a)
+        await a.lock("moved/inner/file", legal_hold=True)
+        await a.setattr("moved", flags=IMMUTABLE)
+        await a.send(b)
+        shown, held = await a.tree(), await b.inode("moved/inner/file")
+        await a.lock("moved/inner/file")
+        await a.setattr("moved", flags=0)
+        await a.rename("moved", "kept/arrived")
+        await a.write("new", b"new")
+        assert await a.send(b, 6) is None
+        await b.promote()
+        assert await b.tree() == shown
+        assert await b.inode("moved/inner/file") == real_inode(held)
+        assert (await b.stat("moved")).flags == IMMUTABLE
+        assert (await b.stat("moved/inner/file")).flags & SEALED
