@@ -12,6 +12,7 @@ from wormfs.core.model.mirrors import is_whole
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP, in_mirror, parts_of, real_inode
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
+from wormfs.core.objects.records import CONFIGURATION_XATTRS
 from wormfs.metadata.state.sqlite_state import SqliteState
 
 _PAGE = 100
@@ -44,7 +45,10 @@ class _Part:
 
 
 class _Inodes(_Part):
-    """The extended attributes of a top are those of the working tree: gateways read its bucket from there."""
+    def xattr(self, inode: int, name: bytes) -> bytes | None:
+        """A bucket's configuration must be that of the objects which it guards."""
+        is_shown = name in CONFIGURATION_XATTRS and self._is_top(inode)
+        return self._state.inodes.xattr(in_mirror(inode) if is_shown else inode, name)
 
     def get(self, inode: int) -> Inode | None:
         real = real_inode(inode)

@@ -27,6 +27,7 @@ from wormfs.core.retention.rules import own_rule
 from wormfs.core.shares.membership import share_named
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import At, Decision, StateView
+from wormfs.metadata.state.mirror_view import users_view
 from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.operations import Cluster, auditing, operation
@@ -175,7 +176,7 @@ async def get_bucket(cluster: Cluster, _: Principal, request: pb.BucketRequest) 
             reply.default_retention.mode, reply.default_retention.period_s = rule.mode, rule.period_s
         return reply
 
-    return cluster.machine.read(details)
+    return cluster.machine.read(lambda state: details(users_view(state)))
 
 
 async def _change(cluster: Cluster, decide: Callable[[SqliteState, At], Decision]) -> None:
