@@ -118,7 +118,7 @@ def test_a_mirrored_keys_policy_means_the_buckets_of_its_own_site(sites, tmp_pat
         assert readable(a, "docs", key) == readable(b, "a-docs", key) == expected
 
 
-@pytest.mark.parametrize("way", ["clone", "share", "stream"])
+@pytest.mark.parametrize("way", ["clone", "share", "stream", "rename"])
 def test_policies_hold_in_a_copy_under_another_name(sites, tmp_path, way):
     a, name, copy = sites[0], f"by-{way}", f"copy-by-{way}"
     fill(a, name)
@@ -129,12 +129,15 @@ def test_policies_hold_in_a_copy_under_another_name(sites, tmp_path, way):
     elif way == "share":
         a.cluster.wormfs("share remove", name, "--yes")
         a.cluster.wormfs("mv", f"/{name}", f"/{copy}")
+    elif way == "rename":
+        a.cluster.wormfs("share rename", name, copy)
     else:
         a.cluster.wormfs("snapshot create", "sent")
         command, options = [WORMFS, "snapshot"], ["--cluster", a.cluster.addresses]
         stream = subprocess.check_output([*command, "send", "sent", "--path", f"/{name}", *options])
         subprocess.run([*command, "receive", f"/{copy}", "--name", "got", *options], input=stream, check=True)
-    a.cluster.wormfs("share create", f"/{copy}")
+    if way != "rename":
+        a.cluster.wormfs("share create", f"/{copy}")
     assert readable(a, copy) == readable(a, copy, key) == ["public"]
     assert readable(a, copy, a.key) == ["public", "other"]
 

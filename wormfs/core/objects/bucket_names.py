@@ -34,6 +34,7 @@ from wormfs.core.objects.records import (
     unpack_bucket,
 )
 from wormfs.core.shares.membership import RETIRED_PREFIX, is_share_directory
+from wormfs.core.shares.renaming import former_names
 from wormfs.core.state import At, Decision, StateView, Touch
 
 NAMES_MAX = 100
@@ -47,10 +48,11 @@ def bounded_names(names: Sequence[str]) -> tuple[str, ...]:
 
 
 def name_at_peer(view: StateView, share: Share) -> str:
-    """A share's name without the prefix that its mirror's token has put before it."""
+    """A mirrored share's first name, without the prefix that the mirror's token has put before it."""
     mirror = view.mirrors.all.get(share.number)
     peer = mirror and view.mirrors.peers.get(mirror.peer)
-    return (peer and share.name.removeprefix(peer.prefix)) or share.name
+    first, *_ = (*former_names(view, share.number), share.name)
+    return (peer and first.removeprefix(peer.prefix)) or share.name
 
 
 def named_record(view: StateView, share: Share, root: int = 0) -> BucketRecord:
@@ -60,7 +62,8 @@ def named_record(view: StateView, share: Share, root: int = 0) -> BucketRecord:
     if not record.policy_name and (policy := view.inodes.xattr(root, DOCUMENT_XATTRS["policy"])):
         is_theirs = theirs != share.name and _is_about(policy, theirs) and not _is_about(policy, share.name)
         record = record._replace(policy_name=theirs if is_theirs else share.name)
-    return record._replace(names=" ".join(bounded_names([*record.names.split(), theirs, share.name])))
+    names = [*record.names.split(), theirs, *former_names(view, share.number), share.name]
+    return record._replace(names=" ".join(bounded_names(names)))
 
 
 def _is_about(policy: bytes, bucket: str) -> bool:
