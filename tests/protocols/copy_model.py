@@ -89,6 +89,9 @@ class Copy:
     instant: Instant | None = None
     """None: a target before the end of its first copy."""
 
+    def __post_init__(self):
+        self.directory = self.name
+
 
 @dataclass
 class Mirrored:

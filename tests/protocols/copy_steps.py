@@ -97,7 +97,7 @@ def upload(run, key=""):
     data, acl = Data(run.random.randbytes(100)), run.random.choice(("private", "public-read"))
     run.log(f"at {source.site}: PUT {key} {data} {acl}")
     run.at(source).admin.upload(f"/{source.name}/{key}", data, x_amz_acl=acl)
-    path = run.at(source).point / source.name / key
+    path = run.at(source).point / source.directory / key
     path.chmod(0o644)  # S3 gives new inodes the rights of the top, but only the top is to guard them
     path.parent.chmod(0o755)
     public = source.instant.public - {key} | ({key} if acl != "private" else set())
@@ -132,7 +132,7 @@ def set_policy(run):
 def set_top_mode(run):
     source, mode = run.model.source, run.random.choice((0o700, 0o700, 0o755))
     run.log(f"at {source.site}: chmod {mode:o} of the top")
-    (run.at(source).point / source.name).chmod(mode)
+    (run.at(source).point / source.directory).chmod(mode)
     run.model.change(top_mode=mode)
 
 
@@ -240,7 +240,7 @@ def snapshot_of_target(run):
     run.do(target, "snapshot create", name)
     reader = Files(ANNA, point=run.at(target).point)
     for key in KEYS:
-        data = _attempt(run, reader, f"/.snapshots/{name}/{target.name}/{key}")
+        data = _attempt(run, reader, f"/.snapshots/{name}/{target.directory}/{key}")
         if data and data not in run.model.exposed:
             run.violation(
                 "wider snapshot", f"anna reads {key} of {target.name} in a snapshot at {target.site}"
@@ -251,14 +251,16 @@ def snapshot_of_target(run):
 # --- clones -------------------------------------------------------------------------------------
 
 
-def clone(run):
-    """Of either end of the mirror, or of another clone."""
+def _any_copy(run):
+    """Either end of the mirror, or a clone."""
     model = run.model
-    original = run.random.choice(
-        [each for each in (model.source, model.other, *model.clones) if each.instant]
-    )
+    return run.random.choice([each for each in (model.source, model.other, *model.clones) if each.instant])
+
+
+def clone(run):
+    model, original = run.model, _any_copy(run)
     made = Copy(original.site, f"c{run.seed}-{run.number}", original.instant)
-    run.do(made, "clone", f"/{original.name}", f"/{made.name}")
+    run.do(made, "clone", f"/{original.directory}", f"/{made.name}")
     run.do(made, "share create", f"/{made.name}")
     model.clones = [*model.clones, made][-_CLONES_MAX:]
 
@@ -267,9 +269,18 @@ def share_under_another_name(run):
     if run.model.clones:
         copy, name = run.random.choice(run.model.clones), f"r{run.seed}-{run.number}"
         run.do(copy, "share remove", copy.name, "--yes")
-        run.do(copy, "mv", f"/{copy.name}", f"/{name}")
+        run.do(copy, "mv", f"/{copy.directory}", f"/{name}")
         run.do(copy, "share create", f"/{name}")
-        copy.name = name
+        copy.name = copy.directory = name
+
+
+def rename(run):
+    """The directory of a target follows its share."""
+    copy, name = _any_copy(run), f"n{run.seed}-{run.number}"
+    run.do(copy, "share rename", copy.name, name)
+    copy.name = name
+    if (run.at(copy).point / name).exists():
+        copy.directory = name
 
 
 CHANGES = {
@@ -282,6 +293,7 @@ CHANGES = {
     revoke: 2,
     clone: 2,
     share_under_another_name: 1,
+    rename: 1,
 }
 MIRROR_STEPS = {
     "alone": {interrupt: 3, transfer: 1},
@@ -318,8 +330,9 @@ def _differences(run, copy, credentials):
         elif each.works[copy.site] is False and each.is_revoked:
             callers.append((each.name, way, lambda _: None, "revocation"))
     for who, way, promised, rule in callers:
+        top = copy.directory if rule == "mode" else copy.name
         for key in KEYS:
-            found, wanted = _attempt(run, way, f"/{copy.name}/{key}"), promised(key)
+            found, wanted = _attempt(run, way, f"/{top}/{key}"), promised(key)
             if found != wanted:
                 how = "narrower" if found is None else "wider" if wanted is None else "other"
                 yield f"{how} {kind} ({rule})", f"{who} gets {found} for {copy.name}/{key} at {copy.site}"
