@@ -4,12 +4,14 @@ import json
 import os
 import pty
 import subprocess
+from dataclasses import replace
 
 import pytest
 
 from tests.cluster.trees import describe
-from tests.mirrors.sites import MIB, refusal, snapshots_of, status, wait_in_sync, write
-from tests.support.clusters.harness import wait_until
+from tests.mirrors.sites import MIB, link_to, refusal, snapshots_of, status, wait_in_sync, write
+from tests.support.clusters.harness import WORMFS, wait_until
+from wormfs.workers.mirroring.tokens import parse_token
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 
@@ -22,7 +24,7 @@ def remove_at_a_terminal(cluster, share, typed):
     ours, theirs = pty.openpty()
     with open(ours, "w") as keyboard, open(theirs) as terminal:
         print(typed, file=keyboard, flush=True)
-        command = ["wormfs", "mirror", "remove", share, "--cluster", cluster.addresses]
+        command = [WORMFS, "mirror", "remove", share, "--cluster", cluster.addresses]
         return subprocess.run(command, stdin=terminal, capture_output=True, text=True, check=False)
 
 
@@ -72,6 +74,7 @@ def test_a_removed_mirror_keeps_no_more_old_data_than_its_limit(sites):
     sites.a.wormfs("share remove", "bounded")
 
 
+@pytest.mark.unsampled
 def test_a_target_that_was_made_writable_follows_again_only_if_its_admin_says_so(sites):
     here, there = sites.share("freed")
     write(here / "large", os.urandom(4 * MIB))
@@ -110,6 +113,7 @@ def test_a_share_that_is_made_again_gets_a_mirror_beside_the_renamed_target(site
     assert found == [b"new", b"old", b"old"]
 
 
+@pytest.mark.unsampled
 def test_a_mirror_goes_on_when_either_site_renames_its_share(sites):
     here, _ = sites.share("named")
     sites.add("named")
@@ -123,7 +127,15 @@ def test_a_mirror_goes_on_when_either_site_renames_its_share(sites):
     assert (here / "file").read_bytes() == b"comes back"
 
 
-def test_a_share_that_was_made_at_the_promoted_site_is_mirrored_back(sites):
+@pytest.fixture
+def paired_anew(sites):
+    """The other tests change roles, after which their first site takes new shares."""
+    with link_to(sites.b) as (wan, token):
+        yield replace(sites, wan=wan, token=token)
+
+
+def test_a_share_that_was_made_at_the_promoted_site_is_mirrored_back(paired_anew):
+    sites, peer = paired_anew, parse_token(paired_anew.token).id
     sites.share("first")
     sites.add("first")
     sites.sync("first")
@@ -131,7 +143,6 @@ def test_a_share_that_was_made_at_the_promoted_site_is_mirrored_back(sites):
     (sites.at_b / "later").mkdir()
     sites.b.wormfs("share create", "/later")
     write(sites.at_b / "later/file", b"made at the second site")
-    peer = status(sites.b, "first").peer
     assert "takes no new mirrors" in refusal(sites.b, "mirror", "add", "later", "--to", peer)
     sites.a.wormfs("mirror failback", "first")
     sites.b.wormfs("mirror add", "later", "--to", peer)
