@@ -108,7 +108,7 @@ class MetadataMover:
             raise UnavailableError("it holds the node's metadata, and no other disk takes it now")
         self._spares.note_failed(disk)
         log.drop([disk], "its disk is detached")
-        log.copies.failures.pop(disk, None)
+        log.copies.excuse(disk)
 
     def _sharing_copy(self) -> Path | None:
         """A copy that may leave, and whose drive has another one."""
@@ -131,7 +131,7 @@ class MetadataMover:
             await log.guard.in_thread([disk, self._keeper.disk], _hand_over_past, disk, self._keeper.disk)
             if disk == self._sharing_copy() and len(log.copy_disks()) > log.copies_wanted:  # none has failed
                 log.drop([disk], "its drive has another copy")
-                log.copies.failures.pop(disk, None)
+                log.copies.excuse(disk)
                 await log.guard.in_thread([disk], _empty, disk, False)
 
     def _staying(self, plan: Plan) -> list[Path]:

@@ -130,6 +130,7 @@ class Disk:
         self.total_inodes = 0  # 0: the file system has no limit
         self.free_inodes = 0
         self.metadata_bytes = 0  # free space that the metadata need on this file system; the node sets it
+        self._has_refused_space = False  # a thin volume shows free space that it cannot give
         self._debt_bytes = 0  # lent to chunks that free space, and not yet repaid
         self._accounting = threading.Lock()  # for the debt: puts and deletes have their own threads
         self._reserve_bytes = reserve_bytes
@@ -245,8 +246,11 @@ class Disk:
         """Free bytes that chunks may take.
 
         Inodes count as space: with a tenth of them free, at most a tenth of the disk is, and each free inode
-        holds one chunk of the default size at most.
+        holds one chunk of the default size at most. After a write has failed for lack of space, none are free
+        until `check` finds that the figure is true.
         """
+        if self._has_refused_space:
+            return 0
         usable = self.free_bytes - max(self.reserve_bytes, self.metadata_bytes - _METADATA_MARGIN_BYTES)
         if self.total_inodes:
             spare = self.free_inodes - _RESERVE_INODES
@@ -348,6 +352,7 @@ class Disk:
         problem = f"{doing}: {plain_reason(error)}"
         text = f"{self.path}: {problem}"
         if code in NO_SPACE:
+            self._has_refused_space = True
             return NoSpaceError(text)
         if code in _OUR_LIMITS:
             return UnavailableError(text)
@@ -386,6 +391,9 @@ class Disk:
             if self.spins:
                 self._hold_open()
             self._measure_space()
+            if self._has_refused_space and self.free_bytes > FREE_RESERVE_BYTES:
+                self._write_test_file(os.urandom(_TEST_BYTES), 1)
+            self._has_refused_space = False
             if probe:
                 self._learn_hardware()  # a volume can move to other drives while it is mounted
                 began_s = perf_counter()
@@ -393,8 +401,7 @@ class Disk:
                     self._probe()
                 self.probes_s.append(perf_counter() - began_s)
         except OSError as error:
-            if error.errno not in NO_SPACE:
-                self.failure(error, "health check")
+            self.failure(error, "health check")
         except WormError as error:
             self.fail(error.message, may_return=True)
         if not self.online and not self.is_there():
@@ -403,12 +410,12 @@ class Disk:
     def test_speed(self) -> None:
         """Write and sync about as a chunk does, so that `writes` has figures. Errors are left to `check`."""
         data = os.urandom(_TEST_BYTES if self.usable_bytes > FREE_RESERVE_BYTES else 1)
-        with (
-            suppress(OSError),
-            self.writes.timing(_TEST_SYNCS * expected_s(1, len(data))),
-            tempfile.TemporaryFile(dir=self.temporary_path, buffering=0) as file,
-        ):
-            for _ in range(_TEST_SYNCS):
+        with suppress(OSError), self.writes.timing(_TEST_SYNCS * expected_s(1, len(data))):
+            self._write_test_file(data, _TEST_SYNCS)
+
+    def _write_test_file(self, data: bytes, sync_count: int) -> None:
+        with tempfile.TemporaryFile(dir=self.temporary_path, buffering=0) as file:
+            for _ in range(sync_count):
                 file.write(data)
                 os.fsync(file.fileno())
 

@@ -3,6 +3,7 @@
 import errno
 import shutil
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from wormfs.core.errors import DataLossError, NoSpaceError
 from wormfs.core.types import Policy
 from wormfs.metadata import checkpointer, upkeep
 from wormfs.metadata.log.checkpoints import Taken, take
-from wormfs.metadata.log.disks import LogCopy
+from wormfs.metadata.log.disks import LogCopy, SegmentFile
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -182,3 +183,51 @@ def payloads(disks: Sequence[Path]) -> list[bytes]:
     found = [entry.payload for entry in log.read(0)]
     log.close()
     return found
+
+
+def refuse_syncs(monkeypatch: pytest.MonkeyPatch, disk: Path) -> list[Path]:
+    """As a thin volume whose pool is full: it shows free space. Returns the segments that are begun there."""
+    sync, open_segment, begun = SegmentFile.sync, LogCopy.open_segment, []
+
+    def full(segment: SegmentFile) -> None:
+        if segment.path.is_relative_to(disk):
+            raise OSError(errno.ENOSPC, "No space left on device")
+        sync(segment)
+
+    def counted(copy: LogCopy, *arguments: int) -> None:
+        begun.extend([disk] * (copy.disk == disk and copy.segment is None))
+        open_segment(copy, *arguments)
+
+    monkeypatch.setattr(SegmentFile, "sync", full)
+    monkeypatch.setattr(LogCopy, "open_segment", counted)
+    return begun
+
+
+async def care_for(machine: Machine, rounds: int) -> None:
+    for _ in range(rounds):
+        make(machine, b"%d" % machine.sequence)
+        await machine.log.wait_durable(machine.sequence)
+        await upkeep.care(machine.keeper)
+
+
+async def test_a_disk_that_has_failed_is_not_chosen_before_sound_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    a, thin, c, d = folders(tmp_path, "abcd")
+    with closing(formed([a, thin, c, d], 2, 1 << 20)) as machine:
+        begun = refuse_syncs(monkeypatch, thin)
+        await care_for(machine, 3)
+        assert (machine.keeper.copy_disks(), begun) == ([a, c], [])
+
+
+async def test_the_last_spare_disk_is_tried_more_and_more_rarely_until_it_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    a, thin = folders(tmp_path, "ab")
+    with closing(formed([a, thin], 2, 1 << 20)) as machine:
+        with monkeypatch.context() as patched:
+            begun = refuse_syncs(patched, thin)
+            await care_for(machine, 20)
+        assert (machine.keeper.copy_disks(), len(begun)) == ([a], 5)
+        await care_for(machine, 20)
+        assert machine.keeper.copy_disks() == [a, thin]

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import trio
 
+from wormfs.core.backoff import Backoff
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.wording import plain_reason
 from wormfs.metadata.log import disks as files
@@ -52,6 +53,8 @@ class LogCopies:
         self.failures: dict[
             Path, str
         ] = {}  # why disks lost their copy, or took none; the node takes them out
+        self.retries: dict[Path, Backoff] = {}
+        """When to try those disks again. The one that has failed last comes last."""
         self.standby: dict[Path, int] = {}  # see `set_standby`; with their devices
 
     def create(self, disks: Sequence[Path], count: int) -> None:
@@ -179,12 +182,23 @@ class LogCopies:
             self._last_copies = {copy.disk: copy.id for copy in joined}
         for copy in dropped:
             logger.warning("metadata copy on %s dropped: %s", copy.disk, reason)
-            self.failures[copy.disk] = reason
+            self._note_failure(copy.disk, reason)
             self.all.remove(copy)
             self._doomed += copy.open_files()
         self._tell_guard()
         if self.syncing is None:
             self._close_doomed()
+
+    def _note_failure(self, disk: Path, reason: str) -> None:
+        self.failures[disk] = reason
+        if (before := self.retries.pop(disk, None)) is not None:
+            before.failed()
+        self.retries[disk] = before or Backoff()
+
+    def excuse(self, disk: Path) -> None:
+        """Forget the failures of a disk: its copy was dropped on purpose, or it works again."""
+        self.failures.pop(disk, None)
+        self.retries.pop(disk, None)
 
     def _close_doomed(self) -> None:
         doomed, self._doomed = self._doomed, []
@@ -229,7 +243,7 @@ class LogCopies:
             self.all.append(self.guard.call(disk, self._new_copy, disk, first_sequence))
         except (OSError, NoSpaceError) as error:
             logger.warning("disk %s takes no metadata: %s", disk, error)
-            self.failures[disk] = plain_reason(error)
+            self._note_failure(disk, plain_reason(error))
             return False
         return True
 
@@ -242,6 +256,8 @@ class LogCopies:
                 self._forget([copy], plain_reason(error))
                 continue
             copy.joined = True
+            if disk in self.retries:
+                self.retries[disk].worked()
             self._last_copies = {}
             self._write_copy_lists()
 

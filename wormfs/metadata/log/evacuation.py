@@ -8,6 +8,7 @@ import logging
 import shutil
 import uuid
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from wormfs.metadata.log import disks as files
@@ -21,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 
 def evacuate(source: Path, disks: Sequence[Path], guard: DiskGuard) -> None:
-    """Make the emptiest of these disks hold the current copy, if `source` has the only one and can be read.
+    """Make one of these disks hold the current copy, if `source` has the only one and can be read.
 
     Nothing may be appended meanwhile. Blocks. members.json comes last, so a crash leaves `source` current.
     """
@@ -32,22 +33,29 @@ def evacuate(source: Path, disks: Sequence[Path], guard: DiskGuard) -> None:
         for other in filter(None, map(files.read_copy_list, disks)):
             if other.log_id != copy_list.log_id or other.generation >= copy_list.generation:
                 return
-        copy = files.LogCopy(uuid.uuid4().hex, max(disks, key=free_bytes), copy_list.log_id)
-        copy.prepare(wipe=True)
-        staged = files.staged_path(copy.disk).parent  # a call that hangs may still write there later
-        try:
-            guard.call(source, _copy_parts, source / "metadata", staged)
-            for name in _PARTS:
-                shutil.rmtree(copy.folder / name, ignore_errors=True)
-                (staged / name).rename(copy.folder / name)
-        finally:
-            shutil.rmtree(staged, ignore_errors=True)
-        fsync_folder(copy.folder)
-        copy.write_copy_list(copy_list.generation + 1, {copy.id: str(copy.disk)})
+        *others, last = sorted(disks, key=free_bytes, reverse=True)
+        for disk in others:
+            with suppress(OSError):  # a thin volume, for example, may show space that it lacks
+                return _copy_log(source, disk, copy_list, guard)
+        _copy_log(source, last, copy_list, guard)
     except OSError as error:
         logger.warning("the metadata in %s cannot be copied, so other servers supply it: %s", source, error)
-    else:
-        logger.warning("the metadata in %s was copied to %s", source, copy.disk)
+
+
+def _copy_log(source: Path, disk: Path, copy_list: files.CopyList, guard: DiskGuard) -> None:
+    copy = files.LogCopy(uuid.uuid4().hex, disk, copy_list.log_id)
+    copy.prepare(wipe=True)
+    staged = files.staged_path(disk).parent  # a call that hangs may still write there later
+    try:
+        guard.call(source, _copy_parts, source / "metadata", staged)
+        for name in _PARTS:
+            shutil.rmtree(copy.folder / name, ignore_errors=True)
+            (staged / name).rename(copy.folder / name)
+    finally:
+        shutil.rmtree(staged, ignore_errors=True)
+    fsync_folder(copy.folder)
+    copy.write_copy_list(copy_list.generation + 1, {copy.id: str(disk)})
+    logger.warning("the metadata in %s was copied to %s", source, disk)
 
 
 def _copy_parts(source: Path, target: Path) -> None:

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from wormfs.metadata.log.disk_guard import DiskHangError
-from wormfs.metadata.log.disks import free_inodes
+from wormfs.metadata.log.disks import free_inodes, read_copy_list
 from wormfs.metadata.log.embedded import EmbeddedLog
 
 RESERVE_SEGMENTS = 3
@@ -34,6 +34,8 @@ class SpareDisks:
         self._failed: set[Path] = set()
         self.slow: Collection[Path] = ()
         self.offline: Collection[Path] = ()  # if one is unmounted, a copy would land in the folder beneath
+        self.keeps_other_copies = False
+        """Set while a replica may be behind: a disk that came late may have the longest copy that exists."""
 
     def note_failed(self, disk: Path) -> None:
         """Put no copy on this disk any more."""
@@ -42,6 +44,7 @@ class SpareDisks:
     def note_usable(self, disk: Path) -> None:
         """Let this disk, which may be new, take a copy."""
         self._failed.discard(disk)
+        self._log.copies.retries.pop(disk, None)
         if disk not in self._disks:
             self._disks.append(disk)
 
@@ -66,10 +69,22 @@ class SpareDisks:
         # A full disk would fail at the checkpoint, round after round.
         spares = self.with_space(state_bytes + self._log.segment_bytes // 16)
         joining: list[Path] = []
-        for disk in sorted(spares, key=lambda disk: self._space_bytes(disk) < ample_bytes):
-            if len(self._log.used_disks()) < self._log.copies_wanted and self._log.begin_join(disk):
-                joining.append(disk)
+        spares = list(filter(self._may_try, spares))
+        spares.sort(key=lambda disk: (self._failure_rank(disk), self._space_bytes(disk) < ample_bytes))
+        while spares and (lacking := self._log.copies_wanted - len(self._log.used_disks())) > 0:
+            best, spares = spares[:lacking], spares[lacking:]
+            joining += [disk for disk in self._disks if disk in best and self._log.begin_join(disk)]
         return joining
+
+    def _failure_rank(self, disk: Path) -> int:
+        """0 for a disk that has never failed for the metadata; the highest for the one that failed last."""
+        failed = list(self._log.copies.retries)
+        return failed.index(disk) + 1 if disk in failed else 0
+
+    def _may_try(self, disk: Path) -> bool:
+        """Each try stores a checkpoint on all copies. Without any copy, the node must try all the same."""
+        backoff = self._log.copies.retries.get(disk)
+        return backoff is None or not self._log.copy_disks() or backoff.allows()
 
     @property
     def count(self) -> int:
@@ -77,20 +92,26 @@ class SpareDisks:
         return len(self._disks)
 
     def unused(self) -> list[Path]:
-        """Working disks without a copy."""
+        """Working disks without a copy. Those that have lost or refused one come last, whatever they show."""
         used = self._log.used_disks()
         spares = [disk for disk in self._disks if disk not in used and disk not in self._failed]
-        return [disk for disk in spares if disk not in self.slow or not used]
+        return sorted((disk for disk in spares if disk not in self.slow or not used), key=self._failure_rank)
 
     def with_space(self, needed_bytes: int) -> list[Path]:
         """Working disks without a copy that have so much space."""
-        online = [disk for disk in self.unused() if disk not in self.offline]
+        online = [disk for disk in self.unused() if disk not in self.offline and not self._is_kept(disk)]
         return [disk for disk in online if self._space_bytes(disk) >= needed_bytes]
 
     def _space_bytes(self, disk: Path) -> int:
         with suppress(DiskHangError):
             return self._log.guard.call(disk, _space_bytes, disk)
         return 0
+
+    def _is_kept(self, disk: Path) -> bool:
+        with suppress(DiskHangError):
+            is_kept = self.keeps_other_copies and bool(self._log.copy_disks())
+            return is_kept and self._log.guard.call(disk, read_copy_list, disk) is not None
+        return True
 
 
 def _space_bytes(disk: Path) -> int:
