@@ -21,6 +21,8 @@ class WormError(Exception):
     """The path with which the message begins."""
     reason: str = ""
     """With `inode` or `path`: what was wrong, in words that can follow a path."""
+    is_reply: bool = False
+    """Whether a server has sent this error. Then that server runs."""
 
     @classmethod
     def at(cls, inode: int, reason: str, noun: str = "inode") -> Self:
@@ -340,6 +342,10 @@ class TooFewChunksError(DataLossError):
 
 class ChunksOfflineError(TooFewChunksError):
     """Enough chunks may exist, but their servers or disks do not answer now."""
+
+
+class ChunksNotReadyError(ChunksOfflineError):
+    """As ChunksOfflineError, and one of these servers has replied that it will serve them later."""
 
 
 class ChunksRefusedError(TooFewChunksError):

@@ -112,11 +112,11 @@ def _is_out_of_reach(folder: Path, user: pwd.struct_passwd) -> bool:
 
 def _give_disk(folder: Path, user: pwd.struct_passwd) -> None:
     """The user has another uid on each server. The folder itself comes last, so a crash skips nothing."""
+    top = folder.stat()
+    if top.st_uid == user.pw_uid:  # first: this reads nothing from a mounted disk, which may hang
+        return
     if not (folder / IDENTITY_NAME).is_file():
         _give_if_empty(folder, user)
-        return
-    top = folder.stat()
-    if top.st_uid == user.pw_uid:
         return
     print(f"wormfs: giving the files of {folder} to the user {USER_NAME}", file=sys.stderr)
     for at, (_, folders, files, descriptor) in enumerate(os.fwalk(folder.resolve())):

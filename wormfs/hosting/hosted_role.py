@@ -16,6 +16,7 @@ from wormfs.hosting.proof_service import register_proofs
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.service import ChunkService
+from wormfs.node.listening import listen_as_node
 from wormfs.node.own_files import OwnFiles
 from wormfs.node.parts import node_info
 from wormfs.node.registration import NodeRegistration, NodeReport
@@ -92,7 +93,7 @@ class HostedRole:
     async def _serve(self, scope: trio.CancelScope) -> None:
         with scope:
             async with trio.open_nursery() as nursery:
-                streams = partial(serve_streams, admission=self._admission)
+                streams = partial(serve_streams, admission=self._admission, open_listener=listen_as_node)
                 addresses = await nursery.start(streams, self._registry, [self._config.listen])
                 tell_ready("waits for the master of its cluster")
                 self._info.addresses[:] = await uplinks.find_addresses(self._config, addresses[0])

@@ -300,6 +300,16 @@ class Replica:
 
         await self._replace(reopen, "no data disk takes the metadata replica")
 
+    async def reopen(self, disks: Sequence[Path], places: NodeFolders) -> None:
+        """Replace this replica by the longest one that these folders have. After an error it is closed."""
+
+        def reopen() -> tuple[EmbeddedLog, StateKeeper]:
+            self.keeper.close()
+            made = Replica.open(disks, segment_bytes=self.log.segment_bytes, places=places, has_peers=True)
+            return made.log, made.keeper
+
+        await self._replace(reopen, "the metadata replica cannot be opened again")
+
     async def _replace(self, reopen: Callable[[], tuple[EmbeddedLog, StateKeeper]], failing: str) -> None:
         self._installed = trio.Event()
         with trio.CancelScope(shield=True):  # a cancelled caller must not leave a closed replica

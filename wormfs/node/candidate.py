@@ -52,7 +52,7 @@ class Candidate:
         except TrimmedError as error:
             await self._own.rescue(error.floor, None)
             return
-        self._own.check_cluster()
+        self._own.caught_up()
         if replica.keeper.is_lost or not await self._may_begin():
             return
         if credentials.own() is None and parts.access.table.closing:

@@ -2,6 +2,7 @@
 
 Order of start: disks, then (on the first node) the metadata from them, then the node's and the
 disks' numbers, then the store, the services and last the servers: whoever connects is served.
+A disk or an address that is late is waited for (chunks/disks.py, listening.py).
 """
 
 import datetime
@@ -20,7 +21,8 @@ from wormfs.metadata.log.pointers import is_replica, mark_led_alone, refuse_outd
 from wormfs.metadata.log.recovery import RepairNeedsSpaceError
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.warming import choose_cache_bytes
-from wormfs.node.chunks.disks import FORGET, DiskList, NodeDisks
+from wormfs.node.chunks.disks import DiskList, NodeDisks
+from wormfs.node.chunks.inspection import FORGET
 from wormfs.node.hosting_port import NO_HOSTING, NodeHosting
 from wormfs.node.master_role import MasterRole
 from wormfs.node.membership.parity import fitting_policy
@@ -40,12 +42,12 @@ from wormfs.node.trust.lost_ca import refuse_lost_identity
 from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.node.trust.nearby import with_found_cluster
 from wormfs.node.trust.tls_migration import follow_closing
-from wormfs.node.trust.waiting import READY_S, tell_waiting
+from wormfs.node.trust.waiting import tell_waiting
 from wormfs.rpc.registry import Registry
 from wormfs.security.credentials import use
 from wormfs.settings.node import NodeConfig
 from wormfs.system import damage, descriptors
-from wormfs.system.service_manager import tell_ready, tell_stopping
+from wormfs.system.service_manager import READY_S, tell_ready, tell_stopping
 from wormfs.system.worker import listing_workers
 
 _START_DESCRIPTORS = 32
@@ -230,7 +232,6 @@ class _Node:
             task_status.started()
             await registration.join(nursery)
             await parts.start_store(nursery, registration.cluster_id)
-            nursery.start_soon(parts.gateway.run)
             nursery.start_soon(registration.beat)
 
     # The first node: the embedded master
@@ -252,7 +253,6 @@ class _Node:
                 CheckpointService(lambda: machine.keeper).register(registry)  # for backups
                 parts.registry.set_role(registry)
                 await parts.serve(nursery)
-                nursery.start_soon(parts.gateway.run)
                 task_status.started()
         finally:
             machine.close()

@@ -3,6 +3,7 @@
 import logging
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import NoReturn
 
 import trio
@@ -19,9 +20,11 @@ from wormfs.etcd.types import put
 from wormfs.metadata.etcd_seed import seed
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disk_guard import DiskGuard
+from wormfs.metadata.log.disks import read_copy_list
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.evacuation import evacuate
 from wormfs.metadata.replica import Replica
+from wormfs.node.fast_disks.survey import Calls
 from wormfs.node.membership.state import MembershipState
 from wormfs.node.not_master import NOBODY, serve_as_not_master
 from wormfs.node.parts import NodeParts
@@ -67,6 +70,9 @@ class OwnReplica:
         self.alarm = AlarmClearer(parts.config.name, replica, client, self.keys)
         self.health = EtcdHealth(parts.config.metadata, client, self.keys, member)
         self.is_named = False
+        self._calls = Calls()
+        self._compared: set[str] = set()  # ids of the node's other copies of the log that are not longer
+        replica.keeper.spare_disks.keeps_other_copies = True
         self.seen: cluster_pb2.ClusterMap | None = None
         """The newest map of an earlier mastership."""
 
@@ -162,9 +168,38 @@ class OwnReplica:
         self.is_named = True
 
     async def rescue(self, floor: int, follower: Follower | None) -> None:
-        """Take the checkpoint of another replica, because etcd has trimmed its log up to `floor`."""
+        """Get the entries up to `floor`, which etcd has trimmed: from a late disk or another replica."""
+        if follower is None and await self._take_longer_copy():  # without a master, no other may have them
+            return
         peers = await peers_of(self.client, self.keys, self.parts.config.name)
         await fetch_checkpoint(self.replica, peers, floor, follower)
+
+    async def _take_longer_copy(self) -> bool:
+        """Open the replica again if a disk that was away at the start has a longer copy. True if it did."""
+        parts, used, sequence = self.parts, self.replica.log.used_disks(), self.replica.sequence
+        await parts.fast_disks.open_late()
+        disks = [disk.path for disk in parts.disks if disk.online]
+
+        def is_longer(folder: Path) -> bool:
+            found = read_copy_list(folder)
+            if found is None or found.copy in self._compared:
+                return False
+            self._compared.add(found.copy)
+            return pointers.last_entry(folder) > sequence
+
+        for folder in [each for each in (*parts.fast_disks.with_copies(), *disks) if each not in used]:
+            with suppress(OSError):  # it hangs
+                if await self._calls.on(folder, is_longer, folder):
+                    log.warning("%s has come with newer metadata: the replica goes on from there", folder)
+                    await self.replica.reopen(disks, places_of(parts.config, parts.fast_disks))
+                    self.replica.keeper.spare_disks.keeps_other_copies = True
+                    return True
+        return False
+
+    def caught_up(self) -> None:
+        """Call this when the replica has all entries of etcd. Raises as `check_cluster`."""
+        self.check_cluster()
+        self.replica.keeper.spare_disks.keeps_other_copies = False
 
     def check_cluster(self) -> None:
         """Raise WrongClusterError if a disk or the identity is of another cluster than the metadata."""

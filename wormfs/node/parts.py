@@ -25,6 +25,7 @@ from wormfs.node.chunks.service import ChunkService
 from wormfs.node.config_copy import ConfigCopy
 from wormfs.node.gateways import Gateways
 from wormfs.node.hosting_port import NodeHosting
+from wormfs.node.listening import listen_as_node, start_when_possible
 from wormfs.node.membership.service import MembershipService
 from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.own_files import OwnFiles
@@ -174,19 +175,29 @@ class NodeParts:
             await nursery.start(self.store.run)
 
     async def serve(self, nursery: trio.Nursery) -> None:
-        """Start the servers. Raises ConfigError for an address that cannot be used."""
+        """Start the servers; returns when other nodes can reach this one, which may take any time.
+
+        Raises ConfigError for an address that can never be used.
+        """
         if self.log_members is not None:
             nursery.start_soon(self.log_members.run)
+        nursery.start_soon(self.gateway.run)
         await self.monitoring.start(nursery)
         nursery.start_soon(self.settings.keep_saved)
         nursery.start_soon(self.settings.follow, self._configure)
         self.disk_records.start(nursery)
         nursery.start_soon(self.own_files.run)
-        streams = partial(serve_streams, admission=self.admission, threads=self.config.link_threads)
+        streams = partial(
+            serve_streams,
+            admission=self.admission,
+            threads=self.config.link_threads,
+            open_listener=listen_as_node,
+        )
         addresses = await nursery.start(streams, self.registry, self.config.stream_addresses())
         if self.config.grpc_listen:
             public = partial(serve_grpc, admission=self.admission)
-            await nursery.start(public, self.registry, self.config.grpc_listen)
+            start = partial(nursery.start, public, self.registry, self.config.grpc_listen)
+            await start_when_possible(nursery, self.config.grpc_listen, "to serve gRPC", start)
         log.info(
             "%s serves %s on %s",
             self.config.name,

@@ -271,7 +271,9 @@ class NodeRegistration:
         kept_out = RepeatFilter()
 
         def failed(error: WormError) -> None:
-            if isinstance(error, WrongClusterError | InvalidError):
+            # A node is refused if all its disks are. Others may still be mounted.
+            is_final = isinstance(error, InvalidError) and not self._report.missing()
+            if is_final or isinstance(error, WrongClusterError):
                 raise error
             if kept_out.is_news(error.message):
                 log.warning("waiting to join the cluster: %s", error.message)

@@ -75,8 +75,6 @@ class ReplicaRole:
         member = runner.member if runner is not None else None
         try:
             async with trio.open_nursery() as nursery, EtcdClient(etcd_options(parts.config)) as client:
-                if runner is not None:
-                    await nursery.start(runner.run)
                 await nursery.start(replica.run)
                 self._own = OwnReplica(parts, replica, client, member)
                 self._candidate, self._nursery = Candidate(self._own, nursery), nursery
@@ -84,8 +82,9 @@ class ReplicaRole:
                 nursery.start_soon(parts.fast_disks.run, lambda: replica.keeper, self._online)
                 self._own.start(nursery)
                 self._own.serve_without_master()
-                await parts.serve(nursery)
-                nursery.start_soon(parts.gateway.run)
+                await parts.serve(nursery)  # first: the member needs the address, and callers want an answer
+                if runner is not None:
+                    await nursery.start(runner.run)
                 closed = lambda: parts.admission.enforced()  # noqa: E731, PLW0108 - it is replaced later
                 nursery.start_soon(keep_etcd_trust, parts.config, client, member, closed)
                 task_status.started()
@@ -179,7 +178,7 @@ class ReplicaRole:
             self._own.client,
             self._own.keys,
             addresses,
-            checked=self._own.check_cluster,
+            checked=self._own.caught_up,
             rescue=self._own.rescue,
         )
         self._own.health.follows = not is_self

@@ -84,7 +84,6 @@ class StandingRole:
                     await nursery.start(member.run)
                 serve_as_not_master(parts, "nobody yet is")
                 await parts.serve(nursery)
-                nursery.start_soon(parts.gateway.run)
                 task_status.started()
                 await self._serve_masters(client, nursery)
         finally:

@@ -21,6 +21,7 @@ import trio
 from wormfs.core.errors import ConfigError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.metrics.s3_figures import PORT_REMEDY, S3Figures
+from wormfs.node.listening import listen_when_possible
 from wormfs.rpc.sockets import Listener, listen
 from wormfs.settings.node import NodeConfig
 from wormfs.system.retry import retry
@@ -37,6 +38,7 @@ async def keep_admin_running(config: NodeConfig) -> None:
     """Run the admin process (wormfs/web) if the configuration wants one; until cancelled."""
 
     async def run_once() -> int:
+        (await listen_when_possible(config.admin.listen, "to serve the web page")).close()
         async with child_process(config, "wormfs.web", "--from-node") as process:
             return await process.wait()
 

@@ -84,6 +84,7 @@ def to_reply(error: WormError) -> types_pb2.ErrorReply:
 def from_reply(reply: types_pb2.ErrorReply) -> WormError:
     """The error that the peer raised. For a newer version's unknown code: the class with the same errno."""
     error = _named(reply.code, reply.errno, reply.message)
+    error.is_reply = True
     if reply.reason:
         error.inode, error.reason = reply.inode, reply.reason
     elif reply.is_revoked and isinstance(error, RefusedError):

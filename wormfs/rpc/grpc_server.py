@@ -21,7 +21,6 @@ from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.auth.access import Principal, authorize, resolve
 from wormfs.core.errors import (
-    ConfigError,
     DeadlineError,
     InvalidError,
     RefusedError,
@@ -34,7 +33,7 @@ from wormfs.rpc.frames import MESSAGE_MAX_BYTES
 from wormfs.rpc.grpc_callers import GrpcCallers
 from wormfs.rpc.grpc_tls import check_version, server_credentials
 from wormfs.rpc.registry import Answer, Registry, RegistryEntry, RequestContext, only_cancelled, reported
-from wormfs.rpc.sockets import parse_address
+from wormfs.rpc.sockets import AddressError, parse_address
 from wormfs.security.credentials import TlsCredentials
 
 log = logging.getLogger(__name__)
@@ -136,9 +135,9 @@ def _bind(server: grpc.Server, address: str, credentials: TlsCredentials | None)
         else:
             port = server.add_secure_port(address, server_credentials(credentials))
     except RuntimeError as error:
-        raise ConfigError(f"cannot listen on {address} for gRPC: {error}") from error
+        raise AddressError(f"cannot listen on {address} for gRPC: {error}") from error
     if port == 0:
-        raise ConfigError(f"cannot listen on {address} for gRPC")
+        raise AddressError(f"cannot listen on {address} for gRPC")
     return f"{address.rpartition(':')[0]}:{port}"
 
 

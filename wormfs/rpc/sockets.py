@@ -46,6 +46,13 @@ _TCP_ROUND_TRIP = struct.Struct("=68xI")  # tcpi_rtt, in microseconds
 _NEARBY_US = 3000
 
 
+class AddressError(ConfigError):
+    """Nothing can listen on an address now. It may appear later, or its present user may end."""
+
+    is_taken = False
+    """Whether another process listens there."""
+
+
 @dataclass(frozen=True, slots=True)
 class UnixAddress:
     """A socket file."""
@@ -283,7 +290,7 @@ class Listener:
 
 
 async def listen(text: str, *, shared: bool = False) -> Listener:
-    """Listen on an address. Raises ConfigError when it is taken or cannot be used.
+    """Listen on an address. Raises AddressError, and ConfigError if it can never be used.
 
     `shared`: other such sockets of this user may have the same TCP port, and each gets a part of the clients.
     """
@@ -292,8 +299,12 @@ async def listen(text: str, *, shared: bool = False) -> Listener:
         return (
             _listen_unix(address) if isinstance(address, UnixAddress) else await _listen_tcp(address, shared)
         )
-    except OSError as error:
+    except PermissionError as error:
         raise ConfigError(f"cannot listen on {text}: {plain_reason(error)}") from error
+    except OSError as error:
+        failure = AddressError(f"cannot listen on {text}: {plain_reason(error)}")
+        failure.is_taken = error.errno == errno.EADDRINUSE
+        raise failure from error
 
 
 def _listen_unix(address: UnixAddress) -> Listener:
@@ -324,7 +335,7 @@ def _remove_stale(path: Path, short: str) -> None:
         code = probe.connect_ex(short)
     if code != errno.ECONNREFUSED:
         why = f" ({os.strerror(code)})" if code else ""
-        raise ConfigError(f"cannot listen on {path}: another process does{why}")
+        raise OSError(errno.EADDRINUSE, f"another process does{why}")
     path.unlink()
 
 

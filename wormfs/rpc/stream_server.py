@@ -13,7 +13,7 @@ import errno
 import logging
 import socket
 import types
-from collections.abc import Callable, Coroutine, Generator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
 from time import perf_counter
 from typing import Any
 
@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.errors import (
+    ConfigError,
     InvalidError,
     NotPermittedError,
     ProtocolError,
@@ -447,6 +448,7 @@ async def serve_streams(
     admission: Admission | None = None,
     drain_s: float = 0.0,
     threads: int = 0,
+    open_listener: Callable[[str], Awaitable[Listener]] = listen,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve a registry on addresses ("unix:/path" or "host:port") until cancelled.
@@ -454,20 +456,27 @@ async def serve_streams(
     Started with the addresses as bound (port 0 replaced by the real one). When cancelled it accepts
     no more connections and gives the requests under way `drain_s` to be answered. `admission` decides who may
     connect. `threads`: how many may move long raw data; 0: the event loop does.
+    `open_listener` may wait for an address; those before it are served meanwhile.
     Raises ConfigError for an address that cannot be used.
     """
     listeners: list[Listener] = []
+    failure: ConfigError | None = None
     clients = _Clients(registry, admission or Admission(), threads)
     try:
-        for address in addresses:
-            listeners.append(await listen(address))
         async with trio.open_nursery() as nursery:
             await nursery.start(clients.run)
             try:
                 async with trio.open_nursery() as acceptors:
-                    for listener in listeners:
-                        acceptors.start_soon(clients.accept_from, listener)
-                    task_status.started([str(listener.address) for listener in listeners])
+                    for address in addresses:
+                        try:
+                            listeners.append(await open_listener(address))
+                        except ConfigError as error:  # raised below: the nurseries would wrap it
+                            failure = error
+                            acceptors.cancel_scope.cancel()
+                            break
+                        acceptors.start_soon(clients.accept_from, listeners[-1])
+                    else:
+                        task_status.started([str(listener.address) for listener in listeners])
             finally:
                 with trio.CancelScope(shield=True, deadline=trio.current_time() + drain_s):
                     await clients.drain()
@@ -476,6 +485,8 @@ async def serve_streams(
     finally:
         for listener in listeners:
             listener.close()
+    if failure is not None:
+        raise failure
 
 
 def _unless_reserved(sock: socket.socket) -> socket.socket:

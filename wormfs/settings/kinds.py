@@ -74,7 +74,7 @@ def _path(value: object) -> Path:
 
 def _folders(text: str) -> list[str]:
     """The folders of `/a, /b` or `/disk-{1..6}`. A folder that exists under the very name is only itself."""
-    if os.path.lexists(text):
+    if not re.search(r"[*?\[$,;{}\s]", text) or os.path.lexists(text):  # its disk may hang
         return [text]
     if re.search(r"\*|\?$|\[\w+-\w+\]|\$[{A-Za-z_]", text):
         raise ValueError(

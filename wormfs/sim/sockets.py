@@ -21,6 +21,7 @@ import trio
 from wormfs.core.auth.access import EVERYTHING, Principal, resolve
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.hosting.network import uplinks
+from wormfs.node import listening
 from wormfs.rpc import stream_client, stream_server
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
@@ -292,10 +293,10 @@ def _address_of(sock: SimSocket) -> str:
     return sock.peer_name
 
 
-async def _find_addresses(_: NodeConfig, listening: str) -> list[str]:
+async def _find_addresses(_: NodeConfig, bound: str) -> list[str]:
     """As wormfs.hosting.network.uplinks.find_addresses: this network has no routers."""
     await trio.lowlevel.checkpoint()
-    return [listening]
+    return [bound]
 
 
 @contextmanager
@@ -303,7 +304,7 @@ def faked_sockets(sockets: SimSockets) -> Iterator[None]:
     """Let the stream protocol use these sockets."""
     fakes: tuple[tuple[Any, str, Any], ...] = (
         (stream_client, "dial", sockets.dial),
-        (stream_server, "listen", sockets.listen),
+        (listening, "listen", sockets.listen),
         (stream_server, "admit", partial(_admit, sockets)),
         (stream_server, "address_of", _address_of),
         (descriptors, "is_reserved", lambda _: False),  # ours are far above the limit of real ones

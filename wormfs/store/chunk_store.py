@@ -7,7 +7,7 @@ chunk it is. The cache (open descriptors with parsed headers) can be dropped at 
 
 import logging
 import resource
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -89,6 +89,8 @@ class ChunkStore:
     ) -> None:
         self.cluster_id = cluster_id
         self.pool = pool or BufferPool()
+        self.expects: Callable[[int], bool] = lambda _: False
+        """Whether the disk with this number is about to be added. Its requests may be repeated."""
         self._options = options or StoreOptions()
         soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         self._opened_max = max(1, min(self._options.cached_chunks, soft_limit // _DESCRIPTOR_SHARE))
@@ -352,6 +354,8 @@ class ChunkStore:
 
     def _lane(self, disk: int) -> _Lane:
         lane = self._lanes.get(disk)
+        if lane is None and self.expects(disk):
+            raise UnavailableError(f"disk {disk} has just appeared, and is not served yet")
         if lane is None:
             raise NotFoundError(f"this node has no disk {disk}")
         return lane

@@ -8,10 +8,13 @@ from ipaddress import IPv4Address
 import trio
 
 from wormfs.core.auth.identities import Kind
+from wormfs.core.repeats import RepeatFilter
 from wormfs.security.credentials import own
+from wormfs.settings.kinds import is_loopback
 from wormfs.settings.node import NodeConfig, host_of
 
 _LOOK_S = 0.5
+_ADDRESS_S = 5.0
 log = logging.getLogger(__name__)
 
 
@@ -20,8 +23,7 @@ async def announce_server(config: NodeConfig) -> None:
     if not (config.hosting.enabled and config.hosting.announce):
         return
     address = config.advertise or config.listen
-    hosts = await _ipv4_addresses(host_of(address))
-    if not hosts:
+    if is_loopback(address):
         log.info("this server is not announced by mDNS: %s is no IPv4 address of a network", address)
         return
     while (credentials := own()) is None:  # noqa: ASYNC110 - the node gets its identity beside this task
@@ -30,10 +32,16 @@ async def announce_server(config: NodeConfig) -> None:
         return
     from wormfs.discovery import mdns  # noqa: PLC0415 - a slow import
 
-    host = next((each.ip for each in mdns.own_interfaces() if each.ip in hosts), None)
-    if host is None:
-        log.info("this server is not announced by mDNS: %s is no address of this machine", address)
-        return
+    absent = RepeatFilter()
+    while True:  # at a boot, the name or the address may come later
+        hosts = await _ipv4_addresses(host_of(address))
+        if host := next((each.ip for each in mdns.own_interfaces() if each.ip in hosts), None):
+            break
+        if absent.is_news(address):
+            log.info(
+                "this server is not announced by mDNS: %s is no IPv4 address of this machine now", address
+            )
+        await trio.sleep(_ADDRESS_S)
     try:
         await mdns.announce(host, int(address.rpartition(":")[2]))
     except OSError as error:

@@ -119,6 +119,12 @@ def _test(disk: Path) -> None:
         fsync_folder(disk)
 
 
+def wait_for_sync(disk: Path) -> None:
+    """Return when the disk has completed or refused a write."""
+    with suppress(OSError):
+        _test(disk)
+
+
 class _Trial:
     """Test syncs on a disk that may hang, and on the others."""
 

@@ -17,9 +17,10 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
-from wormfs.core.errors import DataLossError, DiskError, NewerProgramError, WrongClusterError
+from wormfs.core.errors import DiskError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.recovery import recover
+from wormfs.metadata.log.segment import whole_through
 from wormfs.system import spares
 from wormfs.system.durable import fsync_folder, write_file
 
@@ -168,20 +169,35 @@ def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str) ->
 
 
 def replica_folders(fast: Sequence[Path], disks: Sequence[Path]) -> list[Path]:
-    """The folders on which to open a replica.
+    """The folders on which to open a replica. Raises as `current_copies` for another node's fast folder.
 
-    While its fast disk was away, a node may have begun another replica. Both have only committed entries, so
-    the one with the later segments and checkpoints is used.
+    While the disks with its replica were away, a node may have begun another one, or gone on with an old
+    copy. All have only committed entries, so the longest is used, without the copies that contradict it.
     """
-    try:
-        files.current_copies([*fast, *disks] if fast else [])
-    except NewerProgramError:
-        raise
-    except (WrongClusterError, DataLossError):
-        if not {folder for each in read_all(disks) for folder in each.folders}.issuperset(map(str, fast)):
-            raise
-        return max([*([each] for each in fast), list(disks)], key=reach)
-    return [*fast, *disks]
+    folders = [*fast, *disks]
+    if not {folder for each in read_all(disks) for folder in each.folders}.issuperset(map(str, fast)):
+        files.current_copies(folders)
+    lists = {folder: found for folder in folders if (found := files.read_copy_list(folder))}
+    if len({(each.log_id, each.generation, *sorted(each.copies)) for each in lists.values()}) < 2:
+        return folders
+    longest = lists[max(lists, key=lambda folder: (last_entry(folder), lists[folder].generation))]
+
+    def contradicts(other: files.CopyList) -> bool:
+        has_dropped_it = other.generation >= longest.generation and longest.copy not in other.copies
+        return other.log_id != longest.log_id or has_dropped_it
+
+    return [folder for folder in folders if folder not in lists or not contradicts(lists[folder])]
+
+
+def last_entry(folder: Path) -> int:
+    """How far the copy of the log in a folder goes; 0 if it cannot be read. Reads its last segment."""
+    with suppress(OSError):
+        ends = [
+            whole_through(files.segment_path(folder, first).read_bytes(), first)
+            for first in files.segments(folder)[-1:]
+        ]
+        return max([0, *ends, *files.checkpoints(folder)])
+    return 0
 
 
 def reach(folders: Sequence[Path]) -> int:

@@ -2,12 +2,15 @@
 
 A node forms a new cluster only on disks that never belonged to one. Its records outside of the disks
 (home.py) distinguish an empty disk from one that is not mounted, even when no disk is mounted.
+
+A disk that hangs counts as missing until it answers: the node opens each disk in a thread of its own.
 """
 
 import logging
 import shutil
 import threading
-from collections.abc import Callable, Collection, Iterable, Sequence
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -15,24 +18,27 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.errors import DiskError, InvalidError, WormError, WrongClusterError
-from wormfs.core.repeats import RepeatFilter
+from wormfs.core.errors import DiskError, InvalidError, WormError
 from wormfs.metadata.log import pointers
-from wormfs.metadata.log.disks import read_copy_list
+from wormfs.metadata.log.disks import CopyList
+from wormfs.node.chunks.disk_calls import ANSWER_S, NO_ANSWER, DiskCalls
 from wormfs.node.chunks.home import Home, KnownDisk
+from wormfs.node.chunks.inspection import FORGET, FoundDisk, inspect, lacks_newest, one_cluster
 from wormfs.node.chunks.moved_disks import from_other_nodes, set_aside
 from wormfs.node.fast_disks import folders
 from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.settings.node import NodeConfig
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk, DiskIdentity, check_unused, forget_cluster, read_identity
-from wormfs.store.mounting import is_mount_point, refuse_unmounted
 from wormfs.system.retry import retry
-from wormfs.system.service_manager import tell_status
+from wormfs.system.service_manager import reported_wait
 from wormfs.system.worker import NodeWorker, item
 
 WAIT_S = 30.0
-"""How long a node with recorded disks waits for them at its start. Then systemd starts it again."""
+"""How long a node with recorded disks waits for them at its start. Then systemd starts it again.
+
+While a disk hangs, the node goes on waiting: its process could not end.
+"""
 LOOK_S = 2.0
 """How often the node looks for disks that were mounted later."""
 SOON_S = 0.2
@@ -40,7 +46,6 @@ SOON_S = 0.2
 RELEASE_S = 60.0
 """A disk that hangs for so long is left behind with its thread."""
 DETACHED = "it was detached"
-FORGET = "run `wormfs-node --config FILE --forget-missing-disks`"
 log = logging.getLogger(__name__)
 
 
@@ -71,6 +76,9 @@ class NodeDisks:
         self._noted: set[str] = set()
         self._arrived: dict[str, int] = {}  # uuid -> the node that a disk has come from
         self._opening = threading.Lock()  # for the list of disks; a thread may outlive its task
+        self._looks = DiskCalls[FoundDisk]()
+        self._fast_looks = DiskCalls[CopyList | None]()
+        self._opens = DiskCalls(Disk.close)
         self._store: Callable[[], ChunkStore | None] = lambda: None
         self.disks: list[Disk] = []
         self.fast = FastDisks(config, self.disks)
@@ -80,38 +88,93 @@ class NodeDisks:
 
         Raises DiskError when too few can be used, WrongClusterError when they belong to several clusters.
         """
-        causes = RepeatFilter()
         for problem in self._config.class_problems():
             log.warning("%s", problem)
+        began_s = time.monotonic()
 
         def failed(error: DiskError) -> None:
-            if not self._known:
+            if not self._hanging() and (not self._known or time.monotonic() >= began_s + WAIT_S):
                 raise error
-            if causes.is_news(error.message):
-                log.warning("waiting for disks: %s", error.message)
-                tell_status(f"waiting for disks: {error.message}")
+            report(error.message)
 
-        attempt = partial(trio.to_thread.run_sync, self._open)
-        await retry(attempt, on=DiskError, pause_s=SOON_S, limit_s=WAIT_S, failed=failed)
+        attempt = partial(trio.to_thread.run_sync, self._open, began_s)
+        with reported_wait("for disks", log) as report:
+            await retry(attempt, on=DiskError, pause_s=SOON_S, failed=failed)
+        for folder in self._fast_looks.late:
+            self.fast.fail(folder, NO_ANSWER)
 
-    def _open(self) -> None:
+    def _hanging(self) -> list[Path]:
+        return [*self._looks.late, *self._opens.late]
+
+    def _open(self, began_s: float) -> None:
+        """One attempt of the wait that began at this monotonic time. After an error no disk is open."""
         found, problems = self._look(self._paths)
-        cluster_id = self._one_cluster(found)
+        cluster_id = one_cluster(found, self._known.values())
         if not found:
             raise DiskError(_summary(problems))
+        named = folders.remembered(self._config, [each.pointer for each in found.values() if each.pointer])
+        fast = [call.result() for call in self._fast_looks.each(named, folders.probe).values()]
+        identities = {path: each.identity for path, each in found.items()}
         recorded = {known.uuid for known in self._known.values()}
-        moved = from_other_nodes(self._config, found, recorded)
-        self._refuse_old_metadata(found)
+        moved = from_other_nodes(self._config, identities, recorded, silent=self._fast_looks.late)
+        own = {path: each._replace(copy=None) if path in moved else each for path, each in found.items()}
+        self._require_metadata(cluster_id, own, found, fast, began_s)
         # The node registers under the number on its first disk.
         self._use(sorted(found, key=lambda path: path in moved), cluster_id, problems, moved)
-        if not self.disks:
-            raise DiskError(_summary(problems))
+        try:
+            if not self.disks:
+                raise DiskError(_summary(problems))  # noqa: TRY301
+            self._require_metadata(cluster_id, own, [disk.path for disk in self.disks], fast, began_s)
+        except DiskError:
+            while self.disks:
+                self.disks.pop().close()
+            raise
+
+    def _require_metadata(
+        self,
+        cluster_id: str,
+        found: Mapping[Path, FoundDisk],
+        usable: Collection[Path],
+        fast: Sequence[CopyList | None],
+        began_s: float,
+    ) -> None:
+        """Raise DiskError when the newest metadata may be on disks that are not usable: older would be used.
+
+        A replica waits only for ANSWER_S, because other servers have the metadata, too.
+        """
+        if not cluster_id and (hanging := [path for path in self._hanging() if path not in usable]):
+            raise DiskError(f"{hanging[0]}: {NO_ANSWER}, and the node's cluster may be on it")
+        config, uuids = self._config, {each.uuid for each in found.values()}
+        unread = [known for known in self._known.values() if known.uuid not in uuids]
+        sick = {path: each.copy for path, each in found.items() if path not in usable}
+        is_behind = lacks_newest(
+            [*(found[path].copy for path in usable), *fast],
+            [(known.log_id, known.generation) for known in unread]
+            + [(copy.log_id, copy.generation) for copy in sick.values() if copy],
+            max((known.generation for known in self._known.values()), default=0),
+        )
+        # The records lag, so any m+1 disks that cannot be read may have all copies.
+        unknown = {*(Path(known.path) for known in unread), *self._looks.late}
+        count = len({*self._known, *unknown, *(() if self._known else found)})
+        if config.is_master:
+            must_wait = is_behind or len(unknown) >= min(config.policy.m + 1, count)
+        else:
+            must_wait = (
+                is_behind and config.metadata.engine == "etcd" and time.monotonic() < began_s + ANSWER_S
+            )
+        if must_wait:
+            away = sorted(map(str, {*unknown, *sick}))
+            raise DiskError(
+                f"{len(away)} of {count} disks of cluster {cluster_id} are not here ({', '.join(away)}), and "
+                "its newest metadata may be on them: bring them back, or, if they are lost for good, "
+                f"{FORGET}"
+            )
 
     def check(self) -> list[str]:
         """Why some disks could not be used now; changes nothing. Raises WrongClusterError."""
         found, problems = self._look(self._paths)
-        self._one_cluster(found)
-        for path in [path for path, identity in found.items() if identity is None]:
+        one_cluster(found, self._known.values())
+        for path in [path for path, each in found.items() if each.identity is None]:
             try:
                 check_unused(path)
             except FileNotFoundError:  # the node makes it
@@ -125,14 +188,18 @@ class NodeDisks:
     def _use(
         self, paths: Iterable[Path], cluster_id: str, problems: dict[Path, str], moved: Collection[Path]
     ) -> None:
-        for path in paths:
+        def open_one(path: Path) -> Disk:
+            disk = Disk.open(path, cluster_id=cluster_id)
+            disk.named_class = replace(self._config, disk_classes=self.listed.classes).class_of(path)
+            self._settle(disk, is_moved=path in moved)
+            return disk
+
+        for path, call in self._opens.each(paths, open_one).items():
             try:
-                disk = Disk.open(path, cluster_id=cluster_id)
-                disk.named_class = replace(self._config, disk_classes=self.listed.classes).class_of(path)
-                self._settle(disk, is_moved=path in moved)
-                self.disks.append(disk)
+                self.disks.append(call.result())
             except WormError as error:
                 problems[path] = error.message
+        problems |= {path: f"{path}: {NO_ANSWER}" for path in self._opens.late}
         for path, problem in problems.items():
             if self.missing.get(path) != problem:
                 log.error("a disk cannot be used: %s", problem)
@@ -156,68 +223,20 @@ class NodeDisks:
                 f"{disk.path}: its folder `metadata` cannot be renamed: {error.strerror}"
             ) from error
 
-    def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, DiskIdentity | None], dict[Path, str]]:
-        """Usable paths with their disk's identity (None: a new disk), and why other paths are not usable.
+    def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, FoundDisk], dict[Path, str]]:
+        """What is at the usable paths, and why other paths are not usable. Changes nothing."""
 
-        Changes nothing.
-        """
-        found: dict[Path, DiskIdentity | None] = {}
+        def look(path: Path) -> FoundDisk:
+            return inspect(path, self._known.get(path), only_mounted=self._config.mounted_disks)
+
+        found: dict[Path, FoundDisk] = {}
         problems: dict[Path, str] = {}
-        for path in paths:
-            known = self._known.get(path)
+        for path, call in self._looks.each(paths, look).items():
             try:
-                identity = read_identity(path)
-                refuse_unmounted(
-                    path,
-                    has_identity=identity is not None,
-                    was_mounted=known is not None and known.mounted,
-                    only_mounted=self._config.mounted_disks,
-                )
-                if identity is None and known is not None and not is_mount_point(path):
-                    raise DiskError(  # noqa: TRY301
-                        f"{path}: a disk of cluster {known.cluster_id} was here, and there is none now: "
-                        f"bring it back, or, if it is lost or was emptied on purpose, {FORGET}"
-                    )
-                found[path] = identity
+                found[path] = call.result()
             except DiskError as error:
                 problems[path] = error.message
-            except OSError as error:
-                problems[path] = f"{path}: cannot be used as a disk: {error.strerror}"
-        return found, problems
-
-    def _one_cluster(self, found: dict[Path, DiskIdentity | None]) -> str:
-        """The cluster that the node belongs to; empty when it may form one. Raises WrongClusterError."""
-        clusters = {each["cluster_id"]: path for path, each in found.items() if each and each["cluster_id"]}
-        if len(clusters) > 1:
-            (one, path), (other, elsewhere) = list(clusters.items())[:2]
-            raise WrongClusterError(
-                f"{elsewhere} is a disk of cluster {other}, but {path} is one of cluster {one}"
-            )
-        for cluster_id, path in clusters.items():
-            for known in self._known.values():
-                if known.cluster_id != cluster_id:
-                    raise WrongClusterError(_changed(path, cluster_id, known))
-        remembered = (known.cluster_id for known in self._known.values())
-        return next(iter(clusters), "") or next(remembered, "")
-
-    def _refuse_old_metadata(self, found: dict[Path, DiskIdentity | None]) -> None:
-        """Raise DiskError when all m+1 disks with the newest metadata may be missing: older would be used."""
-        if not self._config.is_master:
-            return
-        here = {each["uuid"] for each in found.values() if each}
-        missing = [known for known in self._known.values() if known.uuid not in here]
-        copies = min(self._config.policy.m + 1, len(self._known))
-        newest = max((known.generation for known in self._known.values()), default=0)
-        logs = {known.log_id for known in missing if known.generation == newest}
-        places = [*found, *(folders.with_copies(self._config) if missing else ())]
-        seen = [copy.generation for path in places if (copy := read_copy_list(path)) and copy.log_id in logs]
-        outdated = bool(logs - {""}) and max(seen, default=0) < newest  # only older copies are here
-        if missing and (outdated or len(missing) >= copies):
-            raise DiskError(
-                f"{len(missing)} of {len(self._known)} disks of cluster {missing[0].cluster_id} are not here "
-                f"({', '.join(known.path for known in missing)}), and its newest metadata may be on them: "
-                f"mount them, or, if they are lost for good, {FORGET}"
-            )
+        return found, {path: f"{path}: {NO_ANSWER}" for path in self._looks.late} | problems
 
     async def watch(self, store: Callable[[], ChunkStore | None]) -> None:
         """Record the disks, open those that are mounted later, and close dead ones, until cancelled.
@@ -252,10 +271,14 @@ class NodeDisks:
         store = self._store()
         if store is None:
             return False
+        store.expects = self._is_accepted_soon
         if disk.number and disk.online and disk.refusal == "" and not store.has(disk):
             store.add_disk(disk)
             log.info("disk %d (%s) is served", disk.number, disk.path)
         return disk.refusal == "" and store.has(disk)
+
+    def _is_accepted_soon(self, number: int) -> bool:
+        return any(disk.number == number and disk.online and not disk.refusal for disk in self.disks)
 
     def at(self, path: Path) -> Disk | None:
         """The disk that was opened at a path, be it online or not."""
@@ -280,7 +303,7 @@ class NodeDisks:
             self._list([*self._paths, path])
         if path in self._known and not self._known[path].mounted:  # the admin has named it on purpose
             await self._forget(path)
-        await trio.to_thread.run_sync(self.open_late, abandon_on_cancel=True)
+        await trio.to_thread.run_sync(self.open_late, path, abandon_on_cancel=True)
 
     def _leaving(self, path: Path) -> Disk | None:
         disk = self.at(path)
@@ -329,27 +352,28 @@ class NodeDisks:
                 await store.release(disk, DETACHED)
             await trio.to_thread.run_sync(release, abandon_on_cancel=True)
 
-    def open_late(self) -> None:
-        """Open the disks that were mounted since the last look; `missing` says why others are not in use."""
+    def open_late(self, *replaced: Path) -> None:
+        """Open the disks that were mounted since the last look; `missing` says why others are not in use.
+
+        `replaced`: paths where a new disk may have taken the place of one that hangs.
+        """
         with self._opening:
+            self._looks.abandon(replaced)
+            self._opens.abandon(replaced)
             self._open_late()
 
     def _open_late(self) -> None:
         used = {disk.path for disk in self.disks}
         missing = [path for path in self._paths if path not in used]
-        if not missing:
-            self.missing = {}
-            return
         cluster_id = self.disks[0].cluster_id
         found, problems = self._look(missing)
         served = {disk.uuid: disk.path for disk in self.disks}
         own = {disk.node for disk in self.disks if self._arrived.get(disk.uuid) != disk.node}
-        for path, identity in list(found.items()):
-            if identity is not None and identity["uuid"] in served:
+        for path, each in list(found.items()):
+            if each.uuid in served:
                 del found[path]
-                original = served[identity["uuid"]]
-                problems[path] = f"{path}: a copy of the disk at {original}: take one of them away"
-        moved = [path for path, identity in found.items() if identity and identity["node"] not in own]
+                problems[path] = f"{path}: a copy of the disk at {served[each.uuid]}: take one of them away"
+        moved = [path for path, each in found.items() if each.identity and each.identity["node"] not in own]
         self._use(found, cluster_id, problems, moved)
 
     def forget_missing(self) -> list[KnownDisk]:
@@ -374,6 +398,7 @@ class NodeDisks:
     def close(self) -> None:
         """Close the disks."""
         self.fast.close()
+        self._opens.abandon(self._opens.late)
         for disk in self.disks:
             disk.close()
 
@@ -389,16 +414,3 @@ def _summary(problems: dict[Path, str]) -> str:
     """One line for any number of problems."""
     first, *others = problems.values()
     return first + (f"; and {len(others)} other disks cannot be used" if others else "")
-
-
-def _changed(path: Path, cluster_id: str, known: KnownDisk) -> str:
-    """Why a disk is refused that belongs to another cluster than the recorded one."""
-    text = f"{path} is a disk of cluster {cluster_id}, and this node belongs to cluster {known.cluster_id}"
-    if not known.mounted and is_mount_point(path):
-        text += (
-            f", begun in the folder beneath while this disk was not mounted: what was written there since is "
-            f"still in that folder. To go on with {cluster_id}, {FORGET}"
-        )
-    else:
-        text += f": mount its own disks, or, if it is to change over, {FORGET}"
-    return text

@@ -21,12 +21,16 @@ log = logging.getLogger(__name__)
 
 
 def from_other_nodes(
-    config: NodeConfig, found: Mapping[Path, DiskIdentity | None], recorded: Collection[str]
+    config: NodeConfig,
+    found: Mapping[Path, DiskIdentity | None],
+    recorded: Collection[str],
+    silent: Collection[Path] = (),
 ) -> list[Path]:
     """Those disks of a starting node whose metadata, if they have any, is not the node's own.
 
     `recorded`: the uuids in the node's home. Disks are grouped by the number of the node that served them
     last, and one group is the node's own. A reinstalled server has no records, but only one group.
+    `silent`: fast folders that hang, and are not read.
     """
     groups: defaultdict[int, list[Path]] = defaultdict(list)
     for path, identity in found.items():
@@ -43,7 +47,7 @@ def from_other_nodes(
         return *evidence(paths), bool(_logs(paths)), len(paths), pointers.reach(paths)
 
     own = max(groups.values(), key=rank, default=[])
-    is_certain, fast_logs = any(evidence(own)), _logs(fast)
+    is_certain, fast_logs = any(evidence(own)), _logs([each for each in fast if each not in silent])
     if not is_certain and fast_logs and fast_logs.isdisjoint(_logs(own)) and not config.is_master:
         own = []
     others = [path for paths in groups.values() if paths is not own for path in paths]

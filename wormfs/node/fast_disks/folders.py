@@ -12,8 +12,8 @@ from urllib.parse import quote
 from wormfs.core.errors import DiskError
 from wormfs.core.placement.fast_disks import system_reserve_bytes
 from wormfs.metadata.log import pointers
-from wormfs.metadata.log.disk_guard import touch
-from wormfs.metadata.log.disks import read_copy_list
+from wormfs.metadata.log.disk_guard import touch, wait_for_sync
+from wormfs.metadata.log.disks import CopyList, read_copy_list
 from wormfs.settings.node import NodeConfig
 from wormfs.store.layout import TEMPORARY_NAME
 from wormfs.store.mounting import refuse_unmounted
@@ -48,6 +48,12 @@ def has_own_copy(folder: Path, config: NodeConfig, found: Sequence[pointers.Poin
     if copy_list is None:
         return False
     return folder in configured(config) or any(each.log_id == copy_list.log_id for each in found)
+
+
+def probe(folder: Path) -> CopyList | None:
+    """The copy of the log in a folder, if there is one. Returns only when its disk answers."""
+    wait_for_sync(folder)
+    return read_copy_list(folder)
 
 
 def with_copies(config: NodeConfig) -> list[Path]:

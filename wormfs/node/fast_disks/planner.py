@@ -9,6 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import filterfalse
 from pathlib import Path
 from typing import NamedTuple
 
@@ -84,7 +85,7 @@ class FastDisks:
         self.pointers = pointers.read_all(disk.path for disk in self._disks)
         self._fast = tuple({Path(folder): None for each in self.pointers for folder in each.folders})
         self._written = {disk.path: (pointers.read(disk.path), -POINTER_S) for disk in self._disks}
-        for folder in folders.remembered(self._config, self.pointers):
+        for folder in filterfalse(self.has_failed, folders.remembered(self._config, self.pointers)):
             try:
                 await self._calls.on(folder, self._claim, folder)
             except (FileNotFoundError, NotADirectoryError):
@@ -93,12 +94,21 @@ class FastDisks:
                 if folder in self._fast:  # else it was never used
                     self.fail(folder, plain_reason(error))
 
+    async def open_late(self) -> None:
+        """As `open`, for the folders that were not there, or had failed."""
+        for folder in folders.remembered(self._config, self.pointers):
+            if folder not in self._outside or self.has_failed(folder):
+                with suppress(OSError):
+                    await self._calls.on(folder, folders.probe, folder)
+                    await self._calls.on(folder, self._claim, folder)
+                    self._failures.pop(folder, None)
+
     def _claim(self, folder: Path) -> None:
         self._locks.take(folder)
-        if read_copy_list(folder) is None or folders.has_own_copy(folder, self._config, self.pointers):
-            self._outside.append(folder)
-        else:
+        if read_copy_list(folder) and not folders.has_own_copy(folder, self._config, self.pointers):
             self._locks.release(folder)
+        elif folder not in self._outside:
+            self._outside.append(folder)
 
     def with_copies(self) -> tuple[Path, ...]:
         """The folders outside of the data disks on which to open the log."""
@@ -187,6 +197,8 @@ class FastDisks:
         else:
             candidates = safe
         if not candidates and not self._outside and not self._fast:
+            if replicas is not None:  # it may have started with fewer disks
+                keeper.log.copies_wanted = self._copies((), has_others=False)
             return
         online = await replicas() if replicas is not None else ()
         if replicas is not None and not online:

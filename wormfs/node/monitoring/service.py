@@ -18,6 +18,7 @@ from wormfs.metrics.process import ProcessFigures
 from wormfs.metrics.report import process_report
 from wormfs.metrics.workers import worker_statuses
 from wormfs.node.chunks.service import ChunkCounts
+from wormfs.node.listening import start_when_possible
 from wormfs.node.monitoring import exposition
 from wormfs.node.monitoring.activity import ClusterActivity, PastActivity, is_background, mounts_of
 from wormfs.node.monitoring.alerts import Alerts
@@ -111,7 +112,11 @@ class MonitoringService:
         config = self._config.metrics
         if config.listen:
             endpoint = Endpoint({"/metrics": EndpointRoute(METRICS_TYPE, self._metrics)}, config)
-            log.info("metrics are served on %s", await nursery.start(endpoint.serve, config.listen))
+
+            async def serve() -> None:
+                log.info("metrics are served on %s", await nursery.start(endpoint.serve, config.listen))
+
+            await start_when_possible(nursery, config.listen, "to serve metrics", serve)
 
     def lead(
         self, master: MasterService, mastership: trio.Nursery, retention: BackupRetention | None = None

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.core.wording import plain_reason
+from wormfs.node.listening import FOR_ADDRESS
 from wormfs.settings.editing import with_settings
 from wormfs.settings.node import NodeConfig, load_node_config
 from wormfs.system.durable import write_file
@@ -105,7 +106,9 @@ class NodeUnit:
         return self.is_managed and self._show("NRestarts") not in ("", "0")
 
     def failure(self) -> str:
-        """The last words of a node that has ended by itself; empty while it runs or starts."""
+        """The last words of a node that has ended by itself, or waits for its address; else empty."""
+        if self.is_managed and FOR_ADDRESS in (status := self._show("StatusText")):
+            return status
         if (
             not self.is_managed
             or self._show("Job")

@@ -5,10 +5,8 @@ import logging
 import trio
 
 from wormfs.core.repeats import RepeatFilter
-from wormfs.system.service_manager import tell_ready
+from wormfs.system.service_manager import READY_S, tell_ready
 
-READY_S = 10.0
-"""How long `systemctl start`, and the machine's boot, wait when this node needs other servers."""
 log = logging.getLogger(__name__)
 
 
