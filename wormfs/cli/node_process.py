@@ -2,11 +2,13 @@
 
 import argparse
 import datetime
+import errno
 import logging
 import os
 import signal
+import ssl
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial
 
 import trio
@@ -14,13 +16,14 @@ import trio
 from wormfs.cli.secrets import take_secret
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import is_token
-from wormfs.core.errors import ConfigError, WormError
+from wormfs.core.errors import ConfigError, WormError, leaves
 from wormfs.daemon.logging import set_up_logging
 from wormfs.daemon.user import become_node_user
 from wormfs.etcd.client import check_options
 from wormfs.hosting.extension import HostingExtension
 from wormfs.hosting.network.announcing import announce_server
 from wormfs.node.chunks.disks import DiskList, NodeDisks
+from wormfs.node.listening import refuse_shared_address
 from wormfs.node.membership.own_member import etcd_options
 from wormfs.node.node import run_node
 from wormfs.node.trust.lost_ca import replace_lost_ca
@@ -29,7 +32,20 @@ from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
 from wormfs.security.credentials import find_identity
 from wormfs.settings.loader import Override
 from wormfs.settings.node import ENVIRONMENT_PREFIX, NodeConfig, load_node_config
+from wormfs.store.late_mounts import wait_mounted
+from wormfs.system.service_manager import READY_S, ready_at_latest
 
+_WRONG_FILE = {
+    errno.EACCES,
+    errno.EPERM,
+    errno.EISDIR,
+    errno.ENOTDIR,
+    errno.EEXIST,
+    errno.ELOOP,
+    errno.ENAMETOOLONG,
+    errno.ENOEXEC,
+}
+"""Errors that last until somebody changes a path or a permission."""
 log = logging.getLogger(__name__)
 
 
@@ -38,31 +54,47 @@ def run(parsed: argparse.Namespace, flags: Mapping[str, str]) -> int:
 
     `flags`: options that each set one setting, and the setting's path.
     """
+    is_starting = False
     try:
         load = _loader(parsed, flags)
         config = load()
-        become_node_user(config, take_folders=not parsed.check)
-        if parsed.check:
-            _check(config)
-            print("the configuration is right")
-            return 0
-        if parsed.forget_missing_disks:
-            _forget_missing(config)
-            return 0
-        if parsed.new_ca:
-            _replace_ca(config)
-            return 0
+        refuse_shared_address(config)
+        if parsed.check or parsed.forget_missing_disks or parsed.new_ca:
+            _act(parsed, config)
+        else:
+            is_starting = True
+            _start(config, load)
+    except BaseException as error:  # users never see a traceback
+        return _report(error, is_starting=is_starting)
+    return 0
+
+
+def _act(parsed: argparse.Namespace, config: NodeConfig) -> None:
+    become_node_user(config, take_folders=not parsed.check)
+    if parsed.check:
+        _check(config)
+        print("the configuration is right")
+    elif parsed.forget_missing_disks:
+        _forget_missing(config)
+    else:
+        _replace_ca(config)
+
+
+def _start(config: NodeConfig, load: Callable[[], NodeConfig]) -> None:
+    """Run the node until a signal stops it."""
+    set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
+    with ready_at_latest(READY_S):
+        # The owner of `home` decides as which user the node runs.
+        if not trio.run(_until_signal, partial(wait_mounted, config.home, config.security_folder)):
+            return
+        become_node_user(config, take_folders=True)
         raise_mmap_threshold()
         collect_rarely()
-        set_up_logging(config.log.level, as_json=config.log.json, node=config.name)
         if problem := config.alerts.mute_problem():
             log.warning("%s; the node ignores that", problem)
         _make_socket_folder(config)
         with as_node([f"unix:{config.unix_socket.absolute()}"] if config.unix_socket else []):
-            trio.run(_serve, config, DiskList(config, load))
-    except BaseException as error:  # users never see a traceback
-        return _report(error)
-    return 0
+            trio.run(_until_signal, partial(_serve, config, DiskList(config, load)))
 
 
 def _loader(parsed: argparse.Namespace, flags: Mapping[str, str]) -> Callable[[], NodeConfig]:
@@ -150,14 +182,21 @@ def _make_socket_folder(config: NodeConfig) -> None:
 
 
 async def _serve(config: NodeConfig, listed: DiskList) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(announce_server, config)  # not in run_node, which the simulator runs, too
+        await run_node(config, HostingExtension(), listed)
+
+
+async def _until_signal(work: Callable[[], Awaitable[None]]) -> bool:
+    """False if SIGTERM or SIGINT has cancelled the work."""
+    stop = trio.CancelScope()
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
-            stop = trio.CancelScope()
             nursery.start_soon(_stop_on_signal, signals, stop)
-            nursery.start_soon(announce_server, config)  # not in run_node, which the simulator runs, too
             with stop:
-                await run_node(config, HostingExtension(), listed)
+                await work()
             nursery.cancel_scope.cancel()
+    return not stop.cancel_called
 
 
 async def _stop_on_signal(signals: AsyncIterator[int], stop: trio.CancelScope) -> None:
@@ -169,10 +208,9 @@ async def _stop_on_signal(signals: AsyncIterator[int], stop: trio.CancelScope) -
         stop.cancel()
 
 
-def _report(error: BaseException) -> int:
-    """Print each error on a line; returns the exit code of the first."""
-    leaves = list(_leaves(error))
-    leaf = leaves[0]
+def _report(error: BaseException, *, is_starting: bool) -> int:
+    """Print the first error; returns the exit code. `is_starting`: the configuration was accepted."""
+    leaf = leaves(error)[0]
     if isinstance(leaf, SystemExit):
         raise leaf
     if isinstance(leaf, KeyboardInterrupt):
@@ -180,16 +218,24 @@ def _report(error: BaseException) -> int:
     if isinstance(leaf, WormError):
         for line in leaf.message.splitlines() or [type(leaf).__name__]:
             print(f"wormfs-node: {line}", file=sys.stderr)
-        return leaf.exit_code
+        may_pass = leaf.exit_code == ConfigError.exit_code and _may_pass(leaf, is_starting=is_starting)
+        return WormError.exit_code if may_pass else leaf.exit_code
+    if isinstance(leaf, OSError) and leaf.filename is not None:
+        print(f"wormfs-node: {leaf.filename}: {leaf.strerror}", file=sys.stderr)
+        return 1
     log.error("internal error", exc_info=error)
     text = " ".join(str(leaf).split())
     print(f"wormfs-node: internal error, please report it: {type(leaf).__name__}: {text}", file=sys.stderr)
     return 1
 
 
-def _leaves(error: BaseException) -> Iterator[BaseException]:
-    if isinstance(error, BaseExceptionGroup):
-        for each in error.exceptions:
-            yield from _leaves(each)
-    else:
-        yield error
+def _may_pass(error: BaseException | None, *, is_starting: bool) -> bool:
+    """Whether the machine has caused an error, and not a setting. systemd never restarts after exit code 2.
+
+    A file that a setting names may appear later, unlike the configuration itself.
+    """
+    while error is not None and not isinstance(error, OSError):
+        error = error.__cause__ or error.__context__
+    if isinstance(error, FileNotFoundError):
+        return is_starting
+    return error is not None and not isinstance(error, ssl.SSLError) and error.errno not in _WRONG_FILE

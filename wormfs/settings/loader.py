@@ -274,7 +274,7 @@ def _compose(file: Path, sources: _Sources) -> yaml.Node | None:
         text = file.read_text(encoding="utf-8")
     except OSError as error:
         sources.problem(str(file), f"cannot be read: {error.strerror}; name another file")
-        return None
+        raise ConfigError("\n".join(sources.problems)) from error
     except UnicodeDecodeError as error:
         sources.problem(str(file), f"is not UTF-8 text (byte {error.start})")
         return None

@@ -570,6 +570,24 @@ async def test_other_versions_are_taken(tmp_path: Path, version: str) -> None:
     await etcd_command.check_version(fake_etcd(tmp_path, version))
 
 
+async def test_a_slow_program_is_waited_for(tmp_path: Path, caplog, autojump_clock) -> None:
+    program = fake_etcd(tmp_path, "3.5.30")
+    first, _, rest = program.read_text().partition("\n")
+    program.write_text(f"{first}\nuntil [ -e {tmp_path}/go ]; do sleep 0.05; done\n{rest}")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(etcd_command.check_version, program)
+        await trio.sleep(600)
+        (tmp_path / "go").touch()
+    assert caplog.text.count("--version` has not answered within") == 1
+
+
+async def test_a_program_that_is_killed_is_no_error_of_the_configuration(tmp_path: Path) -> None:
+    program = fake_etcd(tmp_path, "3.5.30")
+    program.write_text("#!/bin/sh\nkill -KILL $$\n")
+    with pytest.raises(UnavailableError, match="ended by signal 9"):
+        await etcd_command.check_version(program)
+
+
 def test_etcd_is_found_on_the_path_before_beside_the_interpreter(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

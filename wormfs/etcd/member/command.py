@@ -11,16 +11,17 @@ from pathlib import Path
 
 import trio
 
-from wormfs.core.errors import ConfigError
+from wormfs.core.errors import ConfigError, UnavailableError
 from wormfs.etcd.tls import TlsFiles
 from wormfs.settings.node import MetadataConfig, peer_address
+from wormfs.system.service_manager import reported_wait
 
 _QUOTA_BYTES = 4 << 30
 _REQUEST_BYTES = 8 << 20
 # etcd keeps up to the sum of these entries in memory: ours may be hundreds of KiB each. A member that is
 # further behind gets the database, which is small.
 _SNAPSHOT_ENTRIES, _CATCH_UP_ENTRIES = 1_000, 2_000
-_VERSION_S = 10.0
+_SLOW_S = 5.0
 ALONE = "--force-new-cluster"
 """Makes a member with data remove all other members. For one start only."""
 _OLDEST = (3, 4, 0)
@@ -51,21 +52,11 @@ def find_binary(configured: Path | None) -> Path:
 
 
 async def check_version(binary: Path) -> None:
-    """Raises ConfigError for an etcd that is too old, or known to lose data, and for what is no etcd."""
-    try:
-        with trio.fail_after(_VERSION_S):
-            ended = await trio.run_process(
-                [binary, "--version"],
-                capture_stdout=True,
-                stderr=subprocess.DEVNULL,
-                check=False,
-                env=environment(os.environ),
-            )
-    except OSError as error:
-        raise ConfigError(f"{binary} cannot be run: {error.strerror}") from None
-    except trio.TooSlowError:
-        raise ConfigError(f"{binary} --version does not answer within {_VERSION_S:g} s") from None
-    match = re.search(rb"etcd Version: (\d+)\.(\d+)\.(\d+)", ended.stdout)
+    """Raises ConfigError for an etcd that is too old, or known to lose data, and for what is no etcd.
+
+    Waits as long as the program takes: at a boot it may have to be read from a busy disk.
+    """
+    match = re.search(rb"etcd Version: (\d+)\.(\d+)\.(\d+)", await _version_text(binary))
     if match is None:
         raise ConfigError(f"{binary} --version does not answer as etcd does; name etcd in metadata.binary")
     version = tuple(map(int, match.groups()))
@@ -86,12 +77,45 @@ async def check_version(binary: Path) -> None:
         )
 
 
+async def _version_text(binary: Path) -> bytes:
+    """Raises ConfigError, UnavailableError."""
+
+    async def report_slow() -> None:
+        await trio.sleep(_SLOW_S)
+        with reported_wait("for etcd", log) as report:
+            report(f"`{binary} --version` has not answered within {_SLOW_S:g} s")
+            await trio.sleep_forever()
+
+    ended: subprocess.CompletedProcess[bytes] | OSError
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(report_slow)
+        try:
+            ended = await trio.run_process(
+                [binary, "--version"],
+                capture_stdout=True,
+                stderr=subprocess.DEVNULL,
+                check=False,
+                env=environment(os.environ),
+            )
+        except OSError as error:  # raised below: the nursery would wrap it
+            ended = error
+        nursery.cancel_scope.cancel()
+    if isinstance(ended, OSError):
+        raise ConfigError(f"{binary} cannot be run: {ended.strerror}") from ended
+    if ended.returncode < 0:  # as after a read error, or for lack of memory
+        raise UnavailableError(f"`{binary} --version` was ended by signal {-ended.returncode}")
+    return ended.stdout
+
+
 def check_files(metadata: MetadataConfig) -> None:
     """Raises ConfigError for a certificate or key that cannot be read."""
     for name in ("ca_file", "cert_file", "key_file"):
         path: Path | None = getattr(metadata, name)
-        if path is not None and not os.access(path, os.R_OK):
-            raise ConfigError(f"metadata.{name}: {path} cannot be read")
+        try:
+            if path is not None:
+                path.read_bytes()
+        except OSError as error:
+            raise ConfigError(f"metadata.{name}: {path} cannot be read: {error.strerror}") from error
 
 
 def environment(ours: Mapping[str, str]) -> dict[str, str]:

@@ -37,6 +37,7 @@ from wormfs.etcd.member.process import EtcdProcess, keep_cached
 from wormfs.etcd.member.replacement import OUTVOTED, MemberReplacement
 from wormfs.etcd.tls import TlsFiles
 from wormfs.settings.node import MetadataConfig
+from wormfs.store.late_mounts import wait_mounted
 from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker
 
@@ -122,8 +123,13 @@ class ManagedMember:
         """
         self._ended, self._scope = trio.Event(), trio.CancelScope()
         try:
-            self._binary = etcd_command.find_binary(self._metadata.binary)
-            await etcd_command.check_version(self._binary)
+            with self._scope:
+                await wait_mounted(self._folder, self._metadata.binary)
+                self._binary = etcd_command.find_binary(self._metadata.binary)
+                await etcd_command.check_version(self._binary)
+            if self._scope.cancel_called:
+                return
+            self._scope = trio.CancelScope()
             etcd_command.check_files(self._metadata)
             await trio.to_thread.run_sync(self._make_folder)
             with _locked(self._folder), self._scope:

@@ -54,8 +54,9 @@ class OwnMember:
                 await end_member(self._state.given)  # it may use the proxy of an earlier process
                 self.member.proxy = await nursery.start(serve_detour, self._state.route)
                 nursery.start_soon(self._finish_move)
+            nursery.start_soon(_go_on_without, status := _Once(task_status))
             try:
-                await self._keep(_Once(task_status))
+                await self._keep(status)
             except WormError as error:  # raised below: the nursery would wrap it
                 failure = error
             nursery.cancel_scope.cancel()
@@ -127,6 +128,12 @@ class _Once(trio.TaskStatus[None]):
         """Pass the first call on."""
         status, self._status = self._status, trio.TASK_STATUS_IGNORED
         status.started()
+
+
+async def _go_on_without(status: _Once) -> None:
+    """The member may wait for its program or its folder. The node can use the other members meanwhile."""
+    await trio.sleep(2 * START_WAIT_S)
+    status.started()
 
 
 def etcd_options(config: NodeConfig) -> EtcdOptions:

@@ -123,6 +123,9 @@ class MembershipService:
     async def _search(self) -> None:
         if not (self._lacks_master or self.state.now.is_moving):
             return
+        await self.state.change(
+            lambda now: now
+        )  # the folder with its member's data may have been mounted late
 
         async def ask(address: str) -> None:
             with suppress(WormError):
