@@ -42,6 +42,20 @@ def test_too_few_servers_are_counted_and_named(known: pb.LogMembersReply, text: 
     assert error.message == text
 
 
+def test_nobody_is_told_to_start_a_node_that_runs() -> None:
+    known = members("---")
+    known.members[0].is_diagnosed, known.members[0].problem = True, "its log says why"
+    assert explain_no_master(None, known, {}).message == (
+        "No master: 0 of 3 etcd members answer, 2 are needed. Start 10.0.0.2 and 10.0.0.3. "
+        "10.0.0.1:2379: its log says why."
+    )
+    tried = {"10.0.0.1:7400": "it has not joined"}
+    assert explain_no_master(None, pb.LogMembersReply(), tried, tried).message == (
+        "No master is known yet: 10.0.0.1:7400 (it has not joined). Start the cluster's other servers, if "
+        "they are down."
+    )
+
+
 def test_a_master_that_is_silent_is_named() -> None:
     found = pb.ClusterMap(
         nodes=[pb.NodeInfo(name="node-1", addresses=["unix:/run/x", "10.0.0.1:7400"], master=True)]

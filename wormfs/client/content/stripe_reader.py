@@ -19,6 +19,7 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import get_codec
 from wormfs.core.errors import (
+    ChunksNotReadyError,
     ChunksOfflineError,
     ChunksRefusedError,
     NotFoundError,
@@ -200,7 +201,12 @@ class StripeReader:
             isinstance(error, UnavailableError) or stripe.disks[chunk] in self._peers.offline_disks
             for chunk, error in gather.problems.items()
         )
-        return ChunksOfflineError if len(gather.have) + offline >= gather.needed else TooFewChunksError
+        if len(gather.have) + offline < gather.needed:
+            return TooFewChunksError
+        is_starting = any(
+            type(each) is UnavailableError and each.is_reply for each in gather.problems.values()
+        )
+        return ChunksNotReadyError if is_starting else ChunksOfflineError
 
     def _explain(self, stripe: types_pb2.Stripe, gather: _Gather) -> str:
         causes = "; ".join(f"chunk {j}: {gather.problems[j].message}" for j in sorted(gather.problems))

@@ -21,6 +21,7 @@ from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.stragglers import Stragglers
 from wormfs.client.content.window import Convoy, Window
+from wormfs.client.master.outage import DISKS_PAUSE_S
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import ClientSession
@@ -37,6 +38,7 @@ from wormfs.core.errors import (
     RefusedError,
     SessionExpiredError,
     StaleError,
+    TooFewDisksError,
     UnavailableError,
     WormError,
     WrongClusterError,
@@ -185,10 +187,9 @@ class StripeWriter:
         suspects: set[int] = set()
         pause_s, is_refused = 0.0, True
         while True:
-            with trio.move_on_at(deadline_s) as scope:
-                stripe = await self._placement(purpose, inode, suspects, deferral)
-            if scope.cancelled_caught:
-                raise UnavailableError(f"a stripe of inode {inode} got no placement from the master in time")
+            stripe = await self._place_by(
+                deadline_s, inode, partial(self._placement, purpose, inode, suspects, deferral)
+            )
             stripe.index = index
             stripe.length_bytes = stripe.valid_bytes = length_bytes
             ahead = self._ahead.get(purpose)
@@ -227,6 +228,24 @@ class StripeWriter:
                 raise kind(f"a stripe of inode {inode} cannot be written: {failures.messages[0]}")
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
+
+    async def _place_by(
+        self, deadline_s: float, inode: int, place: Callable[[], Awaitable[types_pb2.Stripe]]
+    ) -> types_pb2.Stripe:
+        """Get a placement before the deadline. With too few disks, wait for nodes that are starting."""
+        failure: WormError = UnavailableError(
+            f"a stripe of inode {inode} got no placement from the master in time"
+        )
+        with trio.move_on_at(deadline_s):
+            while True:
+                try:
+                    return await place()
+                except TooFewDisksError as error:
+                    failure = error
+                if not await self._peers.is_node_starting():
+                    return await place()  # one may have joined just now
+                await trio.sleep(DISKS_PAUSE_S)
+        raise failure
 
     def _abandon(self, stripe: types_pb2.Stripe, deferral: Deferral | None) -> None:
         """A stripe that a delegated command names must stay: the master needs it if this mount dies."""

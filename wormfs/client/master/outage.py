@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import trio
 
 from wormfs.core.errors import (
+    ChunksNotReadyError,
     ChunksOfflineError,
     DeadlineError,
     NoQuorumError,
@@ -122,6 +123,7 @@ class Outage:
     ) -> bool:
         """After too few chunks could be read: wait a moment, if disks are expected. False: none are.
 
+        A node that is starting is waited for until the read's deadline.
         `failures`: a list for one read, in which this notes when the chunks seemed to be lost.
         """
         if self._is_hard and failures is not None:
@@ -132,7 +134,11 @@ class Outage:
             if failures[-1] < failures[0] + MAP_LAG_S:
                 await trio.sleep(HARD_PAUSE_S)
                 return True
-        if trio.current_time() >= self._disks_expected_until_s:
+        until_s = self._disks_expected_until_s
+        if failures is not None and not self._is_hard and isinstance(error, ChunksNotReadyError):
+            failures.append(trio.current_time())
+            until_s = max(until_s, failures[0] + self._no_answer_s)
+        if trio.current_time() >= until_s:
             return False
         await trio.sleep(DISKS_PAUSE_S)
         return True

@@ -15,10 +15,10 @@ from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.placement.topology import Topology
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.cluster_map import addresses_of_master, master_of, trusted_nodes, usable_addresses
-from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP
+from wormfs.rpc.methods import CHUNKS_ECHO, CLUSTER_GET_CLUSTER_MAP
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.stream_client import StreamConnection
-from wormfs.rpc.v1 import cluster_pb2, types_pb2
+from wormfs.rpc.v1 import chunk_pb2, cluster_pb2, types_pb2
 from wormfs.security.credentials import own
 from wormfs.settings.known_servers import known_servers
 from wormfs.system.machine import kernel_id, kernel_of
@@ -118,6 +118,24 @@ class PeerTable:
         for disk, node in self._nodes_by_disk.items():
             if node == master and disk not in self.offline_disks:
                 self.probe_node_of(disk)
+
+    async def is_node_starting(self) -> bool:
+        """Whether a trusted node answers that the map shows as offline: it is about to join the master."""
+        answered: list[Peer] = []
+
+        async def ask(peer: Peer) -> None:
+            with suppress(WormError), trio.move_on_after(self._options.chunk_read_s):
+                await peer.call(CHUNKS_ECHO, chunk_pb2.EchoMessage(), timeout_s=self._options.chunk_read_s)
+                answered.append(peer)
+                nursery.cancel_scope.cancel()
+
+        with suppress(WormError):
+            await self.refresh()
+        async with trio.open_nursery() as nursery:
+            for node in trusted_nodes(self.map):
+                if not node.online:
+                    nursery.start_soon(ask, self._peers[node.number])
+        return bool(answered)
 
     def late_disks(self) -> set[int]:
         """Those that would probably keep this client waiting, although the master may not know it."""

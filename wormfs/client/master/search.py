@@ -7,7 +7,7 @@ and which servers to start.
 """
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import trio
 
@@ -88,6 +88,7 @@ class MasterSearch:
         self._connected: set[str] = set()  # addresses that need no relay
         self._go_on = trio.Event()  # a node was of no help: ask the next one now
         self._tried: dict[str, str] = {}
+        self._starting: set[str] = set()  # addresses of nodes that run, but have no map yet
         self._log_members = cluster_pb2.LogMembersReply()
         self._cluster_id = cluster_id
         self._generation = generation
@@ -120,7 +121,7 @@ class MasterSearch:
                 f"No master: {self._outdated} has the metadata from before a recovery or restore, and is not "
                 "used. Start the cluster's other servers; if that metadata is wanted, restart this program."
             )
-        return explain_no_master(self.map, self._log_members, self._tried)
+        return explain_no_master(self.map, self._log_members, self._tried, self._starting)
 
     @property
     def foreign_nodes(self) -> list[str]:
@@ -189,6 +190,7 @@ class MasterSearch:
             if isinstance(error, DeadlineError | NotPermittedError) or connection.closed.is_set():
                 raise
             self._tried[addresses[0]] = error.message  # the node runs, but has no map now
+            self._starting.add(addresses[0])
             return False
         found = reply.message
         if not found.nodes:
@@ -246,12 +248,16 @@ class MasterSearch:
 
 
 def explain_no_master(
-    found: cluster_pb2.ClusterMap | None, members: cluster_pb2.LogMembersReply, tried: Mapping[str, str]
+    found: cluster_pb2.ClusterMap | None,
+    members: cluster_pb2.LogMembersReply,
+    tried: Mapping[str, str],
+    starting: Collection[str] = (),
 ) -> UnavailableError:
     """Make the error for a search that found no master.
 
     `found`: the newest map, or None if no node has one. `members`: etcd's members as one node sees them,
     empty if no node reported them. `tried`: addresses of nodes, each with the reason why it did not help.
+    `starting`: those of them that have answered.
     """
     if members.members and _lacking(members):
         return NoQuorumError(_too_few(members))
@@ -264,6 +270,10 @@ def explain_no_master(
         return UnavailableError(f"{silent}. If it is down, start wormfs-node there.")
     if members.members:
         return UnavailableError("No master now: one is elected within seconds.")
+    if starting:
+        return UnavailableError(
+            f"No master is known yet: {shown(tried)}. Start the cluster's other servers, if they are down."
+        )
     return UnavailableError(
         f"No server can be reached, or knows the master: {shown(tried)}. Check that wormfs-node runs there, "
         "and that the addresses are right."
@@ -283,18 +293,20 @@ def _lacking(members: cluster_pb2.LogMembersReply) -> int:
 
 
 def _too_few(members: cluster_pb2.LogMembersReply) -> str:
-    silent = [member.address for member in members.members if not member.answers]
-    hosts = [address.rpartition(":")[0] for address in silent]
-    every = {member.address.rpartition(":")[0] for member in members.members}
-    thing = "server"
-    if len(every) < len(members.members):  # several on one machine
-        thing, hosts = "etcd member", silent
-    missing = _lacking(members)
-    up = members.needed - missing
-    which = one_of(hosts, "and") if missing == len(hosts) else one_of(hosts)
-    some = f"{missing} of " if 1 < missing < len(hosts) else ""
+    """A silent member with a diagnosis belongs to a node that runs, so starting that would not help."""
+    silent = [member for member in members.members if not member.answers]
+    stopped = [member.address for member in silent if not member.is_diagnosed]
+    sick = [f" {member.address}: {member.problem}." for member in silent if member.is_diagnosed]
+    hosts = [address.rpartition(":")[0] for address in stopped]
+    is_shared = len({member.address.rpartition(":")[0] for member in members.members}) < len(members.members)
+    thing = "etcd member" if is_shared or sick else "server"
+    names = stopped if is_shared else hosts  # several on one machine need their ports
+    up, missing = members.needed - _lacking(members), min(_lacking(members), len(names))
+    which = one_of(names, "and") if missing == len(names) else one_of(names)
+    some = f"{missing} of " if 1 < missing < len(names) else ""
     answers = "answers" if up == 1 else "answer"
     return (
-        f"No master: {up} of {counted(len(members.members), thing)} {answers}, {members.needed} are needed. "
-        f"Start {some}{which}."
+        f"No master: {up} of {counted(len(members.members), thing)} {answers}, {members.needed} are needed."
+        + (f" Start {some}{which}." if names else "")
+        + "".join(sick)
     )

@@ -1,13 +1,16 @@
 """The state of etcd's members, for `status` and to explain why there is no master."""
 
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 
 import trio
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.errors import UnavailableError, WormError
+from wormfs.etcd import queries
 from wormfs.etcd.member.changes import MemberState, member_states, quorum
+from wormfs.etcd.tls import files_of
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -18,6 +21,7 @@ FRESH_S = 3.0
 """The last answers are used again for this long."""
 PATIENCE_S = 5.0
 """How long a request waits. A member that does not answer takes two seconds, after all were listed."""
+_ANSWER_S = 2.0
 log = logging.getLogger(__name__)
 
 
@@ -56,10 +60,25 @@ class LogMembers:
 
     async def _refresh(self) -> None:
         if trio.current_time() - self._looked_s > FRESH_S:
-            self._found = await self._look()
+            running: set[str] = set()
+            async with trio.open_nursery() as nursery:
+                if self.metadata.managed or self.metadata.automatic:
+                    for endpoint in self.metadata.endpoints:
+                        nursery.start_soon(self._note_if_running, endpoint, running)
+                found = await self._look()
+                if has_quorum := sum(each.answers for each in found.members) >= found.needed:
+                    nursery.cancel_scope.cancel()
+            self._found = found if has_quorum else _with_starting(found, running, self.metadata.member)
             self._looked_s = trio.current_time()
         self._looked.set()
         self._looked = trio.Event()
+
+    async def _note_if_running(self, endpoint: str, running: set[str]) -> None:
+        """A member that has started without a quorum answers only at its address for peers."""
+        with suppress(WormError):
+            tls = files_of(self.metadata)
+            if await queries.members(peer_address(endpoint), tls, timeout_s=_ANSWER_S) is not None:
+                running.add(endpoint)
 
     async def _look(self) -> pb.LogMembersReply:
         try:
@@ -76,6 +95,17 @@ class LogMembers:
             log.debug("etcd's members are not known: %s", error.message)
             return pb.LogMembersReply()
         return _describe(states, await self.diagnoses() if self.diagnoses else {})
+
+
+def _with_starting(found: pb.LogMembersReply, running: Collection[str], own: str) -> pb.LogMembersReply:
+    """Count the silent members that run. `own`: this node's member, which no admin has to start."""
+    for member in found.members:
+        if not member.answers and member.address in running:
+            member.answers, member.problem = True, "it waits for a majority of the members"
+        elif not member.answers and member.address == own:
+            member.is_diagnosed = True
+            member.problem = "wormfs-node runs there, but its etcd member does not answer: its log says why"
+    return found
 
 
 def _describe(states: Sequence[MemberState], diagnoses: Mapping[str, str]) -> pb.LogMembersReply:

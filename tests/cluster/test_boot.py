@@ -1,0 +1,221 @@
+"""Real nodes start before their addresses, ports, files, clocks and other servers are ready."""
+
+import os
+import socket
+import struct
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.cluster.test_boot_disks import log_of
+from tests.cluster.test_fast_disks import get, put, status
+from tests.monitoring.watched import fetch, free_address, prepared, settings_of
+from tests.storm import disks as storm_disks
+from tests.support.clusters.harness import WORMFS, run, run_command, run_well, spawn, wait_until
+from wormfs.dev.layout import DevFolder, DevSize
+from wormfs.dev.processes import spawn_node
+from wormfs.rpc import methods as m
+from wormfs.rpc.grpc_client import call
+from wormfs.rpc.v1 import cluster_pb2
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+NODE = f"{WORMFS}-node"
+THREE_ON_ETCD = DevSize(3, 1, 2, 1, "etcd")
+
+
+class LoneNode:
+    """A cluster of one node, with a socket in the place of systemd."""
+
+    def __init__(self, folder, **settings):
+        self.folder, self.address, self._told = folder, f"unix:{folder}/sock", []
+        own = {"disks": [f"{folder}/disk"], "mounted_disks": False, "home": f"{folder}/home"}
+        own |= {"unix_socket": f"{folder}/sock", "listen": "127.0.0.1:0", "security": {"enforce": False}}
+        (folder / "node.yaml").write_text(yaml.safe_dump(own | {"policy": {"k": 1, "m": 0}} | settings))
+        self.command = [NODE, "--config", f"{folder}/node.yaml"]
+
+    @contextmanager
+    def running(self, *prefix):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as self._manager:
+            self._manager.bind(notify := f"{self.folder}/notify")
+            self._manager.setblocking(False)
+            with (self.folder / "log").open("w") as log:
+                environment = os.environ | {"NOTIFY_SOCKET": notify}
+                self.process = subprocess.Popen([*prefix, *self.command], stderr=log, env=environment)
+            try:
+                yield self
+            finally:
+                self.process.terminate()
+                code = self.process.wait(60)
+                print(self.log)
+        assert (code, "Traceback" in self.log) == (0, False)
+
+    @property
+    def log(self):
+        return (self.folder / "log").read_text()
+
+    def told(self):
+        assert self.process.poll() is None, self.log
+        with suppress(BlockingIOError):
+            while True:
+                self._told += self._manager.recv(4096).decode().splitlines()
+        return self._told
+
+    def wait_status(self, text):
+        def is_shown():
+            return any(text in line for line in [each for each in self.told() if "STATUS=" in each][-1:])
+
+        wait_until(is_shown, f"systemd shows `{text}`", 60)
+
+    def inside(self, kind, *command):
+        subprocess.run(["nsenter", "-t", str(self.process.pid), kind, *command], check=True)
+
+
+def test_a_node_waits_for_its_address_and_serves_its_own_machine_meanwhile(short_folder):
+    node = LoneNode(short_folder(), listen="192.0.2.1:7400", grpc_listen="192.0.2.1:7401")
+    with node.running("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"):
+        node.wait_status("cannot listen on 192.0.2.1:7400: Cannot assign requested address")
+        run_well("mkdir", "--cluster", node.address, "/made")
+        node.inside("--net", "ip", "address", "add", "192.0.2.1/32", "dev", "lo")
+        node.wait_status("serves cluster")
+        within = ["nsenter", "-t", str(node.process.pid), "--net"]
+        assert "made" in run_command([*within, WORMFS, "ls", "--cluster", "192.0.2.1:7400", "/"]).stdout
+    assert node.log.count("waiting for its address") == 1
+
+
+@pytest.mark.unsampled
+def test_a_node_waits_for_its_name_and_does_not_hold_up_systemd(short_folder):
+    node = LoneNode(folder := short_folder(), listen="late.invalid:7400")
+    (folder / "hosts").write_text("")
+    script = f'ip link set lo up && mount --bind {folder}/hosts /etc/hosts && exec "$@"'
+    with node.running("unshare", "--net", "--mount", "sh", "-c", script, "sh"):
+        node.wait_status("cannot listen on late.invalid:7400")
+        wait_until(lambda: "READY=1" in node.told(), "`systemctl start` returns")
+        (folder / "hosts").write_text("127.0.0.1 late.invalid\n")
+        node.wait_status("serves cluster")
+
+
+def test_a_node_waits_for_ports_that_another_program_still_has(short_folder):
+    addresses = streams, grpc, metrics = [free_address() for _ in range(3)]
+    held = [socket.create_server((each.split(":")[0], int(each.split(":")[1]))) for each in addresses]
+    node = LoneNode(short_folder(), listen=streams, grpc_listen=grpc, metrics={"listen": metrics})
+    with held[0], held[1], held[2], node.running():
+        node.wait_status(f"cannot listen on {streams}: Address already in use")
+        held[0].close()
+        wait_until(
+            lambda: not run("ls", "--cluster", streams, "/").returncode, "it serves without the others"
+        )
+        node.wait_status(f"cannot listen on {grpc}")
+        held[1].close()
+        held[2].close()
+        node.wait_status("serves cluster")
+        wait_until(lambda: "metrics are served" in node.log, "the metrics port is open")
+        assert "wormfs_" in fetch(metrics)
+        assert call(grpc, m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), timeout_s=30).master
+
+
+def test_a_node_writes_nothing_beneath_a_home_that_is_mounted_late(short_folder):
+    node = LoneNode(folder := short_folder())
+    (folder / "home").mkdir()
+    (folder / "fstab").write_text(f"none {folder}/home tmpfs nofail 0 0\n")
+    script = f'mount --bind {folder}/fstab /etc/fstab && exec "$@"'
+    with node.running("unshare", "--mount", "sh", "-c", script, "sh"):
+        node.wait_status(f"{folder}/home is not mounted")
+        node.inside("--mount", "mount", f"{folder}/home")
+        node.wait_status("serves cluster")
+    assert not list((folder / "home").iterdir())
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        (("--config", "/proc/self/mem"), 1, "Input/output error"),
+        (("--set", "metrics.token_file=/proc/self/mem"), 1, "Input/output error"),
+        (("--set", "metrics.token_file=/proc/late"), 1, "No such file"),
+        (("--set", "metrics.token_file=/proc"), 2, "Is a directory"),
+        (("--config", "/proc/none"), 2, "No such file"),
+        (("--listen", "127.0.0.1:9", "--grpc-listen", "127.0.0.1:9"), 2, "give each its own port"),
+    ],
+)
+def test_exit_code_2_is_only_for_what_a_person_must_edit(short_folder, arguments, code, text):
+    done = run_command([*LoneNode(short_folder(), metrics={"listen": free_address()}).command, *arguments])
+    assert (done.returncode, text in done.stderr.splitlines()[-1]) == (code, True), done.stderr
+
+
+def start_only(cluster, *nodes):
+    for node in nodes:
+        spawn_node(DevFolder(cluster.folder).nodes()[node - 1])
+
+
+@pytest.mark.unsampled
+def test_the_first_server_that_is_back_names_the_others(short_folder):
+    with prepared(short_folder(), THREE_ON_ETCD) as three:
+        three.up()
+        run_well("dev", "down", "--dir", three.folder)
+        start_only(three, 1)
+        own, *others = settings_of(three, 1)["metadata"]["endpoints"]
+        said = []
+
+        def counts_itself():
+            said.append(run("status", "--cluster", three.local(1)).stderr)
+            return "1 of 3" in said[-1]
+
+        wait_until(counts_itself, "the server counts its own member", 40)
+        assert f"2 are needed. Start {others[0]} or {others[1]}." in said[-1]
+        assert not [each for each in said if f"Start {own}" in each or f"of {own}" in each]
+
+
+def test_reads_and_writes_wait_for_a_node_that_is_starting(short_folder, tmp_path):
+    """The node reaches the master through a link that is made late."""
+    with prepared(short_folder(), DevSize(3, 1, 2, 1, "embedded")) as three, ThreadPoolExecutor() as pool:
+        three.up()
+        (tmp_path / "big").write_bytes(content := os.urandom(3_000_000))
+        three.wormfs("put", tmp_path / "big", "/big")
+        three.stop(2)
+        three.stop(3)
+        wait_until(
+            lambda: run("put", "--cluster", three.local(1), tmp_path / "big", "/no").returncode, "refused"
+        )
+        settings_of(three, 2, join=[f"unix:{three.folder}/link"])
+        start_only(three, 2)
+        wait_until(lambda: "waiting to join" in log_of(three, 2).rpartition("stopped")[2], "the node listens")
+        reading = pool.submit(run, "get", "--cluster", three.local(1), "/big", tmp_path / "got")
+        writing = pool.submit(run, "put", "--cluster", three.local(1), tmp_path / "big", "/again")
+        with suppress(TimeoutError):
+            reading.result(5)  # they would have failed by now
+        (three.folder / "link").symlink_to(three.folder / "node-1/sock")
+        assert (reading.result().stderr, writing.result().stderr) == ("", "")
+        assert (tmp_path / "got").read_bytes() == content == get(three, tmp_path, "again")
+
+
+@pytest.mark.unsampled
+@pytest.mark.parametrize("engine", ["embedded", "etcd"])
+@pytest.mark.parametrize("behind_s", [int(time.time()) - 1000, 30 * 86400], ids=["1970", "a month"])
+def test_servers_with_wrong_clocks_serve_once_the_clocks_are_set(short_folder, tmp_path, engine, behind_s):
+    source = Path(storm_disks.__file__).with_name("dials.c")
+    storm_disks.tool("cc", "-O2", "-shared", "-fPIC", "-o", tmp_path / "dials.so", source)
+    (dials := tmp_path / "dials").write_bytes(struct.pack("qqq", -behind_s, 0, 0))
+    preload = ("env", f"LD_PRELOAD={tmp_path}/dials.so", f"STORM_DIALS={dials}")
+    with prepared(short_folder(), DevSize(3, 1, 2, 1, engine)) as three:
+        three.up()
+        content = put(three, tmp_path, "file")
+        run_well("dev", "down", "--dir", three.folder)
+        nodes = []
+        for node in DevFolder(three.folder).nodes():
+            with node.log.open("w") as log:
+                nodes.append(spawn([*preload, NODE, "--config", str(node.config)], stderr=log))
+            node.pid_file.write_text(f"{nodes[-1].pid}\n")
+        wait_until(
+            lambda: all("clock" in log_of(three, node) for node in (1, 2, 3)), "all name the clock", 90
+        )
+        with dials.open("r+b", buffering=0) as file:
+            file.write(bytes(8))
+        wait_until(lambda: status(three).get("health") == "healthy", "the cluster is whole", 120)
+        assert [node.poll() for node in nodes] == [None] * 3
+        assert get(three, tmp_path, "file") == content
+        run_well("dev", "down", "--dir", three.folder)
+        assert [node.wait(60) for node in nodes] == [0] * 3
