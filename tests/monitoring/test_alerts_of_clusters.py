@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.monitoring.watched import QUICK, ask, prepared, settings_of, told
-from tests.support.clusters.harness import Cluster, run, wait_until
+from tests.support.clusters.harness import Cluster, run, spawn, wait_until
+from tests.support.clusters.servers import NODE
 from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
 
@@ -94,3 +95,26 @@ def test_nothing_is_told_twice_when_the_checking_node_freezes_or_all_restart(
             _wait_told(cluster, 1, each, "resolved NodeOffline node-5")
             assert _about(each, "node-5") == ["firing", "resolved"]
         assert _about(file, "NoMaster")[before:] == ["firing", "resolved"]
+
+
+@pytest.mark.unsampled
+@pytest.mark.parametrize("engine", ["embedded", "etcd"])
+def test_a_removed_node_does_not_report_that_there_is_no_master(short_folder, engine):
+    folder = short_folder()
+    file, alerts = folder / "told", QUICK | {"command": f"tee -a {folder / 'told'}"}
+    with prepared(folder, DevSize(3, 1, 1, 1, engine), alerts=alerts) as cluster:
+        cluster.up()
+        master = cluster.master()
+        gone = 2 if master == 3 else 3
+        cluster.stop(gone)
+        cluster.wormfs("node remove", f"node-{gone}", "--yes")
+        home = cluster.folder / f"node-{gone}"
+        with (home / "log").open("wb") as log:
+            node = spawn([NODE, "--config", str(home / "node.yaml")], stderr=log)
+        try:
+            has_looked = lambda: "alerts are not checked" in (home / "log").read_text()  # noqa: E731
+            wait_until(lambda: has_looked() or _about(file, "NoMaster") or node.poll(), "a round", 90)
+        finally:
+            node.terminate()
+            node.wait(60)
+        assert _about(file, "NoMaster") == []

@@ -171,6 +171,9 @@ def _is_known(cluster: Cluster, identity: str) -> bool:
         return True
     if cluster.machine.read(lambda state: state.enrollment.certificate(identity)) is not None:
         return True
+    logged = cluster.machine.read(lambda state: state.cluster.node_identities())
+    if identity in (*cluster.nodes.identities.values(), *(each.identity for each in logged)):
+        return True
     return any(session.identity == identity for session in cluster.machine.sessions.all())
 
 

@@ -13,7 +13,7 @@ import trio
 
 from wormfs.client.master.search import explain_no_master
 from wormfs.core.alert_names import ALERT_NAMES
-from wormfs.core.errors import InvalidError, WormError
+from wormfs.core.errors import InvalidError, RefusedError, WormError
 from wormfs.node.monitoring import conditions
 from wormfs.node.monitoring.forecast import sample_of
 from wormfs.node.monitoring.ledger import (
@@ -115,11 +115,13 @@ class Alerts:
             await shared.exchange()
 
     async def _status(self) -> cluster_pb2.StatusReply | str:
-        """The master's status, or why there is none."""
+        """The master's status, or why there is none. Raises RefusedError on a node that was revoked."""
         call, own = self._neighbours.call, self._neighbours.own
         try:
             return await call(own, m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), STATUS_S)
         except WormError as error:
+            if isinstance(error, RefusedError) and error.is_revoked:
+                raise  # the cluster may be well, and its alerts are no longer this node's job
             why = error.message
         members = cluster_pb2.LogMembersReply()
         with suppress(WormError):  # only nodes with etcd know its members
