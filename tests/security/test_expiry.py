@@ -1,6 +1,8 @@
 """A cluster outlives the ten years of its CA's certificate, and so do machines that were off."""
 
+import datetime
 import json
+import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -15,6 +17,7 @@ from tests.support.clusters.harness import Cluster, run, run_well, wait_until
 from wormfs.client.joining import Joiner, join
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.tokens import parse_token
+from wormfs.security.ca import made_at
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 PHOTO = bytes(range(256)) * 1000
@@ -101,3 +104,42 @@ def test_the_ca_is_renewed_in_good_time_and_earlier_copies_work_until_they_end(c
     shutil.copy(earlier, cluster.folder / "laptop" / "trusted.pem")
     assert photo_seen_by(laptop) == PHOTO
     assert "CertificateExpires earlier copies of the certificate of the cluster's CA" in problems(cluster)
+
+
+def test_a_cluster_that_was_formed_under_a_wrong_clock_is_mended_by_a_command(cluster: Cluster) -> None:
+    cluster.up(nodes=1, disks=2, policy="1+1")
+    put_photo(cluster)
+    laptop = joined(cluster, "laptop")
+    cluster.tear_down()
+    age(cluster.folder, -20 * YEAR)
+
+    renew = "security", "renew", "--node-config", cluster.folder / "node-1/node.yaml"
+    assert "restart wormfs-node" in run_well(*renew)
+    assert json.loads(run_well(*renew, "--json"))["changed"] is False
+    cluster.up()
+    assert photo_seen_by(laptop) == PHOTO
+
+
+@pytest.mark.fuse
+@pytest.mark.unsampled
+def test_a_mount_writes_on_while_three_servers_renew_the_ca(cluster: Cluster) -> None:
+    cluster.up(nodes=3, policy="2+1", engine="etcd")
+    cluster.tear_down()
+    formed_s = made_at((cluster.folder / "node-1/security/trusted.pem").read_bytes())
+    age(cluster.folder, 5 * YEAR - datetime.timedelta(seconds=int(time.time() - formed_s) + 40))
+    cluster.up()
+    point, written = cluster.mount(), []
+    trusted = [cluster.folder / f"node-{each}/etcd/trusted.pem" for each in (1, 2, 3)]
+
+    def members_trust_the_renewal() -> bool:
+        with (point / str(len(written))).open("wb") as file:
+            file.write(PHOTO)
+            os.fsync(file.fileno())
+        written.append(Path(file.name).name)
+        return all(each.read_text().count("BEGIN") == 2 for each in trusted)
+
+    assert not members_trust_the_renewal()
+    wait_until(members_trust_the_renewal, "all etcd members have restarted", 240)
+    wait_until(lambda: run("status", "--cluster", cluster.addresses).returncode == 0, "it is healthy", 60)
+    assert years_left(cluster) > 9
+    assert {(cluster.remount(point) / written[-1]).read_bytes(), (point / "0").read_bytes()} == {PHOTO}

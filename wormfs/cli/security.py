@@ -1,12 +1,14 @@
 """`wormfs security`: who may do what in the cluster, and the cluster's CA."""
 
 import argparse
+import datetime
 import sys
 import time
 
 from wormfs.cli.acting_as import ROLES, files_text, rights_plain, user_message, user_text
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.habits import add_json, add_yes, for_each, report, report_each
+from wormfs.cli.node_config import add_node_config, load_own_config
 from wormfs.cli.output import print_json, table, time_text
 from wormfs.cli.parsing import OLDER, Subparsers, command, command_with_actions
 from wormfs.client.calls import Target, call_master
@@ -14,7 +16,7 @@ from wormfs.core.auth.access import NEEDS_IDENTITY
 from wormfs.core.auth.identities import Kind
 from wormfs.core.auth.rights import Role
 from wormfs.core.auth.tokens import certificates_before
-from wormfs.core.errors import NotPermittedError
+from wormfs.core.errors import NotFoundError, NotPermittedError
 from wormfs.core.wording import counted
 from wormfs.rpc import methods
 from wormfs.rpc.access_messages import rights_record
@@ -201,7 +203,7 @@ _S_NS = 10**9
 
 
 def add_actions(actions: Subparsers) -> None:
-    """Add `status` and `rotate` to `security`."""
+    """Add `status`, `rotate` and `renew` to `security`."""
     status = command(
         actions,
         "status",
@@ -223,7 +225,28 @@ def add_actions(actions: Subparsers) -> None:
         help="make no new CA, but trust the old one no more; who still needs it must join again",
     )
     add_cluster_options(rotate)
-    add_json(status, rotate)
+    renew = command(
+        actions,
+        "renew",
+        _renew,
+        "make the CA's certificate on this server valid today; needed only if a wrong clock has dated it",
+        examples=["wormfs security renew && systemctl restart wormfs-node"],
+    )
+    add_node_config(renew, "its security folder")
+    add_json(status, rotate, renew)
+
+
+def _renew(arguments: argparse.Namespace) -> int:
+    from wormfs.node.trust.maintenance import renew_ca  # noqa: PLC0415 - a slow import
+
+    folder, credentials = load_own_config(arguments).security_folder, own()
+    if credentials is None or not credentials.ca_sha256:
+        raise NotFoundError(f"the key of the cluster's CA is not in {folder}: run this on a server")
+    changed = renew_ca(credentials, datetime.datetime.now(datetime.UTC), backwards=True)
+    until_s = expires_at(credentials.trusted_pem)
+    text = f"the CA's certificate is valid until {time_text(int(until_s) * _S_NS)}"
+    then = "restart wormfs-node, and do the same on the other servers" if changed else "nothing was changed"
+    return report(arguments, {"changed": changed, "until_s": until_s}, f"{text}: {then}")
 
 
 def _status(arguments: argparse.Namespace) -> int:

@@ -133,11 +133,12 @@ class CertificateAuthority:
         Key and name stay, and the dates only widen. So all that the CA has issued stays valid, and a wrong
         `now` does no harm. All servers arrive at the same end, without having to agree on it.
 
-        `backwards`: also begin earlier if `now` is before the beginning.
+        If `now` is before the beginning, either this clock is wrong or the one that formed the CA was. The
+        CA then begins earlier if the CAs that it replaced had begun by now, or with `backwards`.
         """
         old = self._certificate
         since, until = old.not_valid_before_utc, old.not_valid_after_utc
-        if backwards and now < since:
+        if now < since and (backwards or any(each.not_valid_before_utc <= now for each in self._chain)):
             since = now - _CLOCKS_DIFFER
         while until - now < _RENEWED:
             until += _RENEWED

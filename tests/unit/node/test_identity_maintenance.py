@@ -11,8 +11,11 @@ from wormfs.client.renewal import is_due
 from wormfs.core.auth.access import Link, Principal, resolve
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.auth.rights import AccessTable, Rights
+from wormfs.core.errors import UnavailableError
+from wormfs.node.trust import maintenance
 from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.rpc.access_messages import table_message
+from wormfs.rpc.v1.enrollment_pb2 import TrustedReply
 from wormfs.security.ca import CertificateAuthority, made_at
 from wormfs.security.credentials import TlsCredentials, use
 from wormfs.security.offline import give_identity
@@ -65,11 +68,13 @@ def _revoked_at(time: datetime.datetime) -> AccessTable:
     return AccessTable(rights={"node/one": Rights("node/one", revoked_s=int(time.timestamp()))})
 
 
-async def _look_after(own: TlsCredentials) -> None:
+async def _look_after(own: TlsCredentials, *others: str) -> None:
     use(own)
     try:
         with trio.move_on_after(100):
-            await IdentityMaintenance(NodeConfig(disks=(own.folder / "disk",), name="one")).run(lambda: "")
+            await IdentityMaintenance(NodeConfig(disks=(own.folder / "disk",), name="one", join=others)).run(
+                lambda: ""
+            )
     finally:
         use(None)
 
@@ -97,3 +102,22 @@ async def test_a_clock_that_is_behind_does_not_revoke_a_server_that_joined_again
     await _look_after(own)
     assert own.identity_pem == before
     assert "set its clock" in caplog.text
+
+
+async def test_the_only_node_with_a_new_ca_learns_that_others_have_renewed_the_old_one(
+    tmp_path, autojump_clock, monkeypatch
+):
+    now = datetime.datetime.now(datetime.UTC)
+    old = CertificateAuthority.form("c", now - datetime.timedelta(days=3651))
+    new, renewal = CertificateAuthority.form("c", now, old), old.renewed(now).certificate_pem
+    both, identity = new.certificate_pem + old.certificate_pem, Identity("c", Kind.NODE, "one")
+    own = give_identity(tmp_path, new, identity, now, may_be_master=True, trusted_pem=both)
+
+    async def ask_trusted(addresses):
+        if addresses == ["away:7400"]:
+            raise UnavailableError("no connection")
+        return TrustedReply(certificates=[renewal, old.certificate_pem])
+
+    monkeypatch.setattr(maintenance, "ask_trusted", ask_trusted)
+    await _look_after(own, "away:7400", "two:7400")
+    assert own.trusted_pem == new.certificate_pem + renewal + old.certificate_pem

@@ -45,6 +45,17 @@ def test_a_ca_from_the_future_becomes_valid_only_on_request():
     assert why_invalid(trusted, NOW) == ""
 
 
+def test_a_rotation_under_a_wrong_clock_is_mended_when_the_clock_is_right(tmp_path):
+    old = formed(1).renewed(NOW + 20 * YEAR)
+    new = CertificateAuthority.form(CLUSTER, NOW + 20 * YEAR, old)
+    assert new.renewed(NOW - 2 * YEAR) is new
+    node = make_machine(tmp_path, new.renewed(NOW), Kind.NODE, "node")
+    for name, ca in (("renewed", new.renewed(NOW)), ("asleep", old)):
+        shake_hands(
+            node, make_machine(tmp_path, new.renewed(NOW), Kind.CLIENT, name, trusted=ca).client_context()
+        )
+
+
 def test_the_renewals_of_two_servers_count_as_one():
     ca = formed(6)
     first, second = (ca.renewed(NOW + each * YEAR).certificate_pem for each in (0, 1))

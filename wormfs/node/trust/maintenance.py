@@ -10,7 +10,7 @@ from itertools import chain
 import trio
 
 from wormfs.client.joining import fetch_ca
-from wormfs.client.renewal import CHECK_S, TIMEOUT_S, is_due, renew
+from wormfs.client.renewal import CHECK_S, TIMEOUT_S, ask_trusted, is_due, renew
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.node.trust.file_records import note_certificate
@@ -27,13 +27,13 @@ from wormfs.security.ca import (
     fingerprint,
     is_issued_by,
     is_valid_at,
-    load_certificate,
     made_at,
     pinned,
 )
 from wormfs.security.credentials import TlsCredentials, own
 from wormfs.security.offline import give_identity
-from wormfs.security.trusted import why_invalid
+from wormfs.security.trusted import by_ca, why_invalid
+from wormfs.settings.known_servers import known_servers
 from wormfs.settings.node import NodeConfig
 from wormfs.system.worker import NodeWorker
 
@@ -104,8 +104,10 @@ class IdentityMaintenance:
         return expired or (self._config.metadata.managed and credentials.ca() is None)
 
     async def _others(self) -> list[str]:
-        """Addresses of other nodes: as configured, and as the cluster map has them."""
-        configured, found = enrollment_addresses(self._config), self._known()
+        """Addresses of other nodes: as configured, as last seen, and as the cluster map has them."""
+        config, found = self._config, self._known()
+        seen = known_servers(config.security_folder) if config.security_folder else ()
+        configured = [*enrollment_addresses(config), *(each for each in seen if each != config.address)]
         with suppress(WormError):
             async with open_connection(self._seeds, timeout_s=TIMEOUT_S) as connection:
                 request = cluster_pb2.GetClusterMapRequest()
@@ -120,7 +122,8 @@ class IdentityMaintenance:
         if trusted and trusted.encode("ascii") != b"".join(credentials.trusted()):
             credentials.trust(trusted.encode("ascii"))
         now = datetime.datetime.now(datetime.UTC)
-        renew_ca(credentials, now)
+        if renew_ca(credentials, now):
+            log.warning("the certificate of the cluster's CA is renewed: see `wormfs security status`")
         issuer = credentials.trusted()[0]
         due = is_due(credentials.certificate, now) or not _is_valid(credentials)
         if not due:  # with the key it needs no master for its certificate
@@ -128,6 +131,20 @@ class IdentityMaintenance:
         if due or not is_issued_by(credentials.certificate, issuer):
             await self._renew(credentials, issuer)
         await self._fetch_key(credentials, issuer)
+        if any(newest.not_valid_after_utc < now for newest, *_ in by_ca(credentials.trusted_pem)):
+            await self._fetch_renewals(credentials)
+
+    async def _fetch_renewals(self, credentials: TlsCredentials) -> None:
+        """In the middle of a rotation, other nodes may have renewed a CA whose key is no longer here."""
+        others, answers = await self._others(), []
+        for address in others:
+            with suppress(WormError):
+                answers.append(await ask_trusted([address]))
+        if others and not answers:
+            raise UnavailableError(
+                "an old CA has expired, and no other node answers that may have renewed it"
+            )
+        credentials.take_renewals(each for answer in answers for each in answer.certificates)
 
     async def _fetch_key(self, credentials: TlsCredentials, issuer: bytes) -> None:
         """Get the key of the CA that issues, if this node lacks it.
@@ -156,8 +173,8 @@ class IdentityMaintenance:
                     raise
         if why := why_invalid(ca.certificate_pem, now):
             raise UnavailableError(
-                f"{why}: set the clock; if it is right, the CA was made under a wrong one: stop the node, "
-                "and run `wormfs-node --config FILE --renew-ca`"
+                f"{why}: set the clock; if it is right, the CA was made under a wrong one: run `wormfs "
+                "security renew` on each server, and restart its node"
             )
         trusted_pem, dated = credentials.trusted_pem, _date_of_next(credentials, now)
         give_identity(credentials.folder, ca, credentials.identity, now, trusted_pem=trusted_pem, dated=dated)
@@ -166,18 +183,15 @@ class IdentityMaintenance:
         log.info("%s has a new certificate", credentials.identity.short)
 
 
-def renew_ca(credentials: TlsCredentials, now: datetime.datetime, *, backwards: bool = False) -> None:
-    """Extend the certificate of the CA whose key is here, if that is due. Raises OSError.
+def renew_ca(credentials: TlsCredentials, now: datetime.datetime, *, backwards: bool = False) -> bool:
+    """Extend the certificate of the CA whose key is here; returns whether that was due. Raises OSError.
 
     It needs no master, so it also brings back a cluster that was off when the certificate ended.
     """
     ca = credentials.ca()
-    if ca is None:
-        return
-    renewed = ca.renewed(now, backwards=backwards).certificate_pem
-    if credentials.take_renewals([renewed]):
-        until = f"{load_certificate(renewed).not_valid_after_utc:%Y-%m-%d}"
-        log.warning("the certificate of the cluster's CA is renewed, and valid until %s", until)
+    return ca is not None and credentials.take_renewals(
+        [ca.renewed(now, backwards=backwards).certificate_pem]
+    )
 
 
 def _date_of_next(credentials: TlsCredentials, now: datetime.datetime) -> datetime.datetime:
