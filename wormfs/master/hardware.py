@@ -89,7 +89,7 @@ class HardwareReports:
         drives = {disk: place.drive for disk, place in known.places.items() if not place.owner}
         heard = {
             node.number: NodeHardware(
-                kernel_of(node.machine_id), frozenset(told.boot_times_ns), told.is_simulated
+                kernel_of(node.machine_id), frozenset(told.boot_times_ns), told.is_simulated, told.container
             )
             for node in nodes
             if self._is_up(node.number) and (told := self._machines.get(node.number)) is not None

@@ -47,7 +47,7 @@ from wormfs.rpc.v1.s3_gateways_pb2 import S3Gateway
 from wormfs.security.cluster_keys import ClusterKeys
 from wormfs.store.disk import Disk
 from wormfs.system import damage
-from wormfs.system.hardware import BootTimes, is_simulated_here
+from wormfs.system.hardware import BootTimes, own_container
 from wormfs.system.machine import kernel_id
 from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker
@@ -163,9 +163,10 @@ class NodeReport:
 
 
 def _machine_hardware() -> pb.MachineHardware:
-    if is_simulated_here():
-        return pb.MachineHardware(is_simulated=True)
-    return pb.MachineHardware(boot_times_ns=_BOOT_TIMES.latest_ns())
+    container, is_simulated = own_container()
+    return pb.MachineHardware(
+        boot_times_ns=_BOOT_TIMES.latest_ns(), is_simulated=is_simulated, container=container
+    )
 
 
 def _load() -> float:

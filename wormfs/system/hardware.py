@@ -19,8 +19,9 @@ from wormfs.system.mount_table import MountEntry, mount_of, read_mounts
 
 _BTRFS_SUBVOLUME_INODE = 256
 _CLOCK_REALTIME_COARSE, _CLOCK_MONOTONIC_COARSE = 5, 6
-_MANAGERS = ("lxc", "lxd", "incus", "systemd-nspawn", "openvz", "docker", "podman", "oci", "rkt", "pouch")
-"""How the names of container managers begin (systemd's container interface)."""
+_SYSTEM_MANAGERS = ("lxc", "lxd", "incus", "systemd-nspawn", "openvz")
+"""How the names of the managers of system containers begin (systemd's container interface)."""
+_OTHER_MANAGERS = ("docker", "podman", "oci", "rkt", "pouch", "proot", "wsl")
 _BOOT_ID_FILES = (".lxc-boot-id", "proc-sys-kernel-random-boot-id")
 """What LXC and systemd-nspawn call the file that they mount over the boot id."""
 
@@ -151,21 +152,33 @@ def _namespace_offset_ns() -> int:
     return 0
 
 
+class Container(NamedTuple):
+    """A container that passes for a whole machine. The fields are as in NodeHardware."""
+
+    number: int = 0
+    is_simulated: bool = False
+
+
 @cache
-def is_simulated_here() -> bool:
-    """`is_simulated` for this process."""
+def own_container() -> Container:
+    """`container_of` for this process."""
     try:
-        return is_simulated(read_mounts())
+        return container_of(read_mounts())
     except OSError:
-        return False
+        return Container()
 
 
-def is_simulated(mounts: list[MountEntry], root: Path = Path("/")) -> bool:
-    """Whether something other than a container manager has replaced the boot id, to imitate a machine."""
-    mount = mount_of(BOOT_ID, mounts)
-    if mount.point != BOOT_ID or mount.kind == "proc" or any(name in mount.root for name in _BOOT_ID_FILES):
-        return False
-    return not next(filter(None, _manager_names(root)), "").startswith(_MANAGERS)
+def container_of(mounts: list[MountEntry], root: Path = Path("/")) -> Container:
+    """The manager's name tells most: a unit with ProtectProc may get a /proc with the kernel's own boot id.
+
+    Raises OSError.
+    """
+    mount, manager = mount_of(BOOT_ID, mounts), next(filter(None, _manager_names(root)), "")
+    has_boot_id = mount.point == BOOT_ID and mount.kind != "proc"
+    if manager.startswith(_OTHER_MANAGERS) or not (manager or has_boot_id):
+        return Container()
+    is_known = manager.startswith(_SYSTEM_MANAGERS) or any(name in mount.root for name in _BOOT_ID_FILES)
+    return Container((root / "proc/self/ns/pid").stat().st_ino, is_simulated=not is_known)
 
 
 def _manager_names(root: Path) -> Iterator[str]:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from wormfs.system import hardware
-from wormfs.system.hardware import BootTimes, hardware_of, is_simulated
+from wormfs.system.hardware import BootTimes, container_of, hardware_of
 from wormfs.system.machine import BOOT_ID
 from wormfs.system.mount_table import MountEntry, read_mounts
 
@@ -104,22 +104,26 @@ def test_the_table_of_mounts_has_escapes(tmp_path):
 @pytest.mark.parametrize(
     ("source", "file", "text", "expected"),
     [
-        ("/.lxc-boot-id", "none", "", False),
-        ("/.#proc-sys-kernel-random-boot-id12//deleted", "none", "", False),
-        ("/id", "run/systemd/container", "lxc-libvirt\n", False),
-        ("/id", "run/host/container-manager", "systemd-nspawn\n", False),
-        ("/id", "proc/1/environ", "A=1\0container=lxc\0", False),
-        ("/id", "run/systemd/container", "by-hand\n", True),
-        ("/id", "none", "", True),
-        ("", "run/systemd/container", "by-hand\n", False),
+        ("/.lxc-boot-id", "none", "", (True, False)),
+        ("/.#proc-sys-kernel-random-boot-id12//deleted", "none", "", (True, False)),
+        ("/id", "run/systemd/container", "lxc-libvirt\n", (True, False)),
+        ("", "run/host/container-manager", "systemd-nspawn\n", (True, False)),
+        ("/id", "proc/1/environ", "A=1\0container=lxc\0", (True, False)),
+        ("", "run/systemd/container", "by-hand\n", (True, True)),
+        ("/id", "none", "", (True, True)),
+        ("", "run/systemd/container", "docker\n", (False, False)),
+        ("", "none", "", (False, False)),
     ],
 )
-def test_only_a_boot_id_of_no_known_manager_is_simulated(tmp_path, monkeypatch, source, file, text, expected):
+def test_only_a_container_of_no_known_manager_is_simulated(
+    tmp_path, monkeypatch, source, file, text, expected
+):
     monkeypatch.delenv("container", raising=False)
-    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
-    (tmp_path / file).write_text(text)
-    mounts = [MountEntry(BOOT_ID if source else Path("/proc"), "0:9", source, "tmpfs")]
-    assert is_simulated(mounts, tmp_path) == expected
+    for name in (file, "proc/self/ns/pid"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    found = container_of([MountEntry(BOOT_ID if source else Path("/proc"), "0:9", source, "tmpfs")], tmp_path)
+    assert (found.number > 0, found.is_simulated) == expected
 
 
 def test_the_boot_time_before_a_step_of_the_clock_is_kept(monkeypatch):

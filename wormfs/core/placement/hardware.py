@@ -1,7 +1,8 @@
 """Which nodes share a machine, and which disks share a drive, from what the nodes report. Pure.
 
 - Nodes share a machine if they have the same boot id, or if their kernels began in the same nanosecond. The
-  second finds containers that have boot ids of their own.
+  second finds containers that have boot ids of their own. Only a container that no known manager has made is
+  taken for the machine that it imitates.
 - Disks share a drive if they are on one machine, and some drive lies under both. Volumes that overlap only in
   part count as one drive.
 
@@ -9,9 +10,9 @@ Boot ids and the names of drives change at a restart. So only what is online is 
 and disks keep the numbers that they had.
 
 A cluster is a *trial* if it has no second real machine, and no second file system on a real drive. It could
-survive no loss of hardware, so it is taken as a model of a cluster. Nodes that all have one boot id stand
-for servers. The folders and image files in that file system stand for drives, and so do plain folders that
-all lie in one image.
+survive no loss of hardware, so it is taken as a model of a cluster. Nodes stand for servers if all are in one
+operating system. The folders and image files in that file system stand for drives, and so do plain folders
+that all lie in one image.
 """
 
 from collections import defaultdict
@@ -20,11 +21,23 @@ from typing import NamedTuple
 
 
 class NodeHardware(NamedTuple):
-    """What a node knows of its machine. `is_simulated`: its boot id was made up, to stand for a server."""
+    """What a node knows of its machine."""
 
     boot_id: str = ""
     boot_times_ns: frozenset[int] = frozenset()
     is_simulated: bool = False
+    """Its container was made by hand, to stand for a machine."""
+    container: int = 0
+    """Tells the system containers of one kernel apart, such as those of LXC; 0 outside of them."""
+
+    @property
+    def system(self) -> tuple[str, int]:
+        """Equal for the nodes of one operating system."""
+        return self.boot_id, self.container
+
+    def machine_keys(self) -> set[Hashable]:
+        """Nodes that have one of these in common are on one machine."""
+        return {self.system} if self.is_simulated else {self.boot_id, *self.boot_times_ns} - {""}
 
 
 class DiskHardware(NamedTuple):
@@ -77,7 +90,7 @@ def find_shared(
 
     `machines` and `drives`: the last findings, for all trusted nodes and disks.
     """
-    together = connected({node: {each.boot_id, *each.boot_times_ns} - {""} for node, each in nodes.items()})
+    together = connected({node: each.machine_keys() for node, each in nodes.items()})
     machine_of = {node: group[0] for group in together for node in group}
     reports = {disk: (node, each) for node, own in disks.items() for disk, each in own.items() if each.drives}
     real = {machine for node, machine in machine_of.items() if not nodes[node].is_simulated}
@@ -97,7 +110,7 @@ def find_shared(
         return connected(keys)
 
     on_drives = sharing(counting)
-    are_stand_ins = is_trial and len({each.boot_id for each in nodes.values()} - {""}) < 2
+    are_stand_ins = is_trial and len({each.system for each in nodes.values() if each.boot_id}) < 2
     has_stand_ins = is_trial and (
         len(on_drives) > len(sharing(Counting())) or len(machine_of if are_stand_ins else together) > 1
     )

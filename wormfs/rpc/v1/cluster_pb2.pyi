@@ -77,12 +77,14 @@ class DiskHardware(_message.Message):
     def __init__(self, drives: _Optional[_Iterable[str]] = ..., trial_drives: _Optional[_Iterable[str]] = ..., file_systems: _Optional[_Iterable[str]] = ..., folder: _Optional[str] = ..., folder_in: _Optional[str] = ...) -> None: ...
 
 class MachineHardware(_message.Message):
-    __slots__ = ("boot_times_ns", "is_simulated")
+    __slots__ = ("boot_times_ns", "is_simulated", "container")
     BOOT_TIMES_NS_FIELD_NUMBER: _ClassVar[int]
     IS_SIMULATED_FIELD_NUMBER: _ClassVar[int]
+    CONTAINER_FIELD_NUMBER: _ClassVar[int]
     boot_times_ns: _containers.RepeatedScalarFieldContainer[int]
     is_simulated: bool
-    def __init__(self, boot_times_ns: _Optional[_Iterable[int]] = ..., is_simulated: _Optional[bool] = ...) -> None: ...
+    container: int
+    def __init__(self, boot_times_ns: _Optional[_Iterable[int]] = ..., is_simulated: _Optional[bool] = ..., container: _Optional[int] = ...) -> None: ...
 
 class NodeInfo(_message.Message):
     __slots__ = ("number", "name", "addresses", "grpc_address", "online", "master", "version", "machine_id", "suspected", "load", "owner", "silent_s", "zone", "server", "machine")

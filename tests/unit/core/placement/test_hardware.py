@@ -67,8 +67,14 @@ def test_containers_are_one_server_also_while_the_clock_is_being_set():
     assert (groups(result.machines), groups(result.drives)) == ([[1, 2, 3]], [[1, 2]])
 
 
+def test_system_containers_that_see_the_boot_id_of_their_host_stand_for_no_servers():
+    first, second = HOST._replace(container=5), HOST._replace(container=6)
+    assert groups(found([first, second], {1: folder("a")}, {2: folder("b")}).machines) == [[1, 2]]
+    assert groups(found([first, first], {1: folder("a")}, {2: folder("b")}).machines) == []
+
+
 def test_simulated_machines_are_servers_with_disks_of_their_own():
-    nodes = [NodeHardware(name, is_simulated=True) for name in "ab"]
+    nodes = [HOST._replace(is_simulated=True, container=number) for number in (5, 6)]
     result = found(nodes, {1: folder("a"), 2: folder("b")}, {3: folder("a")})
     assert (groups(result.machines), groups(result.drives), result.has_stand_ins) == ([], [], True)
 
