@@ -182,7 +182,8 @@ def _repair_text(reply: cluster_pb2.StatusReply) -> str:
     if repair.widened_stripes:
         done.append(f"{counted(repair.widened_stripes, 'stripe')} spread over more disks")
     if repair.spread.mended_stripes:
-        done.append(f"{counted(repair.spread.mended_stripes, 'stripe')} spread over more servers")
+        units = "servers or drives" if any(disk.drive for disk in reply.map.disks) else "servers"
+        done.append(f"{counted(repair.spread.mended_stripes, 'stripe')} spread over more {units}")
     if 0 < reply.inline.bound_bytes < 4 * reply.inline.waiting_bytes:
         waiting, bound = human_bytes(reply.inline.waiting_bytes), human_bytes(reply.inline.bound_bytes)
         done.append(f"{waiting} of inline data to be drained (bound: {bound})")

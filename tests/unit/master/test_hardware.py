@@ -5,9 +5,10 @@ import pytest
 from tests.unit.node.serving import open_machine
 from wormfs.core.features import Feature
 from wormfs.core.placement.survival import Survival, survival
+from wormfs.core.placement.topology import Topology
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.state.cluster import SqliteFeatures
-from wormfs.node.admin.hardware import MetadataDrives, hardware_notes, unlogged_parts
+from wormfs.node.admin.hardware import MetadataDrives, add_findings, hardware_notes, unlogged_parts
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 
@@ -82,6 +83,9 @@ def test_before_the_end_of_an_upgrade_the_findings_only_lower_the_promise(machin
             "a, b run on one machine, and count as one server",
         ]
         assert all("upgrade finalize" in each.remedy for each in notes)
+        planned = pb.StatusReply(map=nodes.map()).map
+        add_findings(planned, found)
+        assert Topology.of(planned).places == found.places
     nodes.sweep()
     assert (nodes.topology.shared_drives(), nodes.topology.servers()) == ([[1, 2]], [1, 3])
     assert not unlogged_parts(nodes.topology, nodes.hardware.survey().topology, left)

@@ -12,10 +12,7 @@ from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc.hardware_messages import hardware_record
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
-TRIAL = (
-    "the whole cluster lies on one drive, and would be lost with it; folders, image files and nodes only "
-    "stand for disks and servers"
-)
+TRIAL = "the whole cluster lies on one drive, and would be lost with it: it survives only simulated failures"
 _AFTER_UPGRADE = "`wormfs upgrade finalize` makes placement follow this; stripes may then become narrower"
 
 
@@ -33,6 +30,15 @@ def hardware_notes(cluster: pb.ClusterMap, found: Topology) -> Iterator[Problem]
             names = ", ".join(found.node(number).name for number in nodes)
             text = f"{names} run on one machine, and count as one server"
             yield Problem(Grade.NOTE, text, "" if is_enabled else _AFTER_UPGRADE)
+
+
+def add_findings(cluster: pb.ClusterMap, found: Topology) -> None:
+    """Put the machines and drives into the map of a status, so that `wormfs plan` has them before the log."""
+    for node in cluster.nodes:
+        node.machine = found.node(node.number).machine
+    for disk in cluster.disks:
+        if place := found.places.get(disk.number):
+            disk.drive = place.drive
 
 
 def unlogged_parts(logged: Topology, found: Topology, promised: Survival) -> list[SurvivalPart]:

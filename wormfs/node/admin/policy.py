@@ -16,7 +16,7 @@ from wormfs.core.placement.classes import check_class, spilled, spills
 from wormfs.core.placement.free_space import space_of
 from wormfs.core.placement.new_stripes import writable
 from wormfs.core.placement.policies import check_disks
-from wormfs.core.placement.survival import is_as_safe, new_stripes
+from wormfs.core.placement.survival import is_as_safe, new_stripes, survival
 from wormfs.core.shares.mirrored import check_no_target
 from wormfs.core.types import Codec, Policy
 from wormfs.core.values.labels import LABEL_FORM, is_label
@@ -24,6 +24,7 @@ from wormfs.core.wording import counted, human_bytes
 from wormfs.metadata.state.convert import policy_message, policy_record
 from wormfs.metadata.state.policy_places import PolicyPlace, outdated_now, policy_at, policy_places
 from wormfs.node.admin.files import check_all_files, resolve
+from wormfs.node.admin.hardware import unlogged_parts
 from wormfs.node.admin.operations import Cluster, operation
 from wormfs.node.admin.paths import check_path, path_filter
 from wormfs.node.admin.problems import Grade, Problem
@@ -117,15 +118,14 @@ async def list_policies(
         await cluster.master.admit()
         may_name = path_filter(cluster.machine, principal)
         places = [each for each in cluster.machine.read(policy_places) if may_name(each.path)]
-    disks = cluster.nodes.views()
+    disks, found = cluster.nodes.views(), cluster.nodes.hardware.survey().topology
     reply = pb.ListPoliciesReply()
     for place in places:
         added = reply.policies.add(path=place.path, policy=policy_message(place.policy))
         parts = new_stripes(disks, place.policy)
         if parts:
-            added.disks = parts[0].disks
-            added.servers = min(parts[0].servers, len(disks))
-            added.zones = parts[0].zones
+            left = survival([*parts, *unlogged_parts(cluster.nodes.topology, found, survival(parts))])
+            added.disks, added.servers, added.zones = left.disks, min(left.servers, len(disks)), left.zones
         added.spills = spills(disks, place.policy)
     return reply
 

@@ -20,7 +20,7 @@ from wormfs.metadata.state.convert import policy_message
 from wormfs.node.admin.clients import add_old_clients, relayed_clients
 from wormfs.node.admin.config import config_problems
 from wormfs.node.admin.disk_care import add_disk_care
-from wormfs.node.admin.hardware import TRIAL, MetadataDrives, hardware_notes, unlogged_parts
+from wormfs.node.admin.hardware import TRIAL, MetadataDrives, add_findings, hardware_notes, unlogged_parts
 from wormfs.node.admin.jobs import job_reports
 from wormfs.node.admin.log_members import LogMembers
 from wormfs.node.admin.maintenance_status import with_maintenance
@@ -105,6 +105,7 @@ async def get_status(cluster: Cluster, principal: Principal, _: pb.GetStatusRequ
     _add_weak_points(cluster, reply, danger, used)
     _add_services(cluster, principal, reply)
     _add_problems(cluster, reply, full, used, survey)
+    add_findings(reply.map, survey.topology)
     cluster.complete_status(reply)
     return reply
 
