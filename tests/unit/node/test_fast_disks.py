@@ -286,6 +286,18 @@ async def test_a_fast_data_disk_comes_before_the_system_disk(server, shares_driv
     assert set(server.holding("log")) == {server.disks[0], server.disks[3], third}
 
 
+async def test_a_fast_drive_gets_one_copy_and_is_reported(server):
+    server.speeds |= dict.fromkeys(server.disks[2:4], SSD._replace(drive=3))
+    async with server.running(create=True):
+        server.keeper.mover.drives = dict.fromkeys(server.disks[2:4], 1)
+        await server.settle()
+        server.planner._keeper = lambda: server.keeper
+        reported = server.planner.report().hardware
+    assert len({*server.holding("log")} & {*server.disks[2:4]}) == 1
+    assert list(reported) == [str(server.fast)]
+    assert reported[str(server.fast)].drives
+
+
 async def test_nothing_moves_before_the_upgrade_is_finalized(server, monkeypatch):
     async with server.running(create=True):
         with monkeypatch.context() as patch:

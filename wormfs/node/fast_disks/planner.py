@@ -18,6 +18,7 @@ import trio
 from wormfs.client.stopping import nodes_by_host
 from wormfs.core.features import Feature
 from wormfs.core.placement.fast_disks import is_one_copy_enough, needed_free_bytes
+from wormfs.core.placement.hardware import DiskHardware
 from wormfs.core.wording import human_bytes, plain_reason
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import pointers
@@ -28,9 +29,12 @@ from wormfs.metadata.replica import REPLICA_COPIES
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.fast_disks import folders
 from wormfs.node.fast_disks.survey import Calls, SpeedSurvey
+from wormfs.rpc.hardware_messages import hardware_message
 from wormfs.rpc.v1.cluster_pb2 import MetadataPlace
 from wormfs.settings.node import NodeConfig, host_of
 from wormfs.store.disk import Disk
+from wormfs.system.hardware import hardware_of
+from wormfs.system.mount_table import read_mounts
 from wormfs.system.worker import NodeWorker
 
 LOOK_S = 0.5
@@ -71,6 +75,7 @@ class FastDisks:
         self._outside: list[Path] = []  # locked folders that may have metadata
         self._fast: tuple[Path, ...] = ()  # in the last plan, or at the last run
         self._failures: dict[Path, _Failure] = {}
+        self._hardware: dict[Path, DiskHardware] = {}  # of the folders outside of the data disks
         self._notes: dict[Path, MetadataPlace] = {}  # why a fast disk is not used
         self._written: dict[Path, tuple[Pointer | None, float]] = {}  # by data disk; and when
         self._many_replicas_s: float | None = None  # when there were last enough for one copy
@@ -146,6 +151,7 @@ class FastDisks:
 
     def fail(self, folder: Path, reason: str) -> None:
         """Do without a fast disk for a while."""
+        self._hardware.pop(folder, None)  # it may return on another drive
         before = self._failures.get(folder)
         pause_s = min(2 * before.pause_s, RETRY_MAX_S) if before else RETRY_MIN_S
         self._failures[folder] = _Failure(reason, pause_s, time.monotonic() + pause_s)
@@ -237,7 +243,7 @@ class FastDisks:
         return None
 
     async def _usable(self, candidates: Sequence[Path], keeper: StateKeeper) -> list[Path]:
-        """Those that work and have space, one of each device outside of the data disks."""
+        """Those that work and have space, one of each drive, or of each device outside of the data disks."""
         usable: dict[object, Path] = {}
         notes = {}
         size_bytes, segment_bytes = keeper.read(SqliteState.size).used_bytes, keeper.log.segment_bytes
@@ -258,7 +264,8 @@ class FastDisks:
                     if lacking:
                         notes[folder] = MetadataPlace(problem="is too full", remedy=lacking, is_full=True)
                     else:
-                        usable.setdefault(disk or device, folder)
+                        drive = keeper.mover.drives.get(folder)
+                        usable.setdefault(("drive", drive) if drive else disk or device, folder)
                     continue
             notes[folder] = MetadataPlace(
                 problem=f"has failed ({self._failures[folder].reason})",
@@ -272,6 +279,9 @@ class FastDisks:
         """The folder's device, and what to do if it lacks space."""
         root = folder if disk is not None else folder.parent
         if disk is None:
+            if folder not in self._hardware:
+                with suppress(OSError):  # it is tried again in the next round
+                    self._hardware[folder] = hardware_of(root, read_mounts())
             reserve_bytes = folders.reserve_bytes(folder, self._config)
             self.reserves[folder] = reserve_bytes // 2  # writers stop there, if no data disk takes the copy
             needed_bytes += reserve_bytes
@@ -364,7 +374,13 @@ class FastDisks:
 
     def report(self) -> MetadataPlace | None:
         """For the heartbeat; None if the node keeps no metadata."""
-        return None if self._keeper is None else self.place(self._keeper())
+        if self._keeper is None:
+            return None
+        place = self.place(self._keeper())
+        for folder in place.folders:
+            if found := self._hardware.get(Path(folder)):
+                place.hardware[folder].CopyFrom(hardware_message(found))
+        return place
 
     def place(self, keeper: StateKeeper) -> MetadataPlace:
         """Where the metadata lies, and why not on a fast disk."""
