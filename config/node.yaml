@@ -27,6 +27,10 @@ disks:
 # disk or for all disks below a folder (docs/operate/placement.md).
 # disk_classes: [/srv/wormfs/disk-1=nvme]
 
+# The node finds out which disks share a drive, such as its partitions. Where it cannot, as with virtual disks,
+# this names the drives: disks of one machine with the same name count as one (docs/operate/placement.md).
+# disk_drives: [/srv/wormfs/disk-1=a]
+
 # true: only a mount point can become a new disk. So when a disk is not mounted at boot, the node does not
 # write into the empty folder instead. false: plain folders work, too, to try WormFS or for one big file system.
 mounted_disks: true

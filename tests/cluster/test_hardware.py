@@ -109,6 +109,15 @@ def test_chunks_and_metadata_leave_a_drive_that_a_disk_has_moved_to(stack, tmp_p
     assert (tmp_path / "back").read_bytes() == CONTENT
 
 
+def test_the_setting_names_drives_that_the_node_cannot_see(stack, tmp_path):
+    disks = [tmp_path / name for name in "xyz"]
+    named = [f"{disks[0]}=one", f"{disks[2]}=one"]
+    server = serving(stack, tmp_path, disks, 2, 1, disk_drives=named)
+    put(server)
+    assert "disks 1 and 3 of a share a drive, and count as one disk" in notes(server)
+    assert all(sorted(each) in ([1, 2], [2, 3]) for each in stripes(server))
+
+
 @pytest.mark.parametrize(("manager", "servers"), [("lxc", 0), ("a-test", 1)])
 def test_containers_with_boot_ids_of_their_own_are_one_server(stack, tmp_path, manager, servers):
     first = started(stack, tmp_path, "a", container(tmp_path, manager), policy={"k": 1, "m": 1})

@@ -238,4 +238,5 @@ def _folder_class(value: object) -> tuple[Path, str]:
 COLD_AGE = duration(1, 100 * 365 * 86400)
 FOLDERS = list_of(PATH, _folders)
 FOLDER_CLASSES = list_of(ValueKind("FOLDER=CLASS, such as /srv/wormfs/disk-1=ssd", _folder_class), _folders)
+FOLDER_DRIVES = list_of(ValueKind("FOLDER=NAME, such as /srv/wormfs/disk-1=a", _folder_class), _folders)
 LOG_LEVEL = choice(*LOG_LEVELS, aliases={"warn": "warning", "err": "error"})

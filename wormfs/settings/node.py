@@ -36,6 +36,7 @@ from wormfs.settings.kinds import (
     ADDRESS,
     BOOLEAN,
     FOLDER_CLASSES,
+    FOLDER_DRIVES,
     FOLDERS,
     FULL_TEXT,
     LABEL,
@@ -352,6 +353,7 @@ class NodeConfig:
     server: str = setting(optional(LABEL), default="")
     disk_classes: tuple[tuple[Path, str], ...] = setting(FOLDER_CLASSES, default=())
     origins: tuple[tuple[str, str], ...] = origins()
+    disk_drives: tuple[tuple[Path, str], ...] = setting(FOLDER_DRIVES, default=())
 
     def __post_init__(self) -> None:
         if not self.name:
@@ -461,21 +463,29 @@ class NodeConfig:
 
     def class_of(self, disk: Path) -> str:
         """The class that `disk_classes` names for a disk, or for the nearest folder above it; else empty."""
-        named = dict(self.disk_classes)
-        return next((named[each] for each in (disk, *disk.parents) if each in named), "")
+        return _nearest(dict(self.disk_classes), disk)
+
+    def drive_of(self, disk: Path) -> str:
+        """As `class_of`, for `disk_drives`."""
+        return _nearest(dict(self.disk_drives), disk)
 
     def class_problems(self) -> list[str]:
-        """About folders in `disk_classes` that give no disk a class. Their disks may be added later."""
+        """About folders in `disk_classes` or `disk_drives` that hold no disk. One may be added later."""
         above = {each for disk in self.disks for each in (disk.absolute(), *disk.absolute().parents)}
         return [
-            f"{folder} in `disk_classes` is neither in `disks` nor above one, so no disk gets {name} from it"
-            for folder, name in self.disk_classes
+            f"{folder} in `{key}` is neither in `disks` nor above one, so no disk gets {name} from it"
+            for key, named in (("disk_classes", self.disk_classes), ("disk_drives", self.disk_drives))
+            for folder, name in named
             if folder not in above
         ]
 
     def stream_addresses(self) -> list[str]:
         """Where the stream server listens."""
         return [*([f"unix:{self.unix_socket}"] if self.unix_socket else []), self.listen]
+
+
+def _nearest(named: dict[Path, str], disk: Path) -> str:
+    return next((named[each] for each in (disk, *disk.parents) if each in named), "")
 
 
 def load_node_config(

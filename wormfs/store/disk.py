@@ -114,6 +114,7 @@ class Disk:
         self.layout = layout.FolderLayout.BY_FILE  # of new chunks
         self.spins = False  # seeks are slow here
         self.named_class = ""  # from the node's setting `disk_classes`
+        self.named_drive = ""  # from `disk_drives`
         self._drive_kind = ""
         self.probes_s: deque[float] = deque(maxlen=8)  # how long test writes took; the node takes them out
         self.reads, self.writes = IoMeter(), IoMeter()
@@ -124,7 +125,7 @@ class Disk:
         self.refusal: str | None = None  # why the master does not use it here; None: it has not answered
         self.device = 0
         self.file_system = 0  # as `device`, but equal for the subvolumes of btrfs
-        self.hardware = DiskHardware()
+        self._hardware = DiskHardware()
         self.total_bytes = 0
         self.free_bytes = 0
         self.total_inodes = 0  # 0: the file system has no limit
@@ -448,6 +449,14 @@ class Disk:
         """The class that its node names, or else "ssd" if the kernel says so, or else "hdd"."""
         return self.named_class or self._drive_kind or "hdd"
 
+    @property
+    def hardware(self) -> DiskHardware:
+        """What lies under it. A drive that its node names takes the place of those that were found."""
+        if not self.named_drive:
+            return self._hardware
+        names = frozenset({f"named {self.named_drive}"})
+        return DiskHardware(names, names, self._hardware.file_systems)
+
     def _prepare(self) -> None:
         os.makedirs(self.chunks_path, mode=0o700, exist_ok=True)
         os.makedirs(self.temporary_path, mode=0o700, exist_ok=True)
@@ -477,7 +486,7 @@ class Disk:
     def _learn_hardware(self) -> None:
         with suppress(OSError):  # no /proc, or a device is just going: the last finding stays
             mounts = read_mounts()
-            self.hardware = hardware_of(self.path, mounts)
+            self._hardware = hardware_of(self.path, mounts)
             major, _, minor = mount_of(self.path.resolve(), mounts).device.partition(":")
             self.file_system = os.makedev(int(major), int(minor)) if minor else 0
 

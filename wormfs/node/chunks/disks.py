@@ -55,12 +55,12 @@ class DiskList:
     def __init__(self, config: NodeConfig, reload: Callable[[], NodeConfig] | None = None) -> None:
         """`reload`: reads the configuration again. It blocks, and raises ConfigError."""
         self.paths = config.disks
-        self.classes = config.disk_classes
+        self.classes, self.drives = config.disk_classes, config.disk_drives
         self.reload = reload or (lambda: config)
 
     def applied(self, config: NodeConfig) -> NodeConfig:
         """The configuration with the disks as they are now, for a node that starts again in this process."""
-        return replace(config, disks=self.paths, disk_classes=self.classes)
+        return replace(config, disks=self.paths, disk_classes=self.classes, disk_drives=self.drives)
 
 
 class NodeDisks:
@@ -190,7 +190,8 @@ class NodeDisks:
     ) -> None:
         def open_one(path: Path) -> Disk:
             disk = Disk.open(path, cluster_id=cluster_id)
-            disk.named_class = replace(self._config, disk_classes=self.listed.classes).class_of(path)
+            named = replace(self._config, disk_classes=self.listed.classes, disk_drives=self.listed.drives)
+            disk.named_class, disk.named_drive = named.class_of(path), named.drive_of(path)
             self._settle(disk, is_moved=path in moved)
             return disk
 

@@ -39,6 +39,7 @@ class OwnDisksService:
     async def _is_listed(self, path: Path) -> bool:
         config = await trio.to_thread.run_sync(self._disks.listed.reload)
         self._disks.listed.classes = config.disk_classes  # for a disk that is added now
+        self._disks.listed.drives = config.disk_drives
         return path in (each.absolute() for each in config.disks)
 
     async def _add(
