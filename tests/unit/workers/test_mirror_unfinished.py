@@ -11,7 +11,7 @@ from tests.unit.workers.two_sites import SHARE, two_sites
 from wormfs.core.errors import RetainedError
 from wormfs.core.events import TrashSet
 from wormfs.core.model.inode_flags import IMMUTABLE, SEALED
-from wormfs.core.model.mirrors import STAND_IN
+from wormfs.core.model.mirrors import COMPANION
 from wormfs.core.model.retention import Lock, Mode, Rule
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.snapshots import deleted_with
@@ -61,7 +61,7 @@ async def test_a_snapshot_of_the_cluster_has_the_shown_instant(tmp_path):
         assert await b.names(".snapshots") == ["whole"]
         assert await b.tree() == await a.tree()
         await b.snapshots.delete("whole")
-        assert STAND_IN not in {
+        assert COMPANION not in {
             each.period for each in b.machine.keeper.identity.snapshots.by_number.values()
         }
         await b.snapshots._purge()

@@ -8,7 +8,7 @@ from wormfs.core.model.snapshot_inodes import LIST_NAME
 
 MIRRORED = "mirror"
 """The `period` of a snapshot that a mirror needs. Its note names the *instant*, which both sites have."""
-STAND_IN = "stand-in"
+COMPANION = "companion"
 """The `period` of a target's snapshot that a snapshot of the cluster shows in place of the working tree."""
 MIRRORS_MAX = 2_000
 PEERS_MAX = 64
@@ -37,9 +37,9 @@ def is_whole(instant: str) -> bool:
     return len(instant) == instant_digits(is_whole=True)
 
 
-def stand_in_name(snapshot: int) -> str:
-    """Of the stand-ins for the snapshot of the cluster with this number. No user can choose such a name."""
-    return f".{STAND_IN}-{snapshot}"
+def companion_name(snapshot: int) -> str:
+    """Of the companions for the snapshot of the cluster with this number. No user can choose such a name."""
+    return f".{COMPANION}-{snapshot}"
 
 
 class MirrorRole(IntEnum):

@@ -30,7 +30,7 @@ from wormfs.core.events import (
     SnapshotTaken,
 )
 from wormfs.core.features import Feature
-from wormfs.core.model.mirrors import MIRRORED, STAND_IN, MirrorRole, stand_in_name
+from wormfs.core.model.mirrors import COMPANION, MIRRORED, MirrorRole, companion_name
 from wormfs.core.model.records import Share, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock, StoredLock, with_date
 from wormfs.core.model.snapshot_inodes import (
@@ -58,7 +58,7 @@ _BEYOND_LIMIT = 1_000
 NOTE_MAX_BYTES = 1024
 TEMPORARY = "temporary"
 """The `period` of a snapshot that the master needs while it clones a tree. `.snapshots` does not list it."""
-HIDDEN = (TEMPORARY, MIRRORED, STAND_IN)
+HIDDEN = (TEMPORARY, MIRRORED, COMPANION)
 """The periods of the snapshots that no list shows."""
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:+@-]{0,127}")
 KEPT_MAX = 1_000
@@ -161,24 +161,24 @@ def decide_take(
     number = number_with(_free_slot(view, share), after)
     is_marked = is_incomplete and view.features.has(Feature.SNAPSHOT_MARKS)
     taken = SnapshotTaken(number, name, period, share, wanted.note, like, is_marked)
-    events = NewFormatUsed(), taken, *(() if share else _take_stand_ins(view, number))
+    events = NewFormatUsed(), taken, *(() if share else _take_companions(view, number))
     if lock == NO_LOCK:
         return Decision(events)
     release_ns = with_date(StoredLock(), view.retention.tick, now_ns, lock.mode, lock.until_ns).release_ns
     return Decision((*events, SnapshotLockSet(number, *lock, release_ns)))
 
 
-def _take_stand_ins(view: StateView, snapshot: int) -> Iterator[SnapshotTaken]:
+def _take_companions(view: StateView, snapshot: int) -> Iterator[SnapshotTaken]:
     """A snapshot of the cluster has each working tree. Keep what the users of an unfinished one see, too."""
     for share, mirror in view.mirrors.all.items() if view.features.has(Feature.PRIVATE_TRANSFERS) else ():
         if mirror.shown and mirror.receiving:
             number = number_with(_free_slot(view, share), mirror.shown - SLOTS)
-            yield SnapshotTaken(number, stand_in_name(snapshot), STAND_IN, share, "", mirror.shown)
+            yield SnapshotTaken(number, companion_name(snapshot), COMPANION, share, "", mirror.shown)
 
 
-def stand_ins(view: StateView, snapshot: Snapshot) -> list[Snapshot]:
+def companions(view: StateView, snapshot: Snapshot) -> list[Snapshot]:
     """The snapshots that one of the cluster shows in place of working trees."""
-    name, shares = stand_in_name(snapshot.number), () if snapshot.share else view.shares.all
+    name, shares = companion_name(snapshot.number), () if snapshot.share else view.shares.all
     return [found for share in shares if (found := view.snapshots.of(share).by_name.get(name))]
 
 
@@ -211,7 +211,7 @@ def decide_delete(view: StateView, name: str, share: int = CLUSTER) -> Decision:
     """Delete a snapshot. Raises NotFoundError, RetainedError."""
     snapshot = snapshot_named(view, name, share)
     check_deletable(view, snapshot)
-    return Decision(tuple([SnapshotDeleted(each.number) for each in (snapshot, *stand_ins(view, snapshot))]))
+    return Decision(tuple([SnapshotDeleted(each.number) for each in (snapshot, *companions(view, snapshot))]))
 
 
 def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
@@ -227,7 +227,7 @@ def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
         )
     own = view.snapshots.of(share.number).in_order
     for whole in view.snapshots.by_name.values():
-        if stand_in_name(whole.number) in view.snapshots.of(share.number).by_name:
+        if companion_name(whole.number) in view.snapshots.of(share.number).by_name:
             check_deletable(view, whole)
     return *ended, *[SnapshotDeleted(each.number) for each in own if each.period != MIRRORED]
 

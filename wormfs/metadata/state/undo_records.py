@@ -20,7 +20,7 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from wormfs.core.errors import DataLossError
-from wormfs.core.model.mirrors import MirrorsView, stand_in_name
+from wormfs.core.model.mirrors import MirrorsView, companion_name
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
 from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, SHARE_SLOTS, Shown, parts_of
 from wormfs.metadata.state.head import StateHead
@@ -175,14 +175,14 @@ class SqliteUndoRecords:
         return found and self.shown_for(found, shown.inode)
 
     def shown_for(self, snapshot: Snapshot, inode: int) -> Snapshot:
-        """The snapshot itself, or its stand-in if a real inode was in an unfinished working tree then."""
+        """The snapshot itself, or its companion if a real inode was in an unfinished working tree then."""
         if snapshot.share:
             return snapshot
-        stand_in = self.snapshots.of(self.share_of(inode)).by_name.get(stand_in_name(snapshot.number))
-        if stand_in is None:
+        companion = self.snapshots.of(self.share_of(inode)).by_name.get(companion_name(snapshot.number))
+        if companion is None:
             return snapshot
         row = self.row_in(snapshot, inode)  # it may have entered the share since
-        return stand_in if row is None or row.share == stand_in.share else snapshot
+        return companion if row is None or row.share == companion.share else snapshot
 
     def share_of(self, inode: int) -> int:
         """The share whose snapshots may have a real inode."""

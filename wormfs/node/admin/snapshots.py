@@ -18,7 +18,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
-from wormfs.core.model.mirrors import MIRRORED, STAND_IN
+from wormfs.core.model.mirrors import COMPANION, MIRRORED
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.retention import NO_LOCK, Lock
 from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, number_in, parts_of, real_inode
@@ -104,7 +104,7 @@ async def delete(
     await cluster.master.admit()
     share = share_number(cluster.machine, principal, request.share)
     period = cluster.machine.read(lambda state: snapshot_named(state, request.name, share)).period
-    if period == STAND_IN:
+    if period == COMPANION:
         raise BusyError(f"the snapshot {request.name} is a part of one of the whole cluster: remove that")
     if period == MIRRORED:
         raise BusyError(f"a mirror needs the snapshot {request.name}: `wormfs mirror remove` ends that")
