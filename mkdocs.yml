@@ -17,7 +17,8 @@ nav:
              deploy/discovery.md, deploy/s3.md, deploy/smb-nfs.md]
   - Use: [use/commands.md, use/copying.md, use/acls.md, use/trash.md, use/snapshots.md, use/mirrors.md, use/retention.md, use/quotas.md,
           use/space.md, use/encryption.md, use/python.md, use/s3.md, use/s3-rights.md, use/notifications.md, use/restic.md, use/from-minio.md]
-  - Operate: [operate/troubleshooting.md, operate/servers.md, operate/disks.md, operate/maintenance.md, operate/mounts.md, operate/access.md,
+  - Operate: [operate/troubleshooting.md, operate/servers.md, operate/disks.md, operate/maintenance.md, operate/power-cut.md,
+              operate/mounts.md, operate/access.md,
               operate/oidc.md, operate/security.md, operate/config.md, operate/placement.md, operate/fast-disks.md, monitoring/README.md,
               operate/clients.md, operate/running-out.md, operate/operations.md, operate/lost-files.md, operate/rescue.md,
               operate/disaster-drill.md]

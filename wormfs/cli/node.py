@@ -22,7 +22,8 @@ examples:
 config/node.yaml of the distribution explains every setting. A setting `policy: {k: 4}` is also
 the variable WORMFS_NODE_POLICY_K and the flag `--set policy.k=4`; flags win over variables,
 variables over the file.
-exit codes: 0 stopped by SIGTERM or SIGINT, 1 failed, 2 wrong configuration, 3 cluster not reachable"""
+exit codes: 0 stopped by SIGTERM or SIGINT, 1 failed, 2 wrong configuration, 3 cluster not reachable;
+after 1 and 3 another start may work"""
 
 FLAGS = (
     ("--name", "name", "the node's name in the cluster"),
