@@ -8,11 +8,12 @@ import trio
 import trio.testing
 
 from tests.support.waiting import until
-from tests.unit.client.chunk_stand_in import IN_STRIPES_BYTES, Stripes, add_disks
+from tests.unit.client.chunk_stand_in import IN_STRIPES_BYTES, STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import masters
 from wormfs.client.content.entries import Handle
 from wormfs.client.filesystem import FileSystem
 from wormfs.core.limits import ROOT_INODE
+from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
 
 pytestmark = pytest.mark.timeout(40)
 OLD, NEW = b"o" * IN_STRIPES_BYTES, b"n" * IN_STRIPES_BYTES
@@ -57,6 +58,63 @@ async def test_a_stripe_of_a_session_that_ended_is_stored_anew(tmp_path: Path) -
                 ended.set()
         assert stripes.puts == 2
         assert bytes(await one.fs.read(handle, 0, len(OLD))) == OLD
+
+
+@pytest.mark.parametrize("goes_on", [False, True], ids=["close", "write"])
+@pytest.mark.parametrize("finder", ["renewal", "call", "commit", "later renewal"])
+async def test_stripes_that_an_ended_session_did_not_commit_are_stored_anew(tmp_path, finder, goes_on):
+    """As when a program is stopped in a long write. `finder`: what learns first that the session is over."""
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        add_disks(made)
+        stripes, data, link = Stripes(), os.urandom(2 * STRIPE_BYTES), one.fs.session.link
+        stripes.serve(one.fs)
+        send, held, may_send = one.fs.commits.send, [], trio.Event()
+
+        async def send_late(*arguments) -> None:
+            held.append(arguments)
+            await may_send.wait()
+            await send(*arguments)
+
+        async def let_commits_go() -> None:
+            await trio.testing.wait_all_tasks_blocked(0.05)
+            if finder == "later renewal":
+                await link._renew()
+            may_send.set()
+
+        one.fs.commits.send = send_late
+        handle = await written(one.fs, data)
+        await until(lambda: len(held) == 2, "both stripes are stored")
+        await link._renew()  # so that no renewal comes between
+        made.service.sessions.end(link.session_id)
+        if finder == "renewal":
+            await link._renew()
+        elif finder == "call":
+            handle.state.leases.read_ended()  # as by the client's clock
+        one.fs.start_soon(let_commits_go)
+        for _ in range(2 * goes_on):
+            await one.fs.write(handle, len(data), NEW)
+            data += NEW
+            await one.fs.writer.stored(handle.state)
+        await one.fs.flush(handle)
+        await one.fs.release(handle)
+        handle = await one.fs.open(handle.inode, os.O_RDONLY)
+        assert bytes(await one.fs.read(handle, 0, len(data) + 1)) == data
+
+
+async def test_a_write_goes_on_if_the_session_ended_while_a_stripe_was_allocated(tmp_path: Path) -> None:
+    async with masters(tmp_path) as made, made.mount("one", own_answers=False) as one:
+        await made.lead(0, lose_answers_of=METADATA_ALLOCATE_STRIPES)
+        add_disks(made)
+        Stripes().serve(one.fs)
+        handle = await written(one.fs, data := os.urandom(STRIPE_BYTES))
+        session = one.fs.session.session_id
+        await until(lambda: made.machine.read(lambda state: state.allocations.of_session(session)), "it asks")
+        made.answer_all()
+        made.service.sessions.end(session)
+        await one.fs.writer.stored(handle.state)
+        await one.fs.write(handle, len(data), NEW)
+        await one.fs.fsync(handle)
+        assert bytes(await one.fs.read(handle, 0, 2 * len(data))) == data + NEW
 
 
 @pytest.mark.parametrize("call", ["read", "fsync"])

@@ -29,6 +29,7 @@ from wormfs.core.content.packs import save_max_bytes
 from wormfs.core.errors import (
     NoSpaceError,
     NotSupportedError,
+    SessionExpiredError,
     TooFewDisksError,
     TooLargeError,
     UnavailableError,
@@ -330,6 +331,8 @@ class FileWriter:
 
     def _failed(self, state: InodeState, begun: dict[int, StripeInFlight], error: WormError) -> None:
         """Note an error. Stripes that were only to be tidied have no dirty data, so nobody hears of it."""
+        if isinstance(error, SessionExpiredError):  # the next write gets the lease again, and retries
+            state.write_lease_ended()
         for index, storing in begun.items():
             if storing.dirty.end_bytes:
                 storing.error = error

@@ -14,6 +14,7 @@ from wormfs.client.master.session import ClientSession
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
     DataLossError,
+    InvalidError,
     RetainedError,
     SessionExpiredError,
     StaleError,
@@ -70,15 +71,16 @@ class WriteLeases:
             if leases.in_doubt:
                 # Commits under way must end first: their changes are not those of another mount.
                 await self._writer.stored(state)
+                self._writer.take_back_failed(state)  # the loss of the lease is no error of the next write
                 await self._session.confirm_delegated()
             if leases.can_write and self._maps.trusted(state):
                 return
             before = leases.write, leases.base_change
             reply = await self._acquire_unless_gone(state)
             change = reply.message.attributes.change
+            if state.has_dirty and leases.in_doubt and (leases.write, leases.base_change) != before:
+                continue  # the lease was lost just now: commits under way must end first
             if state.has_dirty and leases.in_doubt and not leases.may_commit_over(change):
-                if (leases.write, leases.base_change) != before:
-                    continue  # the lease was lost just now: commits under way must end first
                 if state.unanswered:
                     with suppress(StaleError):  # the lease was lost again
                         await self._settle_unanswered(state, reply.message.attributes)
@@ -138,7 +140,10 @@ class WriteLeases:
                 for index in list(state.dirty):
                     await self._maps.ensure(state, index)
                 await self._writer.flush(state)
-            except (StaleError, SessionExpiredError):  # get the lost lease again: the file may be unchanged
+            except (StaleError, SessionExpiredError, InvalidError) as error:
+                if isinstance(error, InvalidError) and not state.leases.in_doubt:
+                    raise  # else the master has refused a stripe of the session that ended
+                # Get the lost lease again: the file may be unchanged.
                 tries += 1  # one try of a hard mount may last for a whole outage
                 if trio.current_time() > deadline_s and (tries > LEASE_TRIES or not self._options.hard):
                     raise
