@@ -20,6 +20,7 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.client.renewal import renew_if_due
 from wormfs.core.errors import WormError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.repeats import RepeatFilter
 from wormfs.discovery.search import WantedCluster, find_servers, last_found
 from wormfs.security.credentials import own
 from wormfs.system.mounts import STATE_XATTR, MountState
@@ -67,7 +68,7 @@ def _provisional_root() -> EntryAttributes:
 
 async def help_first_session(filesystem: FileSystem, pause_s: float) -> None:
     """Return when the mount has a session. Until then renew its certificate, and search for its servers."""
-    given = filesystem.peers.addresses()
+    given, failing = filesystem.peers.addresses(), RepeatFilter()
     while not filesystem.session.session_id:
         if (credentials := own()) is not None:
             try:
@@ -76,7 +77,8 @@ async def help_first_session(filesystem: FileSystem, pause_s: float) -> None:
                     filesystem.peers.add_addresses(await find_servers(wanted, 0, last=given))
                 await renew_if_due(credentials, filesystem.peers.addresses())
             except (WormError, OSError) as error:
-                _log.debug("no server yet: %s", error)
+                if failing.is_news(str(error)):
+                    _log.warning("the mount cannot reach its cluster yet: %s", error)
         await trio.sleep(pause_s)
 
 
