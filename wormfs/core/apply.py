@@ -631,8 +631,10 @@ def _quota_set(state: State, event: ev.QuotaSet, _at: At) -> None:
 
 
 @_applies(ev.ShareRemoved)
-def _share_removed(state: State, event: ev.ShareRemoved, _at: At) -> None:
+def _share_removed(state: State, event: ev.ShareRemoved, at: At) -> None:
     state.shares.delete(event.number)
+    if state.snapshots.by_name:  # its directories list all of these again
+        state.snapshots.list_changed(event.number, at.time_ns)
     state.snapshots.remove_share(event.number)
     state.ledger.set_payer(event.number, "")
 

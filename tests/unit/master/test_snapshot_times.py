@@ -8,7 +8,7 @@ from tests.unit.master.test_share_gate import ADMIN, FOLDER, shared
 from tests.unit.master.test_share_snapshots import take
 from wormfs.node.admin import snapshots as admin
 from wormfs.node.admin.paths import row_at
-from wormfs.node.admin.shares import create_share
+from wormfs.node.admin.shares import create_share, remove_share
 from wormfs.rpc.v1 import shares_pb2
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 
@@ -45,10 +45,12 @@ async def test_snapshots_that_a_directory_does_not_list_leave_its_times(tmp_path
             assert [time_at(world, path) for path in paths] == before
 
 
-async def test_a_new_share_hides_older_snapshots_and_so_raises_the_times(tmp_path):
+async def test_a_share_hides_older_snapshots_and_so_raises_the_times_when_it_comes_or_goes(tmp_path):
     async with shared(tmp_path) as world:
         world.make(1, b"later", FOLDER)
         await take(world, "first")
         before = time_at(world, b"/later/.snapshots")
         await create_share(world.cluster, ADMIN, shares_pb2.CreateShareRequest(name="later", path=b"/later"))
-        assert time_at(world, b"/later/.snapshots") > before
+        made = time_at(world, b"/later/.snapshots")
+        await remove_share(world.cluster, ADMIN, shares_pb2.RemoveShareRequest(name="later"))
+        assert before < made < time_at(world, b"/later/.snapshots")
