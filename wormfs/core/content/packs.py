@@ -31,7 +31,7 @@ from wormfs.core.limits import (
     MOUNT_PACKED_MAX_BYTES,
     NUMBER_MAX,
 )
-from wormfs.core.model.inode_flags import check_not_sealed
+from wormfs.core.model.inode_flags import check_writable
 from wormfs.core.model.patches import (
     OVERLAY_FIRST_INDEX,
     PACK_NUMBER,
@@ -282,7 +282,7 @@ def decide_whole_file(
     """
     row = existing_inode(view, inode)
     check_content(row)
-    check_not_sealed(inode, row.flags)
+    check_writable(inode, row.flags, appends=True)
     index = max(0, size_bytes - 1) // row.stripe_size_bytes
     base_bytes = index * row.stripe_size_bytes
     tail_bytes = size_bytes - base_bytes

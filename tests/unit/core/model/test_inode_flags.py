@@ -2,11 +2,13 @@
 
 import stat
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
 from tests.unit.core.memory_state import World
 from wormfs.core import errors as er
+from wormfs.core.content.packs import decide_whole_file
 from wormfs.core.content.writing import decide_commit_write, decide_free_orphan, decide_punch
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE, NO_DUMP, check_writable
 from wormfs.core.model.records import InlineRange
@@ -99,8 +101,9 @@ def test_a_guarded_directory_keeps_its_names(world: World, flag: int) -> None:
 def test_an_immutable_file_takes_no_commit(world: World) -> None:
     inode, inline = number(world, b"f"), [InlineRange(0, b"new")]
     world.take(decide_set_attr(world.state, world.next(), inode=inode, flags=IMMUTABLE))
-    with pytest.raises(er.NotPermittedError):
-        decide_commit_write(world.state, world.next(), session_id=0, inode=inode, inline=inline, size_bytes=3)
+    for decide in (decide_commit_write, partial(decide_whole_file, mtime_ns=0, stripe=None, offset_bytes=0)):
+        with pytest.raises(er.NotPermittedError):
+            decide(world.state, world.next(), session_id=0, inode=inode, inline=inline, size_bytes=3)
 
 
 def test_an_append_only_file_is_extended_but_nothing_taken_out(world: World) -> None:
