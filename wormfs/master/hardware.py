@@ -103,9 +103,8 @@ class HardwareReports:
             for node in heard
         }
         found = find_shared({node.number: node.machine for node in nodes}, drives, heard, disks)
-        if not found.counting.is_trial or sum(map(len, disks.values())) == len(
-            drives
-        ):  # else the rest may be real
+        is_complete = sum(map(len, disks.values())) == len(drives)
+        if is_complete or not found.counting.is_trial:  # else the rest may be real
             self._has_stand_ins = found.has_stand_ins
         return found
 

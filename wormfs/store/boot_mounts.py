@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from wormfs.core.wording import escaped, one_of
-from wormfs.system.fstab import FstabLine, line_for, unit_for
+from wormfs.system.fstab import FstabLine, MountUnit, line_for, unit_for
 from wormfs.system.mount_table import MountEntry, mount_of, read_mounts
 
 DEVICE_TIMEOUT = "x-systemd.device-timeout=5min"
@@ -72,25 +72,14 @@ class _Boot:
             new = self._new_line(mount)
             problem = f"{point} is not in /etc/fstab, so it is not mounted at the next boot"
             return new and MountAdvice(point, problem, "add this line", str(_mended(new, new.source)))
-        faults, (source, wrong_source) = [], self._checked_source(line.source, mount)
-        if "nofail" not in line.options or (unit and unit.is_required):
-            faults.append(
-                "lets a dead disk stop the server's boot"
-                if unit
-                else "lacks `nofail`, so a dead disk would stop the server's boot"
-            )
-        if (unit and not unit.is_enabled) or (
-            "noauto" in line.options and "x-systemd.automount" not in line.options
-        ):
-            faults.append("is not enabled" if unit else "has `noauto`, so the disk is not mounted at boot")
-        if not (faults := faults + wrong_source):
+        source, wrong_source = self._checked_source(line.source, mount)
+        faults = [*(_unit_faults(unit) if unit else _line_faults(line)), *wrong_source]
+        if not faults:
             return None
-        subject, remedy = f"the line for {point} in /etc/fstab", "replace it with this one"
-        if unit:
-            subject, remedy = (
-                f"the unit {unit.file}",
-                "disable and delete it, and add this line to /etc/fstab",
-            )
+        subject = f"the unit {unit.file}" if unit else f"the line for {point} in /etc/fstab"
+        remedy = (
+            "disable and delete it, and add this line to /etc/fstab" if unit else "replace it with this one"
+        )
         return MountAdvice(point, f"{subject} {one_of(faults, 'and')}", remedy, str(_mended(line, source)))
 
     def _checked_source(self, source: str, mount: MountEntry) -> tuple[str, list[str]]:
@@ -141,6 +130,20 @@ class _Boot:
                 command, text=True, stderr=subprocess.DEVNULL, timeout=_BLKID_S
             ).strip()
         return ""
+
+
+def _line_faults(line: FstabLine) -> Iterator[str]:
+    if "nofail" not in line.options:
+        yield "lacks `nofail`, so a dead disk would stop the server's boot"
+    if "noauto" in line.options and "x-systemd.automount" not in line.options:
+        yield "has `noauto`, so the disk is not mounted at boot"
+
+
+def _unit_faults(unit: MountUnit) -> Iterator[str]:
+    if "nofail" not in unit.line.options or unit.is_required:
+        yield "lets a dead disk hold up the server's boot"
+    if not unit.is_enabled:
+        yield "is not enabled"
 
 
 def _uuid_in(source: str) -> str:
