@@ -48,6 +48,7 @@ OTHERS = {
     "only read": "Search ListBuckets Locate ListLocks Diff ListTrash GetUsage VerifyMirror",
     "change the mirror itself": "RemoveMirror PromoteMirror SwitchMirror FailBackMirror RenameShare",
     "are not mirrored": "CreateToken StartJob CancelJobs RotateKey DeleteSnapshot EmptyTrash CreateBucket",
+    "belongs to hosting": "SetPayer",
     "are like others here": "DeleteBucket EncryptBucket CreateOwnKey CreateOwnS3Key Adopt",
 }
 _KEY, _TAGS = {"Key": "d/file"}, {"Tagging": {"TagSet": [{"Key": "a", "Value": "b"}]}}

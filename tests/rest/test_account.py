@@ -48,6 +48,20 @@ def test_a_user_ends_the_own_links_only(site):
     assert ok(site.unauthenticated.get(ok(dan.post("/links", json={"path": "/shown"}))["url"])) == b"x"
 
 
+def test_a_link_and_a_users_files_outlast_the_renaming_of_their_share(site):
+    ok(site.admin.post("/files/mkdir", json={"path": "/before"}))
+    ok(site.admin.post("/shares", json={"name": "before", "path": "/before"}))
+    fay = site.new_user("fay")
+    ok(site.admin.post("/shares/before/grants", json={"user": {"identity": "user/fay"}}))
+    ok(put(fay, "/before/file"))
+    url = ok(fay.post("/links", json={"path": "/before/file"}))["url"]
+    assert ok(site.admin.post("/shares/before/rename", json={"new_name": "after"}))["former_names"] == [
+        "before"
+    ]
+    assert ok(fay.get("/files/metadata", params={"path": "/after/file"}))["size_bytes"] == "1"
+    assert ok(site.unauthenticated.get(url)) == b"x"
+
+
 def test_the_audit_is_searched_between_two_times(site):
     times = []
     for name in ("early", "middle", "late"):
