@@ -81,6 +81,7 @@ test-all:
 	@scripts/setup.sh --all
 	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.3.0 $(MAKE) --no-print-directory test-release)
 	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.4.0 $(MAKE) --no-print-directory test-release)
+	@$(if $(PYTEST),,WORMFS_TEST_RELEASE=0.5.0 $(MAKE) --no-print-directory test-release)
 	@WORMFS_ROUNDS=all $(python) scripts/run_tests.py --limit 21600 -- -n 2 $(workers) $(or $(PYTEST),$(coverage))
 
 check: setup
@@ -176,6 +177,7 @@ test-deb: deb
 .PHONY: test-life
 test-life: deb
 	@$(python) -m tests.life
+	@$(python) -m tests.life.power_cuts
 	@$(python) -m tests.life.upgrades
 	@$(python) -m tests.life.tutorials
 

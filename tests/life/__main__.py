@@ -402,11 +402,11 @@ def live(life: Life, events=EVENTS) -> None:
         )
 
 
-def _show_logs(life: Life) -> None:
+def show_logs(life: Life) -> None:
     print(life.admin.call("wormfs status").stdout if life.admin.is_on else "")
     for machine in life.hall.machines.values():
         if machine.is_on:
-            logs = "journalctl -u wormfs-node -o cat -n 40; tail -n 10 /var/log/wormfs/*"
+            logs = "journalctl -u wormfs-node -u wormfs-mount -o cat -n 40; tail -n 10 /var/log/wormfs/*"
             print(f"--- {machine.name}\n{machine.call(logs).stdout}")
 
 
@@ -417,7 +417,7 @@ def main() -> None:
             live(life)
             life.end_witness(life.laptop)
         except Exception:
-            _show_logs(life)
+            show_logs(life)
             raise
     print("the cluster has lived through all events, and no mount has seen an error or a wrong byte")
 

@@ -6,7 +6,6 @@ of them have at /bay, so a disk outlives its machine's system, and can move to a
 
 import os
 import shutil
-import signal
 import stat
 import subprocess
 import sys
@@ -21,7 +20,7 @@ SYSTEMD = "/lib/systemd/systemd"
 _ENVIRONMENT = ("PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8", "container=wormfs-life")
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty", "fuse", "loop-control")
 _LOOP_MAJOR = 7
-_KEPT_UNITS = ("systemd-journald", "systemd-tmpfiles-setup.service", "wormfs")
+_KEPT_UNITS = ("systemd-journald", "systemd-tmpfiles-setup.service", "remote-fs.target", "wormfs")
 
 
 class Hall:
@@ -95,6 +94,12 @@ class Machine:
 
     def boot(self) -> None:
         """Returns when systemd has started all units that can start."""
+        self.switch_on()
+        is_up = lambda: self.call("systemctl is-system-running").stdout.strip() in ("running", "degraded")  # noqa: E731
+        wait_until(is_up, f"{self.name} has booted", 180)
+
+    def switch_on(self) -> None:
+        """Returns when systemd runs."""
         if not self.folder.exists():
             for name in ("upper/etc", "work", "root"):
                 (self.folder / name).mkdir(parents=True)
@@ -111,8 +116,15 @@ class Machine:
                 stderr=console,
                 start_new_session=True,
             )
-        is_up = lambda: self.call("systemctl is-system-running").stdout.strip() in ("running", "degraded")  # noqa: E731
-        wait_until(lambda: bool(self._init()) and is_up(), f"{self.name} has booted", 180)
+        wait_until(lambda: bool(self._init()), f"systemd runs on {self.name}", 180)
+
+    def path(self, inside: str) -> Path:
+        """How this process reaches a file of the running machine."""
+        return Path(f"/proc/{self._init()}/root{inside}")
+
+    def halt(self) -> None:
+        """Its processes stand still until `cut_power`, so that several machines can fail at one instant."""
+        (self._cgroup / "cgroup.freeze").write_text("1", encoding="ascii")
 
     @property
     def is_on(self) -> bool:
@@ -126,8 +138,8 @@ class Machine:
     def cut_power(self) -> None:
         """All its processes are gone at once."""
         if self._process is not None:
-            # The kernel ends a namespace with its first process.
-            os.kill(int(self._init() or self._process.pid), signal.SIGKILL)
+            self._process.kill()  # it may not be in the cgroup yet
+            (self._cgroup / "cgroup.kill").write_text("1", encoding="ascii")
             self._ended()
 
     def shut_down(self) -> None:
@@ -163,7 +175,8 @@ class Machine:
         """Mount a disk of the bay, now and at each boot. A new name is an empty disk."""
         if not (self._hall.bay / disk).exists():
             make_disk(self._hall.bay / disk, 3 << 30)
-        self.run(f"mkdir -p {point}; echo '/bay/{disk} {point} ext4 loop 0 0' >> /etc/fstab; mount {point}")
+        line = f"/bay/{disk} {point} ext4 loop,nofail 0 0"
+        self.run(f"mkdir -p {point}; echo '{line}' >> /etc/fstab; mount {point}")
 
     def unplug(self, point: str) -> None:
         self.run(f"umount {point} && sed -i '\\| {point} |d' /etc/fstab && rmdir {point}")

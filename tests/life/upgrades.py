@@ -84,6 +84,24 @@ def an_upgrade_that_fails(life: Life) -> None:
     assert (_pid(two), life.status()["maintenance"]) == (pid, [])
 
 
+def a_soft_mount_of_the_last_release(life: Life) -> None:
+    """The unit makes hard mounts since 0.7.0, but not where an older one was in use."""
+    laptop, token = life.boot(life.laptop), life.admin.run("wormfs token create").strip()
+    laptop.run(
+        f"wormfs mount /mnt/wormfs --cluster 10.44.0.1:7400 --join {token} && wormfs umount /mnt/wormfs"
+    )
+
+    def is_hard_after(configure: str) -> bool:
+        laptop.run(
+            f"/var/lib/dpkg/info/wormfs.postinst configure {configure}; systemctl restart wormfs-mount"
+        )
+        return json.loads(laptop.run("cat /run/wormfs/mount-*.json")).get("is_hard", False)
+
+    assert is_hard_after("0.6.0-1")  # nobody has used the unit
+    assert is_hard_after("0.7.0-1")
+    assert not is_hard_after("0.6.0-1")
+
+
 def the_pod_of_a_master(life: Life) -> None:
     """The image's entry point and client.yaml, and the manifest's preStop command and capabilities."""
     for number in (1, 2, 3):
@@ -135,6 +153,7 @@ EVENTS = (
     another_server_is_down,
     a_stopped_server,
     an_upgrade_that_fails,
+    a_soft_mount_of_the_last_release,
     the_pod_of_a_master,
 )
 

@@ -2,7 +2,8 @@
 
     witness.py FOLDER REPORT
 
-The report is a JSON file, replaced after each round. The witness ends when REPORT.stop exists.
+The report is a JSON file, replaced after each round. The witness ends when REPORT.stop exists. If there is
+a report already, as after a power cut, the witness checks the files that it names, and goes on.
 """
 
 import json
@@ -27,7 +28,12 @@ def write(folder, number):
         os.fsync(file.fileno())
     (folder / "new").rename(folder / str(number))
     if number >= KEPT:
-        (folder / str(number - KEPT)).unlink()
+        (folder / str(number - KEPT)).unlink(missing_ok=True)
+    directory = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(directory)
+    finally:
+        os.close(directory)
 
 
 def check(folder, number):
@@ -38,15 +44,19 @@ def check(folder, number):
 
 
 def main(folder, report):
-    folder.mkdir(exist_ok=True)
     found = {"rounds": 0, "error": "", "pauses": [], "ended": False}
+    if report.exists():
+        found = json.loads(report.read_text(encoding="utf-8"))
+    first = found["rounds"]
     while not found["ended"]:
         found["ended"], number = report.with_suffix(".stop").exists(), found["rounds"]
         began_s = time.monotonic()
         try:
+            if number == first:
+                folder.mkdir(exist_ok=True)
             write(folder, number)
             kept = range(max(0, number - KEPT + 1), number + 1)
-            for each in kept if found["ended"] else (number, random.choice(kept)):
+            for each in kept if found["ended"] or number == first else (number, random.choice(kept)):
                 check(folder, each)
             found["rounds"] += 1
         except (OSError, ValueError) as error:

@@ -23,6 +23,15 @@ def tool(*command: str | Path) -> None:
         raise AssertionError(f"{' '.join(map(str, command))}: {done.stdout}{done.stderr}")
 
 
+def cut_power_of(point: Path) -> None:
+    """Nothing reaches the device of this ext4 any more: what was not synced is gone after the next mount."""
+    descriptor = os.open(point, os.O_RDONLY)
+    try:
+        fcntl.ioctl(descriptor, _SHUTDOWN, struct.pack("I", _WITHOUT_FLUSH))
+    finally:
+        os.close(descriptor)
+
+
 class LoopDisk:
     """The file system of the file `image`, mounted at `path`."""
 
@@ -48,12 +57,7 @@ class LoopDisk:
         tool("umount", self.path)
 
     def cut_power(self) -> None:
-        """Nothing reaches the device any more: what was not synced is gone after the next mount."""
-        descriptor = os.open(self.path, os.O_RDONLY)
-        try:
-            fcntl.ioctl(descriptor, _SHUTDOWN, struct.pack("I", _WITHOUT_FLUSH))
-        finally:
-            os.close(descriptor)
+        cut_power_of(self.path)
 
     def turn_read_only(self) -> None:
         """As after an error of the drive: ext4 refuses all changes, and still answers reads."""
