@@ -21,7 +21,7 @@ from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.system.machine import kernel_of
 
 
-class Survey(NamedTuple):
+class HardwareSurvey(NamedTuple):
     """The hardware of a cluster, for `wormfs status`."""
 
     topology: Topology
@@ -108,7 +108,7 @@ class HardwareReports:
             self._has_stand_ins = found.has_stand_ins
         return found
 
-    def survey(self) -> Survey:
+    def survey(self) -> HardwareSurvey:
         """The hardware as it is, also if the log does not have that yet."""
         found, known = self._findings(), self._machine.cluster.topology()
         nodes = [
@@ -121,4 +121,4 @@ class HardwareReports:
             TopologyDisk(disk, place.node, place.disk_class, found.drives.get(disk, 0))
             for disk, place in known.places.items()
         ]
-        return Survey(Topology(nodes, disks), self._has_stand_ins, found.counting, self._disks)
+        return HardwareSurvey(Topology(nodes, disks), self._has_stand_ins, found.counting, self._disks)

@@ -18,8 +18,8 @@ from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.objects.policy import (
     BUCKET_ARN,
     COPY_SOURCE,
-    Aliases,
     BucketNames,
+    ShareAliases,
     is_foreign,
     key_policy,
     parse_policy,
@@ -119,7 +119,7 @@ def _names_here(stored: str, bucket: str) -> bool:
     return not policy.aliases.is_mirrored and not all(is_foreign(each, bucket) for each in patterns)
 
 
-def with_alias(key: ApiKey, aliases: Aliases, share: int, names: Sequence[str]) -> ApiKey:
+def with_alias(key: ApiKey, aliases: ShareAliases, share: int, names: Sequence[str]) -> ApiKey:
     """A key whose policy has these aliases, and knows one share by `names`. Raises S3Error."""
     aliases = aliases._replace(by_share={**aliases.by_share, share: bounded_names(names)})
     return key._replace(policy=with_aliases(split_aliases(key.policy)[0], aliases))

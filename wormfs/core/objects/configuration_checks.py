@@ -17,7 +17,7 @@ from wormfs.core.objects.access import parse_ownership, parse_public_access_bloc
 from wormfs.core.objects.bucket_names import named_record
 from wormfs.core.objects.documents import malformed, tags_in
 from wormfs.core.objects.grantees import grantee_id, name_in
-from wormfs.core.objects.policy import Aliases, Statement, split_aliases
+from wormfs.core.objects.policy import ShareAliases, Statement, split_aliases
 from wormfs.core.objects.policy_checks import check_bucket_policy, check_key_policy, check_principals
 from wormfs.core.objects.records import CONFIGURATION_XATTRS, DOCUMENT_XATTRS
 from wormfs.core.objects.schemas import checked_xml
@@ -133,7 +133,7 @@ def bucket_flaws(view: StateView, share: Share) -> Iterator[tuple[str, str]]:
 def _key_flaw(stored: str, bucket: str) -> str:
     try:
         text, aliases = split_aliases(stored)
-        check_key_policy(text, bucket if aliases == Aliases() else "")
+        check_key_policy(text, bucket if aliases == ShareAliases() else "")
     except S3Error as error:
         return error.message.partition(": ")[2]
     return ""

@@ -25,7 +25,7 @@ COPY_SOURCE = "s3:x-amz-copy-source"
 CALL = "call"
 """In a request's context: one of policy_words.CALL_ACTIONS, without `s3:`."""
 ALIASES = "WormFSAliases"
-"""The member of a key's stored policy that has its `Aliases`. Older releases ignore it."""
+"""The member of a key's stored policy that has its `ShareAliases`. Older releases ignore it."""
 _USERNAME = "${aws:username}"
 _VERSIONS = re.compile("Versions?")
 _FIELDS = {"Sid", "Effect", "Principal", "Action", "NotAction", "Resource", "NotResource", "Condition"}
@@ -328,7 +328,7 @@ def _test(operator: str, key: str, values: list[str]) -> _Test:
     return _Test(plain, plain != operator, key, values)
 
 
-class Aliases(NamedTuple):
+class ShareAliases(NamedTuple):
     """The names by which a key's policy knows shares, where these are not their present ones."""
 
     by_share: Mapping[int, tuple[str, ...]] = {}
@@ -341,20 +341,20 @@ class Aliases(NamedTuple):
         return tuple(dict.fromkeys((*self.by_share.get(bucket.share, ()), *present))) or ("",)
 
 
-def split_aliases(stored: str) -> tuple[str, Aliases]:
+def split_aliases(stored: str) -> tuple[str, ShareAliases]:
     """A key's policy as it was given, and its aliases. Raises S3Error."""
     if ALIASES not in stored:
-        return stored, Aliases()
+        return stored, ShareAliases()
     try:
         root = json.loads(stored)
         found = root.pop(ALIASES, {})
         by_share = {int(share): tuple(map(str, names)) for share, names in found.get("shares", {}).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):
         raise malformed_policy(f"its {ALIASES} cannot be read") from None
-    return _compact(root), Aliases(by_share, bool(found.get("mirrored")))
+    return _compact(root), ShareAliases(by_share, bool(found.get("mirrored")))
 
 
-def with_aliases(policy: str, aliases: Aliases) -> str:
+def with_aliases(policy: str, aliases: ShareAliases) -> str:
     """The reverse of `split_aliases`."""
     stored = {"shares": dict(sorted(aliases.by_share.items())), "mirrored": aliases.is_mirrored}
     return _compact(json.loads(policy) | {ALIASES: stored})

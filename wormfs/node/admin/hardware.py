@@ -7,7 +7,7 @@ from wormfs.core.features import Feature
 from wormfs.core.placement.hardware import connected
 from wormfs.core.placement.survival import Survival, SurvivalPart, servers_outlived
 from wormfs.core.placement.topology import Topology
-from wormfs.master.hardware import Survey
+from wormfs.master.hardware import HardwareSurvey
 from wormfs.node.admin.problems import Grade, Problem
 from wormfs.rpc.hardware_messages import hardware_record
 from wormfs.rpc.v1 import cluster_pb2 as pb
@@ -69,7 +69,9 @@ def unlogged_parts(logged: Topology, found: Topology, promised: Survival) -> lis
 class MetadataDrives:
     """The drives that hold the metadata. `places`: by node, its last report."""
 
-    def __init__(self, reply: pb.StatusReply, survey: Survey, places: Mapping[int, pb.MetadataPlace]) -> None:
+    def __init__(
+        self, reply: pb.StatusReply, survey: HardwareSurvey, places: Mapping[int, pb.MetadataPlace]
+    ) -> None:
         self._survey, self._places = survey, places
         self._disks = {(disk.node, disk.path): disk.number for disk in reply.map.disks}
         master = next((node.number for node in reply.map.nodes if node.master), 0)

@@ -15,7 +15,7 @@ from wormfs.core.placement.survival import ANY, SurvivalPart, new_stripes, survi
 from wormfs.core.trash.keeping import totals
 from wormfs.core.types import Policy
 from wormfs.core.wording import counted
-from wormfs.master.hardware import Survey
+from wormfs.master.hardware import HardwareSurvey
 from wormfs.metadata.state.convert import policy_message
 from wormfs.node.admin.clients import add_old_clients, relayed_clients
 from wormfs.node.admin.config import config_problems
@@ -129,7 +129,7 @@ def _inline_status(cluster: Cluster) -> pb.InlineStatus:
 
 
 def _add_problems(
-    cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequence[Policy], survey: Survey
+    cluster: Cluster, reply: pb.StatusReply, full: str, used: Sequence[Policy], survey: HardwareSurvey
 ) -> None:
     """Judge the figures in the reply. `full`: why no metadata can be added; empty if it can."""
     problems = find_problems(
@@ -255,7 +255,7 @@ def _add_weak_points(cluster: Cluster, reply: pb.StatusReply, danger: Danger, us
 
 
 def _add_survival(
-    cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy], survey: Survey
+    cluster: Cluster, reply: pb.StatusReply, danger: Danger, used: Sequence[Policy], survey: HardwareSurvey
 ) -> None:
     parts = [part for policy in used for part in _new_stripes(cluster, policy)]
     parts.append(

@@ -23,7 +23,7 @@ from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disks import CopyList
 from wormfs.node.chunks.disk_calls import ANSWER_S, NO_ANSWER, DiskCalls
 from wormfs.node.chunks.home import Home, KnownDisk
-from wormfs.node.chunks.inspection import FORGET, FoundDisk, inspect, lacks_newest, one_cluster
+from wormfs.node.chunks.inspection import FORGET, InspectedDisk, inspect, lacks_newest, one_cluster
 from wormfs.node.chunks.moved_disks import from_other_nodes, set_aside
 from wormfs.node.fast_disks import folders
 from wormfs.node.fast_disks.planner import FastDisks
@@ -76,7 +76,7 @@ class NodeDisks:
         self._noted: set[str] = set()
         self._arrived: dict[str, int] = {}  # uuid -> the node that a disk has come from
         self._opening = threading.Lock()  # for the list of disks; a thread may outlive its task
-        self._looks = DiskCalls[FoundDisk]()
+        self._looks = DiskCalls[InspectedDisk]()
         self._fast_looks = DiskCalls[CopyList | None]()
         self._opens = DiskCalls(Disk.close)
         self._store: Callable[[], ChunkStore | None] = lambda: None
@@ -133,7 +133,7 @@ class NodeDisks:
     def _require_metadata(
         self,
         cluster_id: str,
-        found: Mapping[Path, FoundDisk],
+        found: Mapping[Path, InspectedDisk],
         usable: Collection[Path],
         fast: Sequence[CopyList | None],
         began_s: float,
@@ -224,13 +224,13 @@ class NodeDisks:
                 f"{disk.path}: its folder `metadata` cannot be renamed: {error.strerror}"
             ) from error
 
-    def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, FoundDisk], dict[Path, str]]:
+    def _look(self, paths: Sequence[Path]) -> tuple[dict[Path, InspectedDisk], dict[Path, str]]:
         """What is at the usable paths, and why other paths are not usable. Changes nothing."""
 
-        def look(path: Path) -> FoundDisk:
+        def look(path: Path) -> InspectedDisk:
             return inspect(path, self._known.get(path), only_mounted=self._config.mounted_disks)
 
-        found: dict[Path, FoundDisk] = {}
+        found: dict[Path, InspectedDisk] = {}
         problems: dict[Path, str] = {}
         for path, call in self._looks.each(paths, look).items():
             try:

@@ -17,7 +17,7 @@ from wormfs.store.mounting import is_mount_point, refuse_unmounted
 FORGET = "run `wormfs-node --config FILE --forget-missing-disks`"
 
 
-class FoundDisk(NamedTuple):
+class InspectedDisk(NamedTuple):
     """A folder that can be used as a disk."""
 
     identity: DiskIdentity | None  # None: it is a new disk
@@ -35,7 +35,7 @@ class FoundDisk(NamedTuple):
         return self.identity["cluster_id"] if self.identity else ""
 
 
-def inspect(path: Path, known: KnownDisk | None, *, only_mounted: bool) -> FoundDisk:
+def inspect(path: Path, known: KnownDisk | None, *, only_mounted: bool) -> InspectedDisk:
     """`known`: the disk that was last served at this path. Raises DiskError, NewerProgramError."""
     try:
         identity = read_identity(path)
@@ -50,10 +50,10 @@ def inspect(path: Path, known: KnownDisk | None, *, only_mounted: bool) -> Found
             f"{path}: a disk of cluster {known.cluster_id} was here, and there is none now: "
             f"bring it back, or, if it is lost or was emptied on purpose, {FORGET}"
         )
-    return FoundDisk(identity, read_copy_list(path), pointers.read(path))
+    return InspectedDisk(identity, read_copy_list(path), pointers.read(path))
 
 
-def one_cluster(found: Mapping[Path, FoundDisk], recorded: Collection[KnownDisk]) -> str:
+def one_cluster(found: Mapping[Path, InspectedDisk], recorded: Collection[KnownDisk]) -> str:
     """The cluster that the node belongs to; empty when it may form one. Raises WrongClusterError."""
     clusters = {each.cluster_id: path for path, each in found.items() if each.cluster_id}
     if len(clusters) > 1:

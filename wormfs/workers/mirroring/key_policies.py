@@ -11,7 +11,7 @@ from wormfs.core.errors import InvalidError, S3Error
 from wormfs.core.events import ApiKeySet
 from wormfs.core.model.records import Share
 from wormfs.core.objects.bucket_names import name_at_peer, with_alias
-from wormfs.core.objects.policy import Aliases, BucketNames, split_aliases
+from wormfs.core.objects.policy import BucketNames, ShareAliases, split_aliases
 from wormfs.core.state import StateView
 from wormfs.rpc.access_messages import api_key_record
 from wormfs.rpc.v1.mirror_link_pb2 import MirroredKey, MirroredUser
@@ -38,7 +38,7 @@ def take_names(view: StateView, users: Iterable[MirroredUser], share: Share) -> 
         own = view.access.table.api_keys.get(key.name)
         with suppress(S3Error, ValueError, TypeError):  # no site lets such a key do anything
             if own is None or own.made_ns != key.made_ns:
-                sent.key.policy = with_alias(key, Aliases(is_mirrored=True), share.number, names).policy
+                sent.key.policy = with_alias(key, ShareAliases(is_mirrored=True), share.number, names).policy
                 continue
             had = split_aliases(own.policy)[1]
             # Release 0.6.0 has not marked the keys that it has received.

@@ -17,7 +17,7 @@ from wormfs.core.objects.bucket_names import (
     under_present_name,
 )
 from wormfs.core.objects.buckets import documents_of
-from wormfs.core.objects.policy import COPY_SOURCE, Aliases, BucketNames, KeyPolicy, with_aliases
+from wormfs.core.objects.policy import COPY_SOURCE, BucketNames, KeyPolicy, ShareAliases, with_aliases
 from wormfs.core.objects.records import BUCKET_XATTR, DOCUMENT_XATTRS
 from wormfs.metadata.operations.objects import CONFIGURE_BUCKET
 
@@ -97,12 +97,12 @@ def readable(statements, names, aliases=None):
 def test_a_keys_policy_holds_in_a_mirror_and_gives_a_clone_no_more(given):
     statements = [given] if given["Effect"] == "Allow" else [given, statement("Allow", "*")]
     original = readable(statements, "photos")
-    assert readable(statements, BucketNames("a-photos", 7), Aliases({7: ("photos",)}, True)) == original
+    assert readable(statements, BucketNames("a-photos", 7), ShareAliases({7: ("photos",)}, True)) == original
     assert set(readable(statements, BucketNames("copy", 7, ("photos",)))) <= set(original)
 
 
 def test_a_mirrored_key_gets_nothing_by_the_name_of_an_unrelated_bucket():
-    aliases, unrelated = Aliases({7: ("photos",)}, is_mirrored=True), BucketNames("photos", 8)
+    aliases, unrelated = ShareAliases({7: ("photos",)}, is_mirrored=True), BucketNames("photos", 8)
     assert readable([statement("Allow", "photos/*")], unrelated, aliases) == []
     assert readable([statement("Allow", "*")], unrelated, aliases) == list(KEYS)
 
