@@ -99,7 +99,7 @@ def test_copies_of_the_metadata_count_by_their_drives(machine, fast, count, shar
     register(nodes, "b", 1, "sdb")
     folders = ["/0", "/1", "/fast"]
     places = {
-        1: pb.MetadataPlace(folders=folders, hardware={"/fast": on(fast)}),
+        1: pb.MetadataPlace(folders=folders, hardware=[pb.FolderHardware(path="/fast", hardware=on(fast))]),
         2: pb.MetadataPlace(folders=["/0"]),
     }
     drives = MetadataDrives(

@@ -294,8 +294,7 @@ async def test_a_fast_drive_gets_one_copy_and_is_reported(server):
         server.planner._keeper = lambda: server.keeper
         reported = server.planner.report().hardware
     assert len({*server.holding("log")} & {*server.disks[2:4]}) == 1
-    assert list(reported) == [str(server.fast)]
-    assert reported[str(server.fast)].drives
+    assert [(each.path, bool(each.hardware.drives)) for each in reported] == [(str(server.fast), True)]
 
 
 async def test_nothing_moves_before_the_upgrade_is_finalized(server, monkeypatch):

@@ -88,9 +88,7 @@ class MetadataDrives:
     def _under(self, node: int, folder: str) -> set[Hashable]:
         if disk := self._disks.get((node, folder)):
             return {self._survey.topology.drive_of(disk)}
-        told = self._places.get(node, pb.MetadataPlace()).hardware
-        return (
-            self._survey.drives_under(node, hardware_record(told[folder]))
-            if folder in told
-            else {(node, folder)}
-        )
+        for each in self._places.get(node, pb.MetadataPlace()).hardware:
+            if each.path == folder:
+                return self._survey.drives_under(node, hardware_record(each.hardware))
+        return {(node, folder)}

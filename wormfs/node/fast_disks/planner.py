@@ -379,7 +379,7 @@ class FastDisks:
         place = self.place(self._keeper())
         for folder in place.folders:
             if found := self._hardware.get(Path(folder)):
-                place.hardware[folder].CopyFrom(hardware_message(found))
+                place.hardware.add(path=folder, hardware=hardware_message(found))
         return place
 
     def place(self, keeper: StateKeeper) -> MetadataPlace:

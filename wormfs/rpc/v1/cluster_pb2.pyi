@@ -226,13 +226,6 @@ class HeartbeatRequest(_message.Message):
 
 class MetadataPlace(_message.Message):
     __slots__ = ("node", "folders", "state_folder", "is_fast", "problem", "remedy", "has_failed", "is_full", "hardware")
-    class HardwareEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: str
-        value: DiskHardware
-        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[DiskHardware, _Mapping]] = ...) -> None: ...
     NODE_FIELD_NUMBER: _ClassVar[int]
     FOLDERS_FIELD_NUMBER: _ClassVar[int]
     STATE_FOLDER_FIELD_NUMBER: _ClassVar[int]
@@ -250,8 +243,16 @@ class MetadataPlace(_message.Message):
     remedy: str
     has_failed: bool
     is_full: bool
-    hardware: _containers.MessageMap[str, DiskHardware]
-    def __init__(self, node: _Optional[str] = ..., folders: _Optional[_Iterable[str]] = ..., state_folder: _Optional[str] = ..., is_fast: _Optional[bool] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_failed: _Optional[bool] = ..., is_full: _Optional[bool] = ..., hardware: _Optional[_Mapping[str, DiskHardware]] = ...) -> None: ...
+    hardware: _containers.RepeatedCompositeFieldContainer[FolderHardware]
+    def __init__(self, node: _Optional[str] = ..., folders: _Optional[_Iterable[str]] = ..., state_folder: _Optional[str] = ..., is_fast: _Optional[bool] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., has_failed: _Optional[bool] = ..., is_full: _Optional[bool] = ..., hardware: _Optional[_Iterable[_Union[FolderHardware, _Mapping]]] = ...) -> None: ...
+
+class FolderHardware(_message.Message):
+    __slots__ = ("path", "hardware")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    HARDWARE_FIELD_NUMBER: _ClassVar[int]
+    path: str
+    hardware: DiskHardware
+    def __init__(self, path: _Optional[str] = ..., hardware: _Optional[_Union[DiskHardware, _Mapping]] = ...) -> None: ...
 
 class Shortage(_message.Message):
     __slots__ = ("subject", "text", "remedy", "is_certificate")
