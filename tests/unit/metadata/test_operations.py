@@ -93,6 +93,7 @@ OTHER_NUMBERS = frozenset(
         "recall_id",
         "recall_ids",
         "attempt",
+        "share_root",  # it only chooses a share, which is then checked like one that is named
         "size_bytes",
         "offset_bytes",
         "source_offset_bytes",
