@@ -46,6 +46,6 @@ def _steps(run):
         copy_steps.end(run)
 
 
-@pytest.mark.parametrize("seed", seeds(4, rounds(1, 20)))
+@pytest.mark.parametrize("seed", seeds(642, rounds(1, 20)))
 def test_mirrors_and_clones_keep_the_rights_of_their_original(two_sites, seed):
     copy_steps.CopyRun(*two_sites, seed).play(_steps)
