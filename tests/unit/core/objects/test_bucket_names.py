@@ -18,7 +18,7 @@ from wormfs.core.objects.bucket_names import (
 )
 from wormfs.core.objects.buckets import documents_of
 from wormfs.core.objects.policy import COPY_SOURCE, BucketNames, KeyPolicy, ShareAliases, with_aliases
-from wormfs.core.objects.records import BUCKET_XATTR, DOCUMENT_XATTRS
+from wormfs.core.objects.records import BUCKET_XATTR, DOCUMENT_XATTRS, BucketRecord
 from wormfs.metadata.operations.objects import CONFIGURE_BUCKET
 
 KEYS = ("public/a.jpg", "secret/a.jpg", "secret/b.txt")
@@ -135,3 +135,10 @@ def test_policies_follow_two_renames(is_of_old_release):
 def test_a_long_chain_of_copies_keeps_the_first_name_and_the_latest():
     names = bounded_names([f"copy-{number}" for number in range(500)])
     assert (len(names), names[0], names[-1]) == (NAMES_MAX, "copy-0", "copy-499")
+
+
+def test_a_share_that_only_stays_for_its_snapshots_keeps_its_denials_and_admits_no_guests():
+    given = policy(statement("Allow", "photos/*"), statement("Deny", "photos/secret/*"))
+    names = names_in(BucketRecord(names="photos", policy_name="photos"), "removed-7", 7)
+    access = BucketAccess(names, {"policy": given})
+    assert (allowed(access, MEMBER), allowed(access, GUEST)) == (["public/a.jpg"], [])
