@@ -64,3 +64,16 @@ def test_a_replaced_server_that_boots_again_ends(servers, tmp_path, name):  # no
     assert "was removed from its cluster" in one.text().splitlines()[-1]
     assert "NoMaster" not in one.text()
     assert _wait_healthy(four)["health"] == "healthy"
+
+
+def test_a_revoked_server_whose_etcd_member_still_runs_is_not_elected(servers):  # noqa: F811
+    _, *three = _three(servers)
+    name = three[0].status()["master"]
+    shut_out, staying, master = sorted(three, key=lambda each: each.name == name)
+    master.run("security remove", f"node/{shut_out.name}")
+    for _ in range(2):
+        master.stop()
+        wait_until(lambda staying=staying: staying.status().get("master") == staying.name, "a failover", 60)
+        master.start()
+        wait_until(lambda staying=staying: len(staying.members()) == 3, "its member is back", LIMIT_S)
+        master, staying = staying, master

@@ -7,6 +7,7 @@ import trio
 
 from wormfs.core.errors import (
     DataLossError,
+    UnavailableError,
     WormError,
 )
 from wormfs.etcd.leader import keep_leader_away
@@ -22,6 +23,7 @@ from wormfs.node.own_replica import OwnReplica
 from wormfs.node.replica.followers import Followers
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.node.trust.first_start import was_formed
+from wormfs.rpc.access_copy import is_revoked_here
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.security import credentials
@@ -59,6 +61,9 @@ class Candidate:
             await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
         if not replica.keeper.has_space:
             await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
+        with suppress(UnavailableError):  # without a state it has no table
+            if is_revoked_here(replica.keeper.identity.access.table):
+                await trio.sleep(_HEAD_START_S)  # etcd knows no revocations
         if self._own.health.is_cut_off:
             await trio.sleep(_HEAD_START_S)
         if await leaves_to_others(replica.keeper, parts.config.name, self._client, self._keys):

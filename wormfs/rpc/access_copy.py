@@ -19,6 +19,8 @@ from wormfs.core.wording import counted
 from wormfs.rpc.access_messages import table_message, table_record
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.v1 import access_pb2
+from wormfs.security.ca import made_at
+from wormfs.security.credentials import own
 from wormfs.system.clocks import wall_time_ns
 from wormfs.system.durable import write_file
 
@@ -69,6 +71,15 @@ def kept_table(folder: Path) -> AccessTable | None:
     except (OSError, DecodeError, ValueError) as error:
         log.warning("%s cannot be read; the master has the same: %s", file, error)
         return None
+
+
+def is_revoked_here(table: AccessTable) -> bool:
+    """Whether a table refuses the certificate of this process."""
+    credentials = own()
+    if credentials is None:
+        return False
+    shown = Principal("this node", str(credentials.identity), issued_s=made_at(credentials.identity_pem))
+    return not resolve(shown, table).permissions
 
 
 class AccessCopy:
