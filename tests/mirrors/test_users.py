@@ -34,6 +34,8 @@ def test_what_either_site_revokes_during_the_drill_stays_revoked_at_both(short_f
         buckets.add("office", "--users")
         assert all(can_read(b, key) for key in keys.values())
 
+        b.new_user("chief", role="admin")
+        b.cluster.wormfs("share grant", "office", "user/chief")
         buckets.wan.cut()
         a.cluster.wormfs("s3-key revoke", "bert/late")
         b.cluster.wormfs("mirror promote", "office")
@@ -47,6 +49,7 @@ def test_what_either_site_revokes_during_the_drill_stays_revoked_at_both(short_f
         b.cluster.wormfs("mirror switch", "office")
         buckets.sync("office")
 
+        assert "chief" not in a.cluster.wormfs("user list")
         for site in a, b:
             assert [name for name, key in keys.items() if can_read(site, key)] == ["bert", "new"]
             assert "anna" not in site.cluster.wormfs("user list")

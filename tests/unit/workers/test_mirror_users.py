@@ -20,7 +20,7 @@ from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkOffer
 from wormfs.workers.mirroring.known_users import stored_settings
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import Site
-from wormfs.workers.mirroring.users import confirm_users
+from wormfs.workers.mirroring.users import MirroredUsers, confirm_users
 
 ONE, TWO, OWN = 1, 2, 3  # the last share has no mirror
 _numbers = count()
@@ -34,7 +34,7 @@ class End:
         self.site = Site(machine, Mock(), Mock(), Mock())
         self.settings = Settings(self.site)
         self.site.log(*[ShareMade(each, f"s{each}", ROOT_INODE) for each in (ONE, TWO, OWN)])
-        self.site.log(PeerSet(MirrorPeer("peer", b"", takes_users=not is_first)))
+        self.site.log(PeerSet(MirrorPeer("peer", b"", until_ns=int(not is_first), takes_users=not is_first)))
         for share in ONE, TWO:
             self.site.log(
                 MirrorSet(Mirror(share, str(share), "peer", MirrorRole.SOURCE, with_users=is_first))
@@ -226,6 +226,50 @@ async def test_what_the_admin_of_a_target_changes_lasts(it, revoke):
     assert wanted == (it.b.has("anna") and it.b.has("anna") - {TWO})
 
 
+@pytest.mark.parametrize("what", ["user", "key", "changed password"])
+@pytest.mark.parametrize("is_promoted", [False, True])
+async def test_a_revocation_holds_for_a_user_who_has_only_arrived_through_another_mirror(
+    it, what, is_promoted
+):
+    await it.round()
+    before = it.a.add("anna", ONE, TWO)
+    it.a.settings.collect(TWO)  # this offer is lost
+    await it.round(ONE)
+    it.a.become_target(ONE)
+    await it.b.promote(ONE)
+    REVOCATIONS[what](it.a)
+    revoked = before - (it.a.has("anna") or set())
+    if is_promoted:
+        await it.promote(TWO)
+        await it.fail_back(it.a, TWO)
+    await it.round()
+    assert not any(revoked & (each or set()) for each in it.have("anna"))
+
+
+async def test_a_promoted_site_sends_no_secret_that_opens_more_than_the_shares_that_go_along(it):
+    anna = it.a.add("anna", ONE)
+    await it.round()
+    own = {"boss": it.b.add("boss", ONE, role=Role.ADMIN), "local": it.b.add("local", ONE, OWN)}
+    await it.promote()
+    carl = it.b.add("carl", ONE)
+    it.b.grant("anna", OWN)
+    secrets = {it.b.make_key("anna/second"), *own["boss"], *own["local"]} - {ONE, OWN}
+    sent = it.b.settings.collect(ONE).SerializeToString()
+    assert not [each for each in secrets if each.encode() in sent]
+    await it.fail_back(it.a)
+    assert [it.a.has(name) for name in ("anna", "boss", "carl", "local")] == [anna, None, carl, None]
+    await it.switch()
+    assert {name: it.b.has(name) for name in own} == own
+
+
+async def test_the_calls_of_release_0_6_0_still_work(it):
+    anna = it.a.add("anna", ONE, TWO)
+    assert not it.a.settings.collect(ONE, with_users=False).users
+    assert await it.b.settings.follow(ONE, it.a.settings.collect(ONE, with_users=True)) == ""
+    assert await MirroredUsers(it.b.site, TWO).follow(it.a.settings.collect(TWO).users) == ""
+    assert it.b.has("anna") == anna
+
+
 async def test_what_the_source_gives_again_arrives_again(it):
     wanted = it.a.add("anna", ONE, TWO)
     await it.round()
@@ -309,9 +353,9 @@ def change_at_random(end, name, random):
     return (before or set()) - (end.has(name) or set()) - {ONE, TWO}
 
 
-@pytest.mark.parametrize("seed", [*range(4), 45, 51, 198])
+@pytest.mark.parametrize("seed", [*range(4), 45, 51, 198, 249])
 async def test_no_secret_comes_back_in_any_order_of_rounds_and_roles(it, seed):
-    random, names, revoked = Random(seed), ["anna", "bert"], set()
+    random, names, revoked, used_names = Random(seed), ["anna", "bert"], set(), []
     for _ in range(80):
         share, name = random.choice((ONE, TWO)), random.choice(names)
         sources = [each for each in (it.a, it.b) if each.is_source(share)]
@@ -321,6 +365,7 @@ async def test_no_secret_comes_back_in_any_order_of_rounds_and_roles(it, seed):
                 if share in (end.has(name) or ()) or it.have(name) == (None, None):
                     if end.has(name) is None:  # a name that is used again could clash
                         names[names.index(name)] = name = f"user-{next(_numbers)}"
+                        used_names.append(name)
                     revoked |= change_at_random(end, name, random)
             case 2 | 3:
                 await it.round(share, loses_answer=random.random() < 0.3)
@@ -335,5 +380,5 @@ async def test_no_secret_comes_back_in_any_order_of_rounds_and_roles(it, seed):
             await it.fail_back(it.a, share)
     await it.round(), await it.round()
     assert revoked
-    for name in names:
+    for name in used_names:
         assert not any(revoked & (each or set()) for each in it.have(name))

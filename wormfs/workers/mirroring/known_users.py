@@ -17,6 +17,7 @@ from wormfs.core.auth.rights import AccessTable, ApiKey, Rights, Role
 from wormfs.core.errors import InvalidError
 from wormfs.core.events import MirrorSet, MirrorSettingsSet
 from wormfs.core.model.mirrors import MirrorPeer
+from wormfs.core.shares.mirrored import is_removed
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.access_messages import rights_record
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
@@ -167,6 +168,23 @@ class SiteUsers:
         """The rights of an account without its grants for other shares."""
         rights = self.rights(name)
         return rights._replace(shares=tuple([each for each in rights.shares if each.share == self._share]))
+
+    def has_further_rights(self, name: str) -> bool:
+        """Whether the account has more here than the shares that go along, and a new user's role."""
+        rights, peer, mirrors = self.rights(name), self.peer, self._site.mirrors.all
+        is_copy, shares = name in peer.accounts, self._machine.keeper.identity.shares.all
+        common = {
+            share
+            for share, each in mirrors.items()
+            if each.peer == peer.id and not is_removed(each) and (is_copy or each.with_users)
+        }
+        has_own_shares = any(each.share in shares and each.share not in common for each in rights.shares)
+        return rights.role > (Role.NONE if is_copy else Role.VIEWER) or rights.all_files or has_own_shares
+
+    def may_send_secrets(self, name: str) -> bool:
+        """The token's maker has only agreed to take users. It sends no secret that opens more here."""
+        has_made_token = self.peer.until_ns > 0
+        return not (has_made_token and self.has_further_rights(name))
 
     def granted(self) -> list[str]:
         """The names of the users who have a grant for the share."""

@@ -31,7 +31,7 @@ from wormfs.rpc.retention_messages import rule_message, rule_record
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkOffer, ShareSettings
 from wormfs.workers.mirroring.known_users import SiteUsers, stored_settings
 from wormfs.workers.mirroring.site import Site
-from wormfs.workers.mirroring.users import MirroredUsers, offer_users
+from wormfs.workers.mirroring.users import OfferedUsers, offer_users
 
 log = logging.getLogger(__name__)
 
@@ -100,10 +100,11 @@ class Settings:
 
     # --- the source ---------------------------------------------------------------------------
 
-    def collect(self, share: int, *, is_fresh: bool = False) -> ShareSettings:
-        """For an offer. Raises NoKeyError, InvalidError."""
+    def collect(self, share: int, *, with_users: bool | None = None, is_fresh: bool = False) -> ShareSettings:
+        """For an offer. `with_users=None`: as the mirror is set. Raises NoKeyError, InvalidError."""
         found = self._machine.read(partial(self._collect, share=share, is_fresh=is_fresh))
-        offer_users(self._site, share, found)
+        with_users = self._site.mirror(share).with_users if with_users is None else with_users
+        offer_users(self._site, share, found, with_users=with_users)
         return found
 
     def as_of(self, snapshot: Snapshot) -> ShareSettings:
@@ -129,12 +130,12 @@ class Settings:
         """Both sites are sources. If the other one gives way, take over what it has revoked."""
         if offer.gives_way and offer.settings.HasField("known"):
             async with self._following_users:
-                await MirroredUsers(self._site, share, offer.settings).take_revocations()
+                await OfferedUsers(self._site, share, offer.settings).take_revocations()
 
     # --- the target ---------------------------------------------------------------------------
 
     async def follow(
-        self, share: int, sent: ShareSettings, answer: LinkAnswer, *, is_equal: bool = True
+        self, share: int, sent: ShareSettings, answer: LinkAnswer | None = None, *, is_equal: bool = True
     ) -> str:
         """Take the settings of an offer. Returns what was left out, if anything. Raises InvalidError.
 
@@ -143,7 +144,7 @@ class Settings:
         """
         check_size(sent)
         async with self._following_users:
-            user_left_out = await MirroredUsers(self._site, share, sent).follow(answer)
+            user_left_out = await OfferedUsers(self._site, share, sent).follow(answer or LinkAnswer())
         self._site.progress[share].offered = ShareSettings(quotas=sent.quotas, rules=sent.rules)
         self._site.log(*self.events_to_store(share, sent if is_equal else None, has_users=sent.has_users))
         left_out = self.mark_rules(share)

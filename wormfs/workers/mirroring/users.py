@@ -6,7 +6,7 @@ nothing of this site's admins and operators, or of users who have never gone alo
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property, partial
 
 from wormfs.core.account_changes import decide_make_key, decide_set_password, decide_set_rights
@@ -17,7 +17,6 @@ from wormfs.core.auth.s3_keys import check_imported, credential_of, is_s3_key
 from wormfs.core.errors import ExistsError, InvalidError
 from wormfs.core.events import AccountRemoved, AccountSet, ApiKeyRemoved, PeerSet, RightsSet
 from wormfs.core.objects.buckets import decide_forget_creator
-from wormfs.core.shares.mirrored import is_removed
 from wormfs.core.wording import printable
 from wormfs.master.pacer import Pacer
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -43,12 +42,12 @@ _CLOCKS_NS = 86400 * 10**9
 """How far the source's clock may be ahead. A new key removes those that have expired long before its time."""
 
 
-def offer_users(site: Site, share: int, settings: pb.ShareSettings) -> None:
+def offer_users(site: Site, share: int, settings: pb.ShareSettings, *, with_users: bool) -> None:
     """Add a source's users to its offer, if they go along. Raises NoKeyError, InvalidError."""
     users = SiteUsers(site, share)
     known, offered = users.load(), KnownUsers()
-    if site.mirror(share).with_users:
-        new = [each for each in users.granted() if each not in known.present]
+    if with_users:
+        new = [each for each in users.granted() if each not in known.present and users.may_send_secrets(each)]
         room = max(USERS_MAX + 1 - len(known.present), 0)  # with one too many, the target names its limit
         for now in filter(None, map(users.now, [*known.present, *new[:room]])):
             before = known.present.get(now.name) or now._replace(prints=frozenset())
@@ -69,8 +68,10 @@ def users_of(site: Site, state: SqliteState, share: int) -> Iterator[pb.Mirrored
     users = SiteUsers(site, share)
     for account in filter(None, map(state.accounts.get, users.granted())):
         rights = rights_message(users.grant(account.name))
-        user = pb.MirroredUser(name=account.name, password_hash=account.password_hash, rights=rights)
-        for key in users.keys(account.name):
+        user = pb.MirroredUser(name=account.name, rights=rights)
+        if has_secrets := users.may_send_secrets(account.name):
+            user.password_hash = account.password_hash
+        for key in users.keys(account.name) if has_secrets else ():
             sent = user.keys.add(key=api_key_message(key._replace(share=min(key.share, 1))))
             if is_s3_key(key):
                 credential, sent.key.secret_hash = credential_of(key), ""
@@ -102,6 +103,19 @@ def confirm_users(site: Site, share: int, sent: pb.ShareSettings, answer: pb.Lin
 
 
 class MirroredUsers:
+    """Of one target, for callers that have only a list of users, as release 0.6.0 offers it."""
+
+    def __init__(self, site: Site, share: int) -> None:
+        self._site = site
+        self._share = share
+
+    async def follow(self, users: Sequence[pb.MirroredUser]) -> str:
+        """Let these have the share, and no other users of the peer. Returns what was left out."""
+        offered = OfferedUsers(self._site, self._share, pb.ShareSettings(users=users))
+        return await offered.follow(pb.LinkAnswer())
+
+
+class OfferedUsers:
     """Follows one offer. Two of these must not run at once, because mirrors have users in common."""
 
     def __init__(self, site: Site, share: int, sent: pb.ShareSettings) -> None:
@@ -156,7 +170,16 @@ class MirroredUsers:
 
     @cached_property
     def _others(self) -> list[KnownUsers]:
-        return [known for _, known in self._users.of_other_mirrors(self._sent)]
+        names = [*self._theirs.present, *self._theirs.removed]
+        return [known for _, known in self._users.of_other_mirrors(names)]
+
+    def _common_users(self) -> list[KnownUser]:
+        """Those that this mirror remembers, and the offered ones that have only come through another one."""
+        offered = self._theirs.present.keys() | self._theirs.removed.keys()
+        elsewhere = [user for each in self._others for name, user in each.present.items() if name in offered]
+        elsewhere.sort(key=lambda each: each.peer_removed_ns or 0)  # the last one knows the latest removal
+        found = {each.name: each._replace(prints=frozenset(), unconfirmed=frozenset()) for each in elsewhere}
+        return list((found | self._known.present).values())
 
     def _secrets_elsewhere(self, name: str) -> set[bytes]:
         """The passwords and keys that both sites have had through other mirrors."""
@@ -171,25 +194,13 @@ class MirroredUsers:
         """Whether it is an admin or operator whom this site has made."""
         return name not in self._users.peer.accounts and self._users.rights(name).role >= Role.OPERATOR
 
-    def _has_further_rights(self, name: str) -> bool:
-        """Whether the account has more here than the shares that go along, and a new user's role."""
-        rights, peer, mirrors = self._users.rights(name), self._users.peer, self._site.mirrors.all
-        is_copy, shares = name in peer.accounts, self._machine.keeper.identity.shares.all
-        common = {
-            share
-            for share, each in mirrors.items()
-            if each.peer == peer.id and not is_removed(each) and (is_copy or each.with_users)
-        }
-        has_own_shares = any(each.share in shares and each.share not in common for each in rights.shares)
-        return rights.role > (Role.NONE if is_copy else Role.VIEWER) or rights.all_files or has_own_shares
-
     def _leave_out(self, name: str, why: str) -> None:
         self._warning = self._warning or f"the user {printable(name, 64)} is left out: {printable(why, 200)}"
 
     # --- revocations --------------------------------------------------------------------------
 
     async def _revoke_all(self, *, is_target: bool) -> None:
-        for user in list(self._known.present.values()):
+        for user in self._common_users():
             had = user.prints | (user.unconfirmed if is_target else self._secrets_elsewhere(user.name))
             now, theirs = self._users.still(user), self._theirs_of(user)
             if now is None:
@@ -210,12 +221,12 @@ class MirroredUsers:
     def _remove(self, name: str) -> None:
         certificates = self._machine.read(lambda state: state.enrollment.certificates())
         has_hosted_nodes = any(owner_of(each.identity) == f"{Kind.USER}/{name}" for each in certificates)
-        if has_hosted_nodes or self._has_further_rights(name):
+        if has_hosted_nodes or self._users.has_further_rights(name):
             self._revoke(name, frozenset({GRANTED}))
         else:
             self._site.log(AccountRemoved(name))
         if not self._is_protected(name):
-            del self._known.present[name]
+            self._known.present.pop(name, None)
 
     def _revoke(self, name: str, prints: frozenset[bytes]) -> None:
         if prints and self._is_protected(name):
@@ -244,7 +255,7 @@ class MirroredUsers:
         unused = {
             name
             for name in set(self._known.present).intersection(self._users.peer.accounts) - self._sent.keys()
-            if not (self._users.rights(name).shares or self._has_further_rights(name))
+            if not (self._users.rights(name).shares or self._users.has_further_rights(name))
         }
         others = list(self._users.of_other_mirrors(unused)) if unused else []
         for _, known in others:  # such a mirror must first tell the other site that the grant has ended
@@ -312,7 +323,7 @@ class MirroredUsers:
         missing = self._theirs.present[name].prints - now.prints
         if new := missing - known.prints:  # the rest was revoked here
             new -= self._secrets_elsewhere(name)
-        has_further_rights = self._has_further_rights(name)
+        has_further_rights = self._users.has_further_rights(name)
         if grant_print(given) in new and GRANTED not in missing - new:
             if self._is_protected(name) or self._users.rights(name).all_files:
                 raise ExistsError("it has a role at the target, or may use all files there")
