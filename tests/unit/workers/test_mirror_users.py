@@ -262,6 +262,21 @@ async def test_a_promoted_site_sends_no_secret_that_opens_more_than_the_shares_t
     assert {name: it.b.has(name) for name in own} == own
 
 
+async def test_a_promoted_site_can_keep_its_new_secrets_until_the_first_one_is_trusted(it):
+    before = it.a.add("anna", ONE)
+    it.a.add("bert", ONE)
+    await it.round()
+    await it.promote(ONE)
+    it.b.site.update(ONE, with_users=False)
+    narrow_key(it.b), it.b.set_password("anna"), it.b.remove("bert")
+    wanted = it.b.has("anna")
+    await it.fail_back(it.a, ONE)
+    assert it.a.has("anna") == before
+    it.b.site.update(ONE, with_users=True)
+    await it.round()
+    assert (it.have("anna"), it.have("bert")) == ((wanted, wanted), (None, None))
+
+
 async def test_the_calls_of_release_0_6_0_still_work(it):
     anna = it.a.add("anna", ONE, TWO)
     assert not it.a.settings.collect(ONE, with_users=False).users
