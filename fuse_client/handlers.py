@@ -34,6 +34,7 @@ from wormfs.core.limits import LISTING_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.inline_xattrs import ACCESS_ACL, CAPABILITY, INLINE_FIELDS
 from wormfs.core.objects.records import CONFIGURATION_XATTRS
 from wormfs.core.times import pack_time
+from wormfs.system.mounts import STATE_XATTR, MountState
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import Entry, FileSystem, Handle
@@ -468,7 +469,11 @@ class MountOperations(pyfuse3.Operations):
 
     @answers_errno
     async def getxattr(self, inode: int, name: bytes, ctx: RequestContext) -> bytes:
-        """One extended attribute."""
+        """One extended attribute, or the mount's state for commands. That never waits."""
+        if name == STATE_XATTR:
+            session = self._filesystem.session
+            root, waits_for = session.root, "" if session.session_id else session.outage.why
+            return MountState(root.name, waits_for, root.mounted.root if root.mounted else 0).encode()
         if name not in INLINE_FIELDS:
             return await self._filesystem.getxattr(inode, name)
         if not self.enable_acl:

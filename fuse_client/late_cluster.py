@@ -23,7 +23,6 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.repeats import RepeatFilter
 from wormfs.discovery.search import WantedCluster, find_servers, last_found
 from wormfs.security.credentials import own
-from wormfs.system.mounts import STATE_XATTR, MountState
 
 _log = logging.getLogger(__name__)
 
@@ -49,13 +48,6 @@ class HardOperations(MountOperations):
             # The kernel would take the provisional attributes for newer. This makes it ask again.
             raise FUSEError(errno.ESTALE)
         return real
-
-    async def getxattr(self, inode: int, name: bytes, ctx: RequestContext) -> bytes:
-        """Also tells commands the mount's state, without waiting."""
-        if name != STATE_XATTR:
-            return await super().getxattr(inode, name, ctx)
-        session = self._filesystem.session
-        return MountState(session.root.name, "" if session.session_id else session.outage.why).encode()
 
 
 def _provisional_root() -> EntryAttributes:

@@ -10,6 +10,7 @@ from tests.mirrors.sites import refusal, snapshots_of, write
 from tests.s3.clusters import s3_cluster
 from tests.s3.conftest import _without_the_users_settings  # noqa: F401
 from tests.s3.sdk import connect, get, refused
+from tests.support.clusters.harness import run, run_well
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 
@@ -45,6 +46,25 @@ def test_grants_keys_and_policies_mean_the_same_bucket_under_its_new_name(site, 
             with refused("AccessDenied"):
                 get(boto, "pictures", denied)
     assert "new_name=pictures" in site.cluster.wormfs("audit")
+
+
+def test_commands_and_exports_mean_the_share_that_a_mount_shows_whatever_its_name_is_now(site, tmp_path):
+    cluster, export = site.cluster, ("export", "smb", "--dir", tmp_path, "--json")
+    cluster.wormfs("mkdir", "/earlier", "/later")
+    cluster.wormfs("share create", "/earlier", "--name", "work")
+    earlier = cluster.mount("earlier", "--share", "work")
+    cluster.wormfs("share rename", "work", "archive")
+    assert [each["path"] for each in json.loads(run_well(*export, "archive"))] == [str(earlier)]
+    cluster.wormfs("share create", "/later", "--name", "work")
+    assert "is not mounted" in run(*export, "work", "--mount", earlier).stderr
+    later = cluster.mount("later", "--share", "work")
+    for point, share in (earlier, "archive"), (later, "work"):
+        write(point / "file", b"old")
+        cluster.wormfs("snapshot create", "daily", "--share", share)
+        write(point / "file", b"new")
+    cluster.wormfs("snapshot restore", "daily", earlier / "file")
+    assert [(point / "file").read_bytes() for point in (earlier, later)] == [b"old", b"new"]
+    cluster.unmount(earlier), cluster.unmount(later)
 
 
 def test_a_mount_keeps_its_share_and_a_former_name_lasts_until_another_share_takes_it(site):

@@ -45,7 +45,7 @@ LASTING = {  # a command, the one that shows its effect, and a word of that
     "CreateS3Key": ("s3-key create anna/local-s3", "s3-key list", "anna/local-s3"),
 }
 OTHERS = {
-    "only read": "Search ListBuckets Locate ListLocks Diff ListTrash GetUsage VerifyMirror",
+    "only read": "Search ListBuckets Locate ListLocks Diff ListTrash GetUsage VerifyMirror FindShare",
     "change the mirror itself": "RemoveMirror PromoteMirror SwitchMirror FailBackMirror RenameShare",
     "are not mirrored": "CreateToken StartJob CancelJobs RotateKey DeleteSnapshot EmptyTrash CreateBucket",
     "belongs to hosting": "SetPayer",

@@ -9,7 +9,8 @@ FOR_BOUND_MACHINES = {
     # Nodes ask for a capability, which the master gives out with the stripes of a file.
     "Chunks": "Echo FlushChunks GetChunk PutChunk",
     # Addresses, disks and free space: clients need them to reach the chunks.
-    "Cluster": "GetClusterMap",
+    # FindShare names only a granted share.
+    "Cluster": "GetClusterMap FindShare",
     # node/admin/trash.py begins at the root of a granted share, and shows only that share's entries.
     "Trash": "ListTrash Undelete",
     # A link to a hosted node, which asks for capabilities as every node does.

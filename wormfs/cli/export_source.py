@@ -8,10 +8,10 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
-from wormfs.cli.paths import places_of
+from wormfs.cli.paths import places_of, share_places_of
 from wormfs.client.calls import call_master
 from wormfs.core.auth.identities import check_name
-from wormfs.core.errors import InvalidError, NotFoundError
+from wormfs.core.errors import InvalidError, NotFoundError, WormError
 from wormfs.core.model.inline_xattrs import DEFAULT_ACL
 from wormfs.exports.folder import exports_of
 from wormfs.exports.model import Export, Protocol
@@ -32,7 +32,7 @@ def find_source(arguments: argparse.Namespace) -> ExportSource:
     """Where the share is. A mount of only this share is preferred. Raises WormError."""
     check_name(arguments.share, "share")
     needs_noacl = arguments.protocol is Protocol.NFS and not arguments.ignore_acls
-    mount = _choose_mount(arguments.share, arguments.mount, needs_noacl=needs_noacl)
+    mount = _choose_mount(arguments, needs_noacl=needs_noacl)
     path = mount.point if mount.share else mount.point / _path_in_cluster(arguments, mount)
     try:
         path.stat()
@@ -43,12 +43,22 @@ def find_source(arguments: argparse.Namespace) -> ExportSource:
         ) from None
 
 
-def _choose_mount(share: str, given: str | None, *, needs_noacl: bool) -> KernelMount:
+def _share_of(arguments: argparse.Namespace, mount: KernelMount) -> str:
+    """The present name of a mount's share. If its cluster does not tell, the one in the mount table."""
+    options = argparse.Namespace(cluster=arguments.cluster, config=arguments.config, share="")
+    try:
+        return share_places_of(options, [str(mount.point)])[1] if mount.share else ""
+    except WormError:
+        return mount.share
+
+
+def _choose_mount(arguments: argparse.Namespace, *, needs_noacl: bool) -> KernelMount:
+    share, given = arguments.share, arguments.mount
     topmost = {mount.point: mount for mount in kernel_mounts()}
     usable = [mount for mount in topmost.values() if mount.root == "/"]
     if given is not None:
         usable = [mount for mount in usable if mount.point == absolute_point(given)]
-    usable = [mount for mount in map(with_share, usable) if mount.share in ("", share)]
+    usable = [mount for mount in map(with_share, usable) if _share_of(arguments, mount) in ("", share)]
     if needs_noacl and (usable or given is None):
         usable = [mount for mount in usable if has_noacl(mount.point)]
         if not usable:

@@ -8,11 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from wormfs.cli.connection import target_of
-from wormfs.client.calls import Target, master_map, present_name, share_path
-from wormfs.core.errors import ConfigError, InvalidError, RefusedError
+from wormfs.client.calls import Target, call_master, master_map, share_path
+from wormfs.core.errors import ConfigError, InvalidError
 from wormfs.core.features import Feature, check_enabled
+from wormfs.rpc import methods
+from wormfs.rpc.v1.shares_pb2 import FindShareRequest
 from wormfs.settings.client import load_client_config
-from wormfs.system.mounts import kernel_mounts, read_record, with_share
+from wormfs.system.mounts import kernel_mounts, read_record, share_root_of, with_share
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -22,7 +24,9 @@ class ClusterPath:
     path: str
     cluster: str = ""
     share: str = ""
-    """If it is set, the path begins at this share."""
+    """If it is set, the path begins at this share. The share had this name when it was mounted."""
+    point: Path | None = None
+    """Of the mount, if the given path was below one."""
 
 
 def without_mount(given: str, *, in_share: bool = False) -> ClusterPath:
@@ -45,7 +49,7 @@ def without_mount(given: str, *, in_share: bool = False) -> ClusterPath:
                     "give the path that `wormfs ls /` shows"
                 )
             source = record.cluster if record is not None else mount.source
-            return ClusterPath(str(Path(mount.root, whole.relative_to(point))), source, mount.share)
+            return ClusterPath(str(Path(mount.root, whole.relative_to(point))), source, mount.share, point)
     return ClusterPath(given)
 
 
@@ -62,13 +66,23 @@ def places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Targ
 def share_places_of(arguments: argparse.Namespace, given: Sequence[str]) -> tuple[Target, str, list[str]]:
     """As `places_of`, with the share at which the paths begin: that of their mount, or of `--share`."""
     found = [without_mount(path, in_share=True) for path in given]
-    target, shares = _target_for(arguments, given, found), {each.share for each in found if each.cluster}
-    with suppress(RefusedError):  # the mount table keeps the name that a share had when it was mounted
-        shares = {each and present_name(target, each) for each in shares}
+    target, mounted = _target_for(arguments, given, found), {each.point: each.share for each in found}
+    shares = {_present_share(target, point, name) for point, name in mounted.items() if point}
     shares |= {arguments.share} - {""}
     if len(shares) > 1:
         raise InvalidError(f"{', '.join(given)}: these paths do not all begin at the same share")
     return target, next(iter(shares), ""), [each.path for each in found]
+
+
+def _present_share(target: Target, point: Path, name: str) -> str:
+    """What a mount's share is called now. Raises NotFoundError, UnavailableError.
+
+    `name` is from the mount table, which never changes. Another share may have taken it since.
+    """
+    if not name or Feature.FORMER_NAMES not in master_map(target).features:
+        return name
+    request = FindShareRequest(root=share_root_of(point), name=name)
+    return call_master(target, methods.CLUSTER_FIND_SHARE, request).name
 
 
 def add_snapshot_share(parser: argparse.ArgumentParser, text: str) -> None:

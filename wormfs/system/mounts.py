@@ -27,7 +27,7 @@ from wormfs.system.processes import Process, command_line, find_process
 FILE_SYSTEM_TYPE = "fuse.wormfs"
 FILE_SYSTEM_TYPES = (FILE_SYSTEM_TYPE, "fuseblk.wormfs")  # the second with --syncfs
 STATE_XATTR = b"system.wormfs_mount"
-"""An extended attribute of any inode of a hard mount. Its value is a MountState."""
+"""An extended attribute of any inode of a mount. Its value is a MountState."""
 _MNT_FORCE = 1  # end the requests that nobody will answer
 _MNT_DETACH = 2
 _ANSWER_S = 5.0
@@ -58,10 +58,12 @@ class KernelMount:
 
 @dataclass(frozen=True, slots=True)
 class MountState:
-    """What a hard mount tells any user of itself. `waits_for`: why it has not reached its cluster yet."""
+    """What a mount tells any user of itself. `waits_for`: why it has not reached its cluster yet."""
 
     share: str = ""
     waits_for: str = ""
+    share_root: int = 0
+    """The inode of the share's directory. Unlike the name, it outlasts a rename."""
 
     def encode(self) -> bytes:
         """The value of STATE_XATTR."""
@@ -74,14 +76,14 @@ def mount_source(address: str, share: str | None) -> str:
 
 
 def mount_state(point: Path) -> MountState:
-    """Ask a hard mount, which answers also in an outage. Raises UnavailableError if it is dead."""
+    """Ask a mount, which answers also in an outage. Raises UnavailableError if it is dead."""
     try:
         told = json.loads(os.getxattr(point, STATE_XATTR))
     except OSError as error:
         raise UnavailableError(
             f"the mount {point} does not answer ({error.strerror}): mount it again"
         ) from None
-    return MountState(told["share"], told["waits_for"])
+    return MountState(told["share"], told["waits_for"], told["share_root"])
 
 
 def waiting_reason(point: Path) -> str:
@@ -90,6 +92,13 @@ def waiting_reason(point: Path) -> str:
     with contextlib.suppress(UnavailableError):  # it is dead, or of release 0.6.0
         return mount_state(point).waits_for if record is not None and record.is_hard else ""
     return ""
+
+
+def share_root_of(point: Path) -> int:
+    """As in MountState. 0 if the mount does not tell: it is dead, another user's, or of release 0.6.0."""
+    with contextlib.suppress(UnavailableError):
+        return mount_state(point).share_root
+    return 0
 
 
 def with_share(mount: KernelMount) -> KernelMount:

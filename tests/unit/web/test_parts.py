@@ -29,7 +29,7 @@ def test_every_admin_operation_has_a_route() -> None:
     with_own_code = {"GetStatus", "Fsck", "Search", "AddAccount", "SetPassword", "SetOwnPassword"}
     with_own_code |= {"AddOwnLink", "ListLinks", "ListTrash", "Undelete"}
     for_machines = {"Join", "Renew", "AddEnrolled", "GetPolicy", "DiffFile", "FindS3Key", "GetBucket"}
-    for_machines |= {"GetEventSource", "ReadEvents"}
+    for_machines |= {"GetEventSource", "ReadEvents", "FindShare"}
     assert others == with_own_code | for_machines
 
 

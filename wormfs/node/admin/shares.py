@@ -7,7 +7,7 @@ from wormfs.core.account_changes import check_known, check_local
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.auth.identities import client_name
 from wormfs.core.auth.rights import ShareGrant
-from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, UnavailableError
+from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.model.records import Share
@@ -23,7 +23,7 @@ from wormfs.core.shares.membership import (
     share_named,
 )
 from wormfs.core.shares.mirrored import is_removed
-from wormfs.core.shares.renaming import decide_rename_share, former_names
+from wormfs.core.shares.renaming import decide_rename_share, former_names, numbers_by_name
 from wormfs.core.shares.share_access import decide_grant, decide_revoke, revoked_with
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import At, Decision, StateView, Touch
@@ -32,7 +32,7 @@ from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.node.admin.files import resolve
 from wormfs.node.admin.operations import Cluster, operation
-from wormfs.node.admin.paths import path_filter
+from wormfs.node.admin.paths import path_filter, sees_share
 from wormfs.rpc import methods as m
 from wormfs.rpc.hidden_paths import HIDDEN, HIDDEN_LINE
 from wormfs.rpc.v1 import shares_pb2 as pb
@@ -121,6 +121,20 @@ async def list_shares(cluster: Cluster, principal: Principal, _: pb.ListSharesRe
         if not may_name(share.path):
             share.path = HIDDEN
     return pb.ListSharesReply(shares=shares)
+
+
+@operation(m.CLUSTER_FIND_SHARE, Permission.CONNECT, audited=False)
+async def find_share(
+    cluster: Cluster, principal: Principal, request: pb.FindShareRequest
+) -> pb.FindShareReply:
+    """The present name of a mount's share. Raises NotFoundError, also if the caller may not know of it."""
+    await cluster.master.admit()
+    named = cluster.machine.read(numbers_by_name).get(request.name)
+    for share in cluster.machine.keeper.identity.shares.all.values():
+        is_meant = share.inode == request.root if request.root else share.number == named
+        if is_meant and sees_share(principal, share.number):
+            return pb.FindShareReply(name=share.name)
+    raise NotFoundError("the mount's share was removed, or this identity has no grant for it")
 
 
 @operation(m.CLUSTER_GRANT_SHARE, Permission.ADMINISTER)

@@ -173,6 +173,11 @@ class ClusterStub:
                 request_serializer=wormfs_dot_v1_dot_shares__pb2.RenameShareRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_shares__pb2.Share.FromString,
                 _registered_method=True)
+        self.FindShare = channel.unary_unary(
+                '/wormfs.v1.Cluster/FindShare',
+                request_serializer=wormfs_dot_v1_dot_shares__pb2.FindShareRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_shares__pb2.FindShareReply.FromString,
+                _registered_method=True)
         self.RemoveShare = channel.unary_unary(
                 '/wormfs.v1.Cluster/RemoveShare',
                 request_serializer=wormfs_dot_v1_dot_shares__pb2.RemoveShareRequest.SerializeToString,
@@ -378,6 +383,13 @@ class ClusterServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindShare(self, request, context):
+        """tells the present name of a mount's share
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def RemoveShare(self, request, context):
         """makes it an ordinary directory again
         """
@@ -529,6 +541,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.RenameShare,
                     request_deserializer=wormfs_dot_v1_dot_shares__pb2.RenameShareRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_shares__pb2.Share.SerializeToString,
+            ),
+            'FindShare': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindShare,
+                    request_deserializer=wormfs_dot_v1_dot_shares__pb2.FindShareRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_shares__pb2.FindShareReply.SerializeToString,
             ),
             'RemoveShare': grpc.unary_unary_rpc_method_handler(
                     servicer.RemoveShare,
@@ -1271,6 +1288,33 @@ class Cluster:
             '/wormfs.v1.Cluster/RenameShare',
             wormfs_dot_v1_dot_shares__pb2.RenameShareRequest.SerializeToString,
             wormfs_dot_v1_dot_shares__pb2.Share.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindShare(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Cluster/FindShare',
+            wormfs_dot_v1_dot_shares__pb2.FindShareRequest.SerializeToString,
+            wormfs_dot_v1_dot_shares__pb2.FindShareReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -129,6 +129,7 @@ CLUSTER_LIST_SHARES = Method("wormfs.v1.Cluster/ListShares", shares_pb2.ListShar
 CLUSTER_GRANT_SHARE = Method("wormfs.v1.Cluster/GrantShare", shares_pb2.GrantShareRequest, shares_pb2.Share)
 CLUSTER_REVOKE_SHARE = Method("wormfs.v1.Cluster/RevokeShare", shares_pb2.RevokeShareRequest, shares_pb2.Share)
 CLUSTER_RENAME_SHARE = Method("wormfs.v1.Cluster/RenameShare", shares_pb2.RenameShareRequest, shares_pb2.Share)
+CLUSTER_FIND_SHARE = Method("wormfs.v1.Cluster/FindShare", shares_pb2.FindShareRequest, shares_pb2.FindShareReply)
 CLUSTER_REMOVE_SHARE = Method("wormfs.v1.Cluster/RemoveShare", shares_pb2.RemoveShareRequest, types_pb2.Empty)
 CLUSTER_ROTATE_KEY = Method("wormfs.v1.Cluster/RotateKey", shares_pb2.RotateKeyRequest, shares_pb2.RotateKeyReply)
 FILESYSTEM_RESOLVE = Method("wormfs.v1.FileSystem/Resolve", filesystem_pb2.ResolveRequest, filesystem_pb2.AttrReply)

@@ -108,6 +108,20 @@ class RenameShareRequest(_message.Message):
     new_name: str
     def __init__(self, name: _Optional[str] = ..., new_name: _Optional[str] = ...) -> None: ...
 
+class FindShareRequest(_message.Message):
+    __slots__ = ("root", "name")
+    ROOT_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    root: int
+    name: str
+    def __init__(self, root: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
+
+class FindShareReply(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
 class RemoveShareRequest(_message.Message):
     __slots__ = ("name", "keep_snapshots")
     NAME_FIELD_NUMBER: _ClassVar[int]
