@@ -240,6 +240,17 @@ async def test_a_machine_bound_to_a_share_sees_nothing_else_over_grpc(node: Clos
             print(await trio.to_thread.run_sync(partial(ask, method, **fields)))
 
 
+def test_a_machine_bound_to_a_share_finds_only_that_share(node: ClosedNode) -> None:
+    node.wormfs("mkdir", "/other")
+    node.wormfs("share", "create", "/other")
+    with GrpcClient(node.grpc, node.machine(Kind.CLIENT, "laptop")) as client:
+        find = partial(client.call, m.CLUSTER_FIND_SHARE, timeout_s=CALL_S)
+        assert find(m.CLUSTER_FIND_SHARE.request(name="shared")).name == "shared"
+        with pytest.raises(WormError, match="has no grant"):
+            find(m.CLUSTER_FIND_SHARE.request(name="other"))
+    node.wormfs("share", "remove", "other")
+
+
 def test_other_users_of_a_server_read_no_name_and_no_byte(node: ClosedNode) -> None:
     node.wormfs("mkdir", "/name-of-a-folder")
     old = node.folder / "disk-1" / "metadata"
