@@ -21,9 +21,11 @@ _BTRFS_SUBVOLUME_INODE = 256
 _CLOCK_REALTIME_COARSE, _CLOCK_MONOTONIC_COARSE = 5, 6
 _SYSTEM_MANAGERS = ("lxc", "lxd", "incus", "systemd-nspawn", "openvz")
 """How the names of the managers of system containers begin (systemd's container interface)."""
-_OTHER_MANAGERS = ("docker", "podman", "oci", "rkt", "pouch", "proot", "wsl")
+_OTHER_MANAGERS = ("docker", "podman", "oci", "crio", "rkt", "pouch", "proot", "wsl")
 _BOOT_ID_FILES = (".lxc-boot-id", "proc-sys-kernel-random-boot-id")
 """What LXC and systemd-nspawn call the file that they mount over the boot id."""
+_VIRTUAL_NVME_MODELS = (b"nvme_card", b"MSFT NVMe", b"VMware", b"QEMU", b"ORCL-VBOX")
+"""How the models of the NVMe controllers of Google, Azure and hypervisors begin."""
 
 
 class _Drive(NamedTuple):
@@ -81,27 +83,50 @@ class _Layers:
                 yield from self._under_device(each)
         elif (device / "loop").exists():
             yield from self._under_loop(device)
-        else:  # the namespaces of an NVMe drive have its controller, or its subsystem, as their device
-            whole = (device / "device").resolve() if device.name.startswith("nvme") else device
+        else:
+            whole = _nvme_drive(device) if device.name.startswith("nvme") else device
             yield _Drive(whole.name, is_real=not device.name.startswith(("ram", "zram")))
 
     def _under_loop(self, device: Path) -> Iterator[_Drive]:
         image = Path(os.fsdecode((device / "loop/backing_file").read_bytes()).removesuffix("\n"))
+        is_deleted = image.name.endswith(" (deleted)")
+        # Unrelated images can show the same path. Only loop devices that have a part of a file may share it.
+        is_part = any(int((device / "loop" / each).read_bytes()) for each in ("offset", "sizelimit"))
+        name = str(image) if is_part and not is_deleted else device.name
         # In a container the path may be that of the host, and mean nothing here, or a file on this device.
-        names = {device.name} if image.name.endswith(" (deleted)") else {device.name, str(image)}
-        if device in self._open_loops:
-            yield _Drive(device.name, is_real=False, stand_ins=frozenset(names))
+        if device in self._open_loops or (not is_deleted and _is_missing(image)):
+            yield _Drive(name, is_real=False)
             return
         self._open_loops.add(device)
         below = None
         with suppress(OSError):
             seen = image.stat()
-            names = {device.name, _name_of(seen)}
+            name = _name_of(seen)
             if stat.S_ISBLK(seen.st_mode):
                 number = f"{os.major(seen.st_rdev)}:{os.minor(seen.st_rdev)}"
                 below = self._under_device(self._system / "dev/block" / number)
-        yield from below or self.under_file(image, frozenset(names))
+        yield from below or self.under_file(image, frozenset({name}))
         self._open_loops.discard(device)
+
+
+def _is_missing(file: Path) -> bool:
+    """False if it is there, or lies in a folder that this user may not enter."""
+    with suppress(PermissionError):
+        return not file.exists()
+    return False
+
+
+def _nvme_drive(namespace: Path) -> Path:
+    """The controller of a namespace, or with multipath its subsystem, if that is a drive in this machine.
+
+    Hypervisors and storage networks attach independent volumes as the namespaces of one controller.
+    """
+    owner = (namespace / "device").resolve()
+    transports = {
+        file.read_bytes().strip() for each in ("", "nvme*/") for file in owner.glob(f"{each}transport")
+    }
+    is_virtual = (owner / "model").read_bytes().startswith(_VIRTUAL_NVME_MODELS)
+    return namespace if is_virtual or transports - {b"pcie"} else owner
 
 
 def _pool(mount: MountEntry) -> _Drive:
@@ -135,12 +160,16 @@ class BootTimes:
 
 
 def _boot_time_ns() -> int:
-    """The coarse clocks advance together at each tick, so their difference is exact."""
-    while True:
+    """The coarse clocks advance together at each tick, so their difference is exact.
+
+    0 in a sandbox such as gVisor, whose coarse clocks never show the same time twice.
+    """
+    for _ in range(10):
         since_boot_ns = time.clock_gettime_ns(_CLOCK_MONOTONIC_COARSE)
         wall_ns = time.clock_gettime_ns(_CLOCK_REALTIME_COARSE)
         if since_boot_ns == time.clock_gettime_ns(_CLOCK_MONOTONIC_COARSE):
             return wall_ns - since_boot_ns + _namespace_offset_ns()
+    return 0
 
 
 @cache

@@ -1,5 +1,6 @@
 """The drives under a folder, from an imitation of sysfs; and the kernel under a container."""
 
+import itertools
 import subprocess
 import sys
 from pathlib import Path
@@ -21,7 +22,7 @@ class Machine:
         self.device("sdz")
         self.mount("", "sdz")
 
-    def device(self, name, *, below=(), image=None, controller=""):
+    def device(self, name, *, below=(), image=None, offset=0, controller=""):
         node = self.system / "block" / name
         (node / "slaves").mkdir(parents=True)
         (self.system / "dev/block" / node.name).symlink_to(node)
@@ -32,7 +33,11 @@ class Machine:
         if image:
             (node / "loop").mkdir()
             (node / "loop/backing_file").write_text(f"{image}\n")
+            (node / "loop/offset").write_text(f"{offset}\n")
+            (node / "loop/sizelimit").write_text("0\n")
         if controller:
+            (self.system / controller).mkdir(parents=True, exist_ok=True)
+            (self.system / controller / "model").touch()
             (node / "device").symlink_to(self.system / controller)
 
     def mount(self, name, device, kind="ext4", source="", root="/"):
@@ -62,6 +67,31 @@ def test_stacks_of_devices_end_at_whole_drives(machine):
         assert machine.mount(device, device) == (drives, drives, {device}, "", "")
 
 
+@pytest.mark.parametrize("owner", ["nvme/nvme0", "nvme-subsystem/nvme-subsys0"])
+@pytest.mark.parametrize(
+    ("model", "transport", "drive_count"),
+    [
+        ("SAMSUNG MZQL23T8HCLS-00A07", "pcie", 1),
+        ("NetApp ONTAP Controller", "tcp", 2),
+        ("nvme_card-pd", "pcie", 2),
+        ("MSFT NVMe Accelerator v1.0", "pcie", 2),
+        ("VMware Virtual NVMe Disk", "pcie", 2),
+    ],
+)
+def test_only_the_namespaces_of_a_physical_nvme_drive_share_it(machine, owner, model, transport, drive_count):
+    """With native multipath a namespace belongs to the subsystem, which has links to its controllers."""
+    controller = machine.system / "nvme/nvme0"
+    for folder in (controller, machine.system / owner):
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "model").write_text(f"{model:40}\n")
+    (controller / "transport").write_text(f"{transport}\n")
+    if "subsys" in owner:
+        (machine.system / owner / "nvme0").symlink_to(controller)
+    for name in ("nvme0n1", "nvme0n2"):
+        machine.device(name, controller=owner)
+    assert len({machine.mount(name, name).drives for name in ("nvme0n1", "nvme0n2")}) == drive_count
+
+
 def test_pools(machine):
     for name in ("sda", "sdb"):
         machine.device(name)
@@ -88,9 +118,28 @@ def test_the_lowest_folder_or_image_stands_for_a_drive(machine):
 def test_images_that_cannot_be_seen_from_a_container(machine):
     images = ["/of/host", "/of/host", "/gone (deleted)", "/gone (deleted)", machine.folder / "l4/itself"]
     for at, image in enumerate(images):
-        machine.device(f"loop{at}", image=image)
+        machine.device(f"loop{at}", image=image, offset=(at + 1) << 20)
     found = [machine.mount(f"l{at}", f"loop{at}").trial_drives for at in range(5)]
     assert {(a, b) for a in range(5) for b in range(a) if found[a] & found[b]} == {(1, 0)}
+
+
+def test_images_of_the_host_do_not_lie_on_the_drive_of_a_container(machine):
+    """Their paths are even equal once the mount namespace that attached them has ended."""
+    for at in range(2):
+        machine.device(f"loop{at}", image=machine.folder / "images/100/vm-100-disk-0.raw")
+    first, second = (machine.mount(f"l{at}", f"loop{at}").drives for at in range(2))
+    assert first
+    assert not first & second
+
+
+def test_an_image_does_not_share_a_drive_with_the_one_that_had_its_loop_device_before(machine):
+    """The master keeps the report of a killed node for some seconds."""
+    for name in "ab":
+        (machine.folder / name).touch()
+    machine.device("loop0", image=machine.folder / "a")
+    before = machine.mount("l", "loop0")
+    (machine.system / "block/loop0/loop/backing_file").write_text(f"{machine.folder / 'b'}\n")
+    assert not before.trial_drives & machine.of("l").trial_drives
 
 
 def test_the_table_of_mounts_has_escapes(tmp_path):
@@ -112,6 +161,7 @@ def test_the_table_of_mounts_has_escapes(tmp_path):
         ("", "run/systemd/container", "by-hand\n", (True, True)),
         ("/id", "none", "", (True, True)),
         ("", "run/systemd/container", "docker\n", (False, False)),
+        ("", "proc/1/environ", "container=crio\0", (False, False)),
         ("", "none", "", (False, False)),
     ],
 )
@@ -130,6 +180,13 @@ def test_the_boot_time_before_a_step_of_the_clock_is_kept(monkeypatch):
     monkeypatch.setattr(hardware, "_boot_time_ns", iter([10**9, 5, 5, 6, 6, 7]).__next__)
     times = BootTimes()
     assert [times.latest_ns() for _ in range(6)] == [[], [5], [5], [6, 5], [6, 5], [7, 6]]
+
+
+def test_there_is_no_boot_time_where_the_coarse_clocks_are_fine_ones(monkeypatch):
+    readings = itertools.islice(itertools.count(1), 1000)  # as in gVisor; an endless loop uses them up
+    with monkeypatch.context() as patch:
+        patch.setattr(hardware.time, "clock_gettime_ns", lambda _: next(readings))
+        assert BootTimes().latest_ns() == []
 
 
 @pytest.mark.process
