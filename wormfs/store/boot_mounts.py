@@ -154,15 +154,9 @@ def _uuid_in(source: str) -> str:
 def _mended(line: FstabLine, source: str) -> FstabLine:
     """A line that mounts `source` at boot, and lets the boot go on without it."""
     options = [each for each in line.options if each != "noauto" or "x-systemd.automount" in line.options]
-    options += ["nofail"] * ("nofail" not in options)
-    if source.startswith("/dev/") or "=" in source.partition("/")[0]:
-        options += [DEVICE_TIMEOUT] * (
-            not any(each.startswith("x-systemd.device-timeout=") for each in options)
-        )
-    elif (
-        source.startswith("/")
-        and {"bind", "rbind", "loop"}.isdisjoint(options)
-        and not source.startswith("//")
-    ):
-        options.insert(0, "loop")
+    if "nofail" not in options:
+        options.append("nofail")
+    is_device = source.startswith("/dev/") or "=" in source.partition("/")[0]
+    if is_device and not any(each.startswith("x-systemd.device-timeout=") for each in options):
+        options.append(DEVICE_TIMEOUT)
     return line._replace(source=source, options=tuple(options))

@@ -38,16 +38,25 @@ class MountUnit(NamedTuple):
 
 def line_for(point: Path, fstab: Path) -> FstabLine | None:
     """The first line that mounts something at a folder, which is the one that systemd takes."""
-    wanted = {os.path.normpath(point), os.path.realpath(point)}
     for text in _lines(fstab):
         fields = [unescaped(each) for each in text.split()]
-        if len(fields) > 1 and os.path.normpath(fields[1]) in wanted:
+        if len(fields) > 1 and _is_same(fields[1], point):
             source, named, kind, options, *checks = (
                 *fields,
                 *("auto", "defaults", "0", "0")[len(fields) - 2 :],
             )
             return FstabLine(source, named, kind, tuple(options.split(",")), tuple(checks[:2]))
     return None
+
+
+def _is_same(named: str, point: Path) -> bool:
+    """Follows symbolic links only to a folder of the same name, because other mounts may hang."""
+    path, real = Path(os.path.normpath(named)), Path(os.path.realpath(point))
+    if path in (Path(os.path.normpath(point)), real):
+        return True
+    return (
+        path.is_absolute() and path.name == real.name and Path(os.path.realpath(path.parent)) == real.parent
+    )
 
 
 def unit_for(point: Path, root: Path = Path("/")) -> MountUnit | None:

@@ -61,6 +61,18 @@ def test_a_right_line_gets_no_warning(root, fstab):
     assert advised(root, fstab) == []
 
 
+def test_a_line_may_name_its_folder_through_a_symbolic_link(root):
+    (root / "srv").symlink_to("var/srv")
+    mounts = [DISK._replace(point=root / "var/srv/d")]
+    assert advised(root, f"UUID=ab-12 {root}/srv/d xfs nofail", [root / "srv/d"], mounts) == []
+
+
+def test_a_source_that_is_no_device_gets_only_nofail(root):
+    pool = DISK._replace(kind="fuse.mergerfs", source="1:2")
+    (advice,) = advised(root, "/mnt/1:/mnt/2 /w/d fuse.mergerfs defaults", mounts=[pool])
+    assert advice.line == "/mnt/1:/mnt/2 /w/d fuse.mergerfs defaults,nofail 0 0"
+
+
 def test_mounts_of_the_system_of_zfs_and_of_container_managers_get_no_line(root):
     mounts = [
         DISK._replace(point=Path("/var")),
