@@ -9,7 +9,10 @@ from wormfs.fs.trees.copying import TreeCopier
 from wormfs.fs.trees.local import LocalDirectory
 
 
-@pytest.mark.parametrize(("mode", "before", "meanwhile"), [(0o700, 0o755, 0o700), (0o775, 0o750, 0o750)])
+@pytest.mark.parametrize(
+    ("mode", "before", "meanwhile"),
+    [(0o700, 0o755, 0o700), (0o775, 0o750, 0o750), (0o755, 0o2770, 0o2750)],  # new files still get its group
+)
 def test_a_directory_that_is_there_allows_no_more_than_its_source_while_it_is_filled(
     tmp_path, mode, before, meanwhile
 ):

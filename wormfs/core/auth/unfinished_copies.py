@@ -44,7 +44,8 @@ def narrowed(present: WithRights, wanted: WithRights, *, has_moved: bool = False
         common &= stat.S_IRWXU
     elif (uid, gid) != (new_uid, new_gid) or acl or new_acl:  # users may change from one class to another
         common = common & stat.S_IRWXU | (common >> 6 & common >> 3 & common & stat.S_IRWXO) * 0o11
-    found = Narrowed(common | mode & stat.S_ISVTX, 0 if has_moved or uid != new_uid else uid)
+    kept = stat.S_ISVTX | stat.S_ISGID * stat.S_ISDIR(mode)  # they give no rights, and protect new entries
+    found = Narrowed(common | mode & kept, 0 if has_moved or uid != new_uid else uid)
     return None if found == (stat.S_IMODE(mode), uid) else found
 
 
