@@ -9,6 +9,7 @@ import trio
 from wormfs.core.events import Event, FileSealed, NumbersSkipped, RetentionRuleSet
 from wormfs.core.features import Feature
 from wormfs.core.limits import GRANTED_NUMBERS_MAX, NAMES_END, PAGE_ACLS_MAX_BYTES, SMALL_DIRECTORY_MAX
+from wormfs.core.model.mirrors import SET_ASIDE_NAME
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.namespace.space_settings import OFF, settings_for
@@ -401,5 +402,7 @@ class Exclusive:
 
 
 def _may_hold(state: SqliteState, directory: int) -> bool:
+    if state.names.get(directory, SET_ASIDE_NAME) is not None:  # a mount could take it for empty
+        return False
     row = state.inodes.get(directory) if state.retention.is_used else None
     return row is None or may_delegate(state, row)

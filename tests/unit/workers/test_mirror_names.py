@@ -1,18 +1,23 @@
 """Users may use any name, and the sealed files that a transfer sets aside are not among theirs."""
 
+import stat
 from contextlib import aclosing, contextmanager
 from unittest.mock import patch
 
 import pytest
 
+from tests.unit.rescue.catalogued import Catalogued
 from tests.unit.workers.two_sites import SHARE, two_sites
+from wormfs.client.content.entries import NoKernelCache
+from wormfs.client.filesystem import open_filesystem
 from wormfs.core.auth.access import Principal
-from wormfs.core.errors import NotEmptyError, NotFoundError, RetainedError
+from wormfs.core.errors import NotEmptyError, NotFoundError, RetainedError, S3Error
 from wormfs.core.events import FileUnsealed, ShareRemoved
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.retention import Mode
 from wormfs.core.namespace.snapshots import ended_with
+from wormfs.core.objects.buckets import decide_delete_bucket
 from wormfs.core.state import Decision, Touch
 from wormfs.master.snapshots.tree_copy import TreeCopy
 from wormfs.node.admin.retention import page_of_files
@@ -52,6 +57,10 @@ async def set_aside(a, b, count=1):
         await a.remove(f"deed{number}")
     await a.send(b)
     return inodes
+
+
+async def unseal(site, inode):
+    await site.change(lambda _: Decision((FileUnsealed(inode),), touched=(Touch(inode),)))
 
 
 async def test_the_names_of_our_working_files_are_mirrored_like_any_others(tmp_path):
@@ -149,8 +158,81 @@ async def test_a_directory_can_be_removed_when_nothing_is_set_aside_in_it_any_mo
         b.site.log(ShareRemoved(SHARE))
         with pytest.raises(NotEmptyError, match=NEW):
             await b.fs.rmdir(ROOT_INODE, path[1:])
-        await b.change(lambda _: Decision((FileUnsealed(inode),), touched=(Touch(inode),)))
+        await unseal(b, inode)
         await b.fs.unlink(holder, b"%d" % inode)
         await b.fs.rmdir(ROOT_INODE, path[1:])
         await b.world.closed()
         assert list(b.machine.check_namespace()) == []
+
+
+async def former_target(a, b):
+    """Returns the only file of a share that has no mirror any more. It is set aside."""
+    (inode,) = await set_aside(a, b)
+    await b.promote()
+    await b.change(lambda state: Decision(ended_with(state, SHARE)))
+    return inode
+
+
+class MountCache(NoKernelCache):
+    """With it a client keeps listings and takes exclusive leases, as a mount does."""
+
+    has_kernel = one_change_at_a_time = True
+
+
+def mounted(site):
+    return open_filesystem(site.world.addresses, label="mount", kernel=MountCache())
+
+
+async def test_a_bucket_is_not_empty_while_a_file_is_set_aside(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        inode, share = await former_target(a, b), b.site.share(SHARE)
+
+        def delete(state):
+            return decide_delete_bucket(state, b.machine.next_place(), share, share.name.encode())
+
+        with pytest.raises(S3Error, match=NEW):
+            await b.change(delete)
+        await unseal(b, inode)
+        await b.remove(f"{NEW}/{inode}")
+        await b.change(delete)
+        assert list(b.machine.check_namespace()) == []
+
+
+async def test_a_mount_that_has_emptied_a_former_target_cannot_remove_what_is_set_aside(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        await unseal(b, await former_target(a, b))
+        top, name = await b.inode(), b.path[1:]
+        b.site.log(ShareRemoved(SHARE))
+        async with mounted(b) as fs:
+            for number in range(100):
+                for parent in top, ROOT_INODE:
+                    await fs.make_node(parent, b"%d" % number, stat.S_IFDIR | 0o755, 0, 0)
+                    await fs.rmdir(parent, b"%d" % number)
+            with pytest.raises(NotEmptyError, match=NEW):
+                await fs.rmdir(ROOT_INODE, name)
+
+
+async def test_a_mount_finds_the_files_after_it_has_listed_the_snapshots(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        inode = await former_target(a, b)
+        await b.snapshots.take("listed")
+        async with mounted(b) as b.fs:
+            assert await b.names(".snapshots") == ["listed"]
+            assert await b.names(NEW) == [str(inode)]
+            holder = await b.stat(NEW)
+        assert (stat.S_IMODE(holder.mode), holder.uid) == (0o700, 0)
+
+
+async def test_a_new_share_and_a_rescue_have_what_is_set_aside(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        inode, top = await former_target(a, b), await b.inode()
+        holder, name = await b.inode(NEW), b.path[1:].decode()
+        b.site.log(ShareRemoved(SHARE))
+        await b.world.share(top)
+        assert b.world.row(inode).share == b.world.row(top).share != SHARE
+        await b.world.check()
+        (stored := Catalogued(b.world.node, tmp_path)).start()
+        await stored.current()
+        folder, report = await stored.rescue()
+    assert (folder / f"files/{name}/{OLD}-{holder}/{inode}").read_bytes() == b"old"
+    assert report.findings == []

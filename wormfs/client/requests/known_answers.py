@@ -20,6 +20,7 @@ from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.leases.open_inodes import only_appends
 from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
+from wormfs.core.model.mirrors import SET_ASIDE_LINK
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import BY_TIME_NAME, LIST_NAME
 from wormfs.core.namespace.changes import check_name
@@ -28,7 +29,7 @@ from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 DOTS = (b".", b"..")
-_UNLISTED = frozenset((*DOTS, LIST_NAME, BY_TIME_NAME))
+_UNLISTED = frozenset((*DOTS, LIST_NAME, BY_TIME_NAME, SET_ASIDE_LINK))
 PAGE_WAIT_S = 0.25
 """How long to wait for a requested page. The master may delay it until other sessions answer recalls."""
 OPEN_LEFT_S = 1.0

@@ -317,15 +317,21 @@ def decide_remove_dir(view: StateView, at: At, *, parent: int, name: bytes) -> D
     if not row.is_dir:
         raise NotDirectoryError(f"{name!r} in directory {parent} is not a directory")
     check_no_share(view, row)  # first, so that `rm -r` can learn it before it empties the share
-    events = [directory_removed(parent, name, row)]
+    events: tuple[EntryRemoved, ...] = (directory_removed(parent, name, row),)
     if view.names.has_any(row.inode):
-        aside = view.names.get(row.inode, SET_ASIDE_NAME)  # it may have been the target of a mirror
-        if aside is None or view.names.page(row.inode, b"", 1):
+        if view.names.get(row.inode, SET_ASIDE_NAME) is None or view.names.page(row.inode, b"", 1):
             raise NotEmptyError(f"directory {name!r} in directory {parent} has entries")
-        if view.names.has_any(aside):
-            raise NotEmptyError(f"directory {name!r} has files in {SET_ASIDE_PATH.decode()}")
-        events.insert(0, directory_removed(row.inode, SET_ASIDE_NAME, existing_inode(view, aside)))
-    return Decision(tuple(events), relinked(row, -1, at), (Touch(parent, (name,)), Touch(row.inode)))
+        events = *set_aside_removed(view, row.inode), *events
+    return Decision(events, relinked(row, -1, at), (Touch(parent, (name,)), Touch(row.inode)))
+
+
+def set_aside_removed(view: StateView, top: int) -> tuple[EntryRemoved, ...]:
+    """What else to log when the top of a former mirror's target is removed. Raises NotEmptyError."""
+    if (aside := view.names.get(top, SET_ASIDE_NAME)) is None:
+        return ()
+    if view.names.has_any(aside):
+        raise NotEmptyError(f"a mirror has set files aside in its {SET_ASIDE_PATH.decode()}: remove them")
+    return (directory_removed(top, SET_ASIDE_NAME, existing_inode(view, aside)),)
 
 
 def directory_removed(parent: int, name: bytes, row: Inode) -> EntryRemoved:

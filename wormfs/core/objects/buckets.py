@@ -14,7 +14,7 @@ from wormfs.core.auth.bucket_rights import NO_MANAGING, BucketRights
 from wormfs.core.auth.permissions import User
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.auth.tokens import Token
-from wormfs.core.errors import BusyError, NotPermittedError, RefusedError, S3Error
+from wormfs.core.errors import BusyError, NotEmptyError, NotPermittedError, RefusedError, S3Error
 from wormfs.core.events import (
     ApiKeySet,
     EntryRemoved,
@@ -34,7 +34,13 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.inode_flags import check_changeable
 from wormfs.core.model.records import Inode, Share
 from wormfs.core.model.retention import Rule
-from wormfs.core.namespace.changes import check_removable, decide_make_node, decide_remove_dir, existing_inode
+from wormfs.core.namespace.changes import (
+    check_removable,
+    decide_make_node,
+    decide_remove_dir,
+    existing_inode,
+    set_aside_removed,
+)
 from wormfs.core.namespace.snapshots import deleted_with
 from wormfs.core.objects.access import BucketAccess
 from wormfs.core.objects.acl import pack_acl, unpack_acl
@@ -194,6 +200,10 @@ def decide_delete_bucket(view: StateView, at: At, share: Share, name: bytes) -> 
         draft.add(decide_remove_dir(draft.view, at, parent=parent, name=entry))
     check_removable(existing_inode(view, root.parent), root)
     draft.append(_snapshots_deleted(view, share, "BucketNotEmpty"))
+    try:
+        draft.append(set_aside_removed(view, root.inode))
+    except NotEmptyError as error:
+        raise S3Error.of("BucketNotEmpty", error.message) from error
     draft.append((*revoked_with(view, share), *decide_remove_share(share).events))
     draft.append(
         [EntryRemoved(root.parent, name, root.inode)], [Touch(root.parent, (name,)), Touch(root.inode)]
