@@ -401,6 +401,9 @@ class SnapshotsView(Protocol):
     def of(self, share: int) -> SnapshotSet:
         """The snapshots that belong to a share, or with 0 to the whole cluster."""
 
+    def companions(self, number: int) -> Mapping[int, Snapshot]:
+        """By share: what a snapshot of the cluster shows in place of the working trees of mirrors."""
+
     @property
     def by_name(self) -> Mapping[str, Snapshot]:
         """The snapshots of the whole cluster, the oldest first."""
@@ -441,7 +444,7 @@ class Snapshots(SnapshotsView, Protocol):
         """Replace a share's limit."""
 
     def remove_share(self, share: int) -> None:
-        """Forget the settings of a share that has no snapshots."""
+        """Forget the settings of a share that has no snapshots, except for companions."""
 
 
 class UndoRecords(Protocol):

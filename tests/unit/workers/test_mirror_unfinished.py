@@ -2,22 +2,27 @@
 
 from functools import partial
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from tests.property.test_mirror_streams import change, described
 from tests.support.run.sampling import rounds
-from tests.unit.workers.two_sites import SHARE, two_sites
-from wormfs.core.errors import RetainedError
-from wormfs.core.events import TrashSet
+from tests.unit.node.space_world import OPTIONS
+from tests.unit.workers.two_sites import SHARE, OneSite, two_sites
+from wormfs.client.filesystem import open_filesystem
+from wormfs.core.events import ShareRemoved, SnapshotLockSet, TrashSet
+from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.inode_flags import IMMUTABLE, SEALED
 from wormfs.core.model.mirrors import COMPANION
-from wormfs.core.model.retention import Lock, Mode, Rule
+from wormfs.core.model.retention import NO_LOCK, Lock, Mode, Rule
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.snapshots import deleted_with
 from wormfs.core.namespace.space_settings import decide_set_settings
 from wormfs.core.retention.rules import decide_set_rule
+from wormfs.core.state import Decision
 from wormfs.core.trash.keeping import totals
+from wormfs.metadata.state.undo_records import TABLES
 
 PATHS = "kept", "kept/inner", "moved", "moved/inner", "removed"
 
@@ -72,12 +77,61 @@ async def test_a_snapshot_of_the_cluster_has_nothing_of_a_first_copy(tmp_path):
     async with two_sites(tmp_path) as (a, b):
         await first_state(a)
         assert await a.send(b, 12) is None
-        await b.snapshots.take("whole", lock=Lock(legal_hold=True))
+        await b.snapshots.take("whole")
         await a.send(b)
         assert await b.names(".snapshots/whole") == await b.names("kept/.snapshots") == []
+
+
+@pytest.mark.parametrize("becomes_share", [False, True])
+async def test_a_snapshot_of_the_cluster_stays_as_it_is_when_the_share_is_removed(tmp_path, becomes_share):
+    async with two_sites(tmp_path) as (a, b):
+        shown = await interrupted(a, b, 5)
+        await b.snapshots.take("first")
+        assert await a.send(b, 8) is None
+        await b.snapshots.take("second", lock=Lock(legal_hold=True))
+        await a.send(b)
         await b.promote()
-        with pytest.raises(RetainedError, match="the snapshot whole"):
-            b.machine.read(lambda state: deleted_with(state, b.site.share(SHARE)))
+        share, path = b.site.share(SHARE), b.path
+        await b.change(lambda state: Decision((*deleted_with(state, share), ShareRemoved(SHARE))))
+        if becomes_share:
+            await b.world.share(share.inode)
+        await b.snapshots.delete("first")
+        await b.snapshots._purge()
+
+        async def check():
+            async with open_filesystem(b.world.addresses, label="new", options=OPTIONS) as b.fs:
+                with patch.object(OneSite, "path", b"/.snapshots/second" + path):
+                    assert await b.tree() == shown
+
+        await check()
+        snapshots = b.machine.keeper.state.snapshots
+        snapshots._changed_at = NUMBER_MAX  # as at a start
+        snapshots.load()
+        await check()
+        b.site.log(SnapshotLockSet(snapshots.by_name["second"].number, *NO_LOCK, 0))
+        await b.snapshots.delete("second")
+        await b.snapshots._purge()
+        assert (snapshots.by_number, snapshots.deleted, SHARE in snapshots.sets) == ({}, [], False)
+        execute = b.machine.keeper.state.connection.execute
+        assert [row for table in TABLES for row in execute(f"SELECT * FROM kept_{table.name}")] == []
+        assert await b.world.node.fsck() == []
+
+
+async def test_the_space_of_a_snapshot_of_the_cluster_includes_the_shown_instant(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        await a.write("large", Random(1).randbytes(1 << 20))
+        await a.send(b)
+        await a.remove("large")
+        await first_state(a)
+        assert await a.send(b, 3) is None
+        number = (await b.snapshots.take("whole")).number
+        await a.send(b)
+        await b.world.closed()
+        for inode in b.machine.garbage.orphans():
+            b.machine.garbage.free_orphan(inode)
+        await b.snapshots._purge()
+        b.site.nursery.start_soon(b.snapshots.space.run)
+        assert (await b.snapshots.space.of([number]))[number].size_bytes >= 1 << 20
 
 
 async def test_neither_a_transfer_nor_a_promotion_fills_the_trash(tmp_path):

@@ -176,12 +176,6 @@ def _take_companions(view: StateView, snapshot: int) -> Iterator[SnapshotTaken]:
             yield SnapshotTaken(number, companion_name(snapshot), COMPANION, share, "", mirror.shown)
 
 
-def companions(view: StateView, snapshot: Snapshot) -> list[Snapshot]:
-    """The snapshots that one of the cluster shows in place of working trees."""
-    name, shares = companion_name(snapshot.number), () if snapshot.share else view.shares.all
-    return [found for share in shares if (found := view.snapshots.of(share).by_name.get(name))]
-
-
 def _check_count(view: StateView, share: int, *, may_exceed: bool) -> None:
     listed, limit = listed_count(view, share), limit_of(view, share)
     if listed >= limit + may_exceed * _BEYOND_LIMIT:
@@ -211,14 +205,12 @@ def decide_delete(view: StateView, name: str, share: int = CLUSTER) -> Decision:
     """Delete a snapshot. Raises NotFoundError, RetainedError."""
     snapshot = snapshot_named(view, name, share)
     check_deletable(view, snapshot)
-    return Decision(tuple([SnapshotDeleted(each.number) for each in (snapshot, *companions(view, snapshot))]))
+    companions = view.snapshots.companions(snapshot.number).values()
+    return Decision(tuple([SnapshotDeleted(each.number) for each in (snapshot, *companions)]))
 
 
 def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
-    """What else to log when a share is removed.
-
-    Raises BusyError for listed snapshots, or a target; RetainedError if a locked snapshot would change.
-    """
+    """What else to log when a share is removed. Raises BusyError for listed snapshots, or a target."""
     ended = ended_with(view, share.number)
     if count := listed_count(view, share.number):
         raise BusyError(
@@ -226,10 +218,7 @@ def deleted_with(view: StateView, share: Share) -> tuple[Event, ...]:
             f"`wormfs snapshot remove --all --share {share.name}`"
         )
     own = view.snapshots.of(share.number).in_order
-    for whole in view.snapshots.by_name.values():
-        if companion_name(whole.number) in view.snapshots.of(share.number).by_name:
-            check_deletable(view, whole)
-    return *ended, *[SnapshotDeleted(each.number) for each in own if each.period != MIRRORED]
+    return *ended, *[SnapshotDeleted(each.number) for each in own if each.period == TEMPORARY]
 
 
 def ended_with(view: StateView, share: int) -> tuple[Event, ...]:

@@ -15,7 +15,6 @@ from wormfs.core.model.inode_flags import SEALED
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import number_in, real_inode
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.core.namespace.snapshots import companions
 from wormfs.master.pacer import Pacer
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -243,7 +242,9 @@ async def changed_names(
     If one of the snapshots is deleted meanwhile, names may be missing; the walk then finds that it is gone.
     """
     # The undo records of a snapshot of the cluster tell nothing about its companions.
-    if old is None or machine.read(lambda state: companions(state, old) or companions(state, new)):
+    if old is None or machine.read(
+        lambda state: any(map(state.snapshots.companions, (old.number, new.number)))
+    ):
         yield None
         return
     with closing(Scratch(_SCHEMA)) as scratch:

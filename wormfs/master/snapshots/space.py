@@ -69,7 +69,8 @@ class SnapshotSpace:
         while self._asked:
             for number in list(self._asked):
                 began_ns = self._machine.now_ns()
-                size_bytes = await freed_bytes(self._machine, pacer, number)
+                companions = [each.number for each in snapshots.companions(number).values()]
+                size_bytes = await freed_bytes(self._machine, pacer, number, *companions)
                 if number in snapshots.by_number:
                     self._counts[number] = Freed(size_bytes, began_ns)
                 self._asked.pop(number).set()

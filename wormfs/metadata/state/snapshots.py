@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from heapq import merge
 
 from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.model.mirrors import COMPANION, companion_name
 from wormfs.core.model.records import Snapshot
 from wormfs.core.model.snapshot_sets import CLUSTER, SnapshotSet
 from wormfs.metadata.state.head import StateHead
@@ -29,6 +30,8 @@ class SnapshotRows:
         self.sets: dict[int, SnapshotSet] = {}
         self.by_number: dict[int, Snapshot] = {}
         self.deleted: list[Snapshot] = []
+        self._companions: dict[str, dict[int, Snapshot]] = {}  # by name and share
+        self._of_removed_shares: list[Snapshot] = []  # companions, the oldest first
         self.version = 0
         """Changes when a snapshot comes or goes."""
         self.last_inode = 0
@@ -51,19 +54,25 @@ class SnapshotRows:
             self.sets[share] = SnapshotSet(last_number=last_number, schedule=schedule, limit=limit)
         self._times_ns = dict(self._execute("SELECT * FROM snapshot_times"))
         self._last_ns = max(self._times_ns.values(), default=0)
-        self.by_number, self.deleted = {}, []
+        self.by_number, self.deleted, self._companions, self._of_removed_shares = {}, [], {}, []
         alive = defaultdict[int, list[Snapshot]](list)
         for *fields, is_incomplete, is_deleted in self._execute(_ALL):
             snapshot = Snapshot._make((*fields, bool(is_incomplete)))
             if is_deleted:
                 self._add_deleted(snapshot)
             else:
-                self.by_number[snapshot.number] = snapshot
-                alive[snapshot.share].append(snapshot)
-                self.last_inode = max(self.last_inode, snapshot.last_inode)
+                self._index(snapshot)
+                has_share = snapshot.share in self.sets
+                (alive[snapshot.share] if has_share else self._of_removed_shares).append(snapshot)
         for share, snapshots in alive.items():
             self.sets[share] = self.of(share).holding(snapshots)
         self.version += 1
+
+    def _index(self, snapshot: Snapshot) -> None:
+        self.by_number[snapshot.number] = snapshot
+        self.last_inode = max(self.last_inode, snapshot.last_inode)
+        if snapshot.period == COMPANION:
+            self._companions.setdefault(snapshot.name, {})[snapshot.share] = snapshot
 
     def _change(self, statement: str, values: Sequence[object]) -> None:
         self._changed_at = self._head.applied + 1
@@ -72,6 +81,10 @@ class SnapshotRows:
     def of(self, share: int) -> SnapshotSet:
         """The snapshots that belong to a share."""
         return self.sets.get(share, _NONE)
+
+    def companions(self, number: int) -> Mapping[int, Snapshot]:
+        """By share: what a snapshot of the cluster shows in place of the working trees of mirrors."""
+        return self._companions.get(companion_name(number), {}) if self._companions else {}
 
     @property
     def by_name(self) -> Mapping[str, Snapshot]:
@@ -102,6 +115,8 @@ class SnapshotRows:
     def showing(self, share: int) -> Iterator[Snapshot]:
         """The snapshots that may have inodes of a share, the newest first."""
         whole, own = self.sets[CLUSTER].in_order, self.of(share).in_order if share else ()
+        if self._of_removed_shares:  # their files may be in any share now
+            return merge(reversed(whole), reversed(own), reversed(self._of_removed_shares), reverse=True)
         return (
             merge(reversed(whole), reversed(own), reverse=True) if whole and own else reversed(whole or own)
         )
@@ -137,9 +152,11 @@ class SnapshotRows:
         self._store(share, self.of(share)._replace(limit=limit))
 
     def remove_share(self, share: int) -> None:
-        """Forget the settings of a share that has no snapshots."""
+        """Forget the settings of a share that has no snapshots, except for companions."""
         self._change("DELETE FROM share_snapshots WHERE share = ?", (share,))
-        for snapshot in self.sets.pop(share, _NONE).deleted:
+        own = self.sets.pop(share, _NONE)
+        self._of_removed_shares = sorted([*self._of_removed_shares, *own.in_order])
+        for snapshot in own.deleted:
             self.deleted.remove(snapshot)
             self._add_deleted(snapshot)
 
@@ -153,16 +170,21 @@ class SnapshotRows:
             self._change("INSERT INTO incomplete_snapshots VALUES (?)", (number,))
         self._head.raise_to("last_share_snapshot" if share else "last_snapshot", number)
         self._store(share, old.holding(sorted([*old.in_order, snapshot]))._replace(last_number=number))
-        self.by_number[number] = snapshot
-        self.last_inode = max(self.last_inode, snapshot.last_inode)
+        self._index(snapshot)
         self.version += 1
 
     def delete(self, number: int) -> None:
         """Hide a snapshot. Its rows must be purged."""
         self._change("UPDATE snapshots SET deleted = 1 WHERE number = ?", (number,))
         gone = self.by_number.pop(number)
-        old = self.of(gone.share)
-        self.sets[gone.share] = old.holding([each for each in old.in_order if each != gone])
+        if old := self.sets.get(gone.share):
+            self.sets[gone.share] = old.holding([each for each in old.in_order if each != gone])
+        else:
+            self._of_removed_shares = [each for each in self._of_removed_shares if each != gone]
+        if gone.period == COMPANION:
+            del self._companions[gone.name][gone.share]
+            if not self._companions[gone.name]:
+                del self._companions[gone.name]
         self._add_deleted(gone)
         self.version += 1
 

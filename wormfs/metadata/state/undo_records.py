@@ -20,7 +20,7 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from wormfs.core.errors import DataLossError
-from wormfs.core.model.mirrors import MirrorsView, companion_name
+from wormfs.core.model.mirrors import MirrorsView
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
 from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, SHARE_SLOTS, Shown, parts_of
 from wormfs.metadata.state.head import StateHead
@@ -176,13 +176,10 @@ class SqliteUndoRecords:
 
     def shown_for(self, snapshot: Snapshot, inode: int) -> Snapshot:
         """The snapshot itself, or its companion if a real inode was in an unfinished working tree then."""
-        if snapshot.share:
+        if not (companions := self.snapshots.companions(snapshot.number)):
             return snapshot
-        companion = self.snapshots.of(self.share_of(inode)).by_name.get(companion_name(snapshot.number))
-        if companion is None:
-            return snapshot
-        row = self.row_in(snapshot, inode)  # it may have entered the share since
-        return companion if row is None or row.share == companion.share else snapshot
+        row = self.row_in(snapshot, inode)  # it may be in another share now
+        return companions.get(self.share_of(inode) if row is None else row.share, snapshot)
 
     def share_of(self, inode: int) -> int:
         """The share whose snapshots may have a real inode."""
