@@ -1,5 +1,6 @@
 """What an unfinished transfer leaves in snapshots of the cluster, in the trash, and after a promotion."""
 
+from contextlib import aclosing
 from functools import partial
 from random import Random
 from unittest.mock import patch
@@ -12,7 +13,7 @@ from tests.unit.node.space_world import OPTIONS
 from tests.unit.workers.two_sites import SHARE, OneSite, two_sites
 from wormfs.client.filesystem import open_filesystem
 from wormfs.core.events import ShareRemoved, SnapshotLockSet, TrashSet
-from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.inode_flags import IMMUTABLE, SEALED
 from wormfs.core.model.mirrors import COMPANION
 from wormfs.core.model.retention import NO_LOCK, Lock, Mode, Rule
@@ -22,6 +23,7 @@ from wormfs.core.namespace.space_settings import decide_set_settings
 from wormfs.core.retention.rules import decide_set_rule
 from wormfs.core.state import Decision
 from wormfs.core.trash.keeping import totals
+from wormfs.master.snapshots.tree_copy import TreeCopy
 from wormfs.metadata.state.undo_records import TABLES
 
 PATHS = "kept", "kept/inner", "moved", "moved/inner", "removed"
@@ -71,6 +73,18 @@ async def test_a_snapshot_of_the_cluster_has_the_shown_instant(tmp_path):
         }
         await b.snapshots._purge()
         assert await b.world.node.fsck() == []
+
+
+async def test_a_clone_from_a_snapshot_of_the_cluster_has_the_shown_instant(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        shown = await interrupted(a, b, 18)
+        await b.snapshots.take("whole")
+        await a.send(b)
+        await b.snapshots._purge()
+        copy = TreeCopy(b.machine, b.master, ROOT_INODE, b"/copy", is_restore=False)
+        async with aclosing(copy.run(None, b.world.row(await b.inode(".snapshots/whole")))) as run:
+            assert [each async for report in run for each in report.problems] == []
+        assert await b.tree("../copy") == shown
 
 
 async def test_a_snapshot_of_the_cluster_has_nothing_of_a_first_copy(tmp_path):
