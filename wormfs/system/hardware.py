@@ -92,7 +92,7 @@ class _Layers:
         is_deleted = image.name.endswith(" (deleted)")
         # Unrelated images can show the same path. Only loop devices that have a part of a file may share it.
         is_part = any(int((device / "loop" / each).read_bytes()) for each in ("offset", "sizelimit"))
-        name = str(image) if is_part and not is_deleted else device.name
+        name = ascii(str(image)) if is_part and not is_deleted else device.name
         # In a container the path may be that of the host, and mean nothing here, or a file on this device.
         if device in self._open_loops or (not is_deleted and _is_missing(image)):
             yield _Drive(name, is_real=False)

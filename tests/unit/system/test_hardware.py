@@ -1,12 +1,14 @@
 """The drives under a folder, from an imitation of sysfs; and the kernel under a container."""
 
 import itertools
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from wormfs.rpc.hardware_messages import hardware_message, hardware_record
 from wormfs.system import hardware
 from wormfs.system.hardware import BootTimes, container_of, hardware_of
 from wormfs.system.machine import BOOT_ID
@@ -32,7 +34,7 @@ class Machine:
             (node / "slaves" / each).symlink_to(self.system / "dev/block" / each)
         if image:
             (node / "loop").mkdir()
-            (node / "loop/backing_file").write_text(f"{image}\n")
+            (node / "loop/backing_file").write_bytes(os.fsencode(f"{image}\n"))
             (node / "loop/offset").write_text(f"{offset}\n")
             (node / "loop/sizelimit").write_text("0\n")
         if controller:
@@ -140,6 +142,12 @@ def test_an_image_does_not_share_a_drive_with_the_one_that_had_its_loop_device_b
     before = machine.mount("l", "loop0")
     (machine.system / "block/loop0/loop/backing_file").write_text(f"{machine.folder / 'b'}\n")
     assert not before.trial_drives & machine.of("l").trial_drives
+
+
+def test_an_image_whose_name_is_not_utf8_can_be_reported(machine):
+    machine.device("loop0", image="/of/host/\udcff", offset=512)
+    found = machine.mount("l", "loop0")
+    assert hardware_record(hardware_message(found)) == found
 
 
 def test_the_table_of_mounts_has_escapes(tmp_path):
