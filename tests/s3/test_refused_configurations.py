@@ -50,7 +50,7 @@ def test_each_kind_of_configuration_is_checked(admin):
         ("?policy", denial("other/*", Principal="*"), "MalformedPolicy"),
         ("?policy", denial("checked/*", "s3:GetObjekt", Principal="*"), "MalformedPolicy"),
         ("?policy", denial("checked", Principal="*"), "MalformedPolicy"),
-        ("?policy", denial("checked/*", Principal={"AWS": "arn:aws:iam:::user/nobody"}), "MalformedPolicy"),
+        ("?policy", denial("checked/*", Principal={"AWS": "arn:aws:iam:::role/reader"}), "MalformedPolicy"),
         ("?acl", xml("AccessControlPolicy", "AccessControlList", "Grants", ""), "MalformedACLError"),
         ("/k?acl", xml("AccessControlPolicy", "AccessList", ""), "MalformedACLError"),
         ("?lifecycle", rule(xml("Expiration", "")), "MalformedXML"),
@@ -75,6 +75,26 @@ def test_each_kind_of_configuration_is_checked(admin):
     assert admin.outcome("PUT /checked?acl", grants, x_amz_acl="public-read") == "UnexpectedContent"
     for name in "policy", "lifecycle", "cors", "tagging", "publicAccessBlock", "ownershipControls":
         assert admin.send(f"GET /checked?{name}").status == 404
+
+
+def test_a_policy_may_name_a_user_who_is_added_later(s3, admin, bucket):
+    def notes():
+        return [
+            each for each in json.loads(s3.cluster.wormfs("status", "--json"))["warnings"] if bucket in each
+        ]
+
+    for key in "k", "secret":
+        admin.ok(f"PUT /{bucket}/{key}", "text")
+    named = {"Action": "s3:GetObject", "Principal": {"AWS": "arn:aws:iam:::user/later"}}
+    statements = [
+        named | {"Effect": effect, "Resource": f"arn:aws:s3:::{bucket}/{key}"}
+        for effect, key in (("Allow", "*"), ("Deny", "secret"))
+    ]
+    admin.ok(f"PUT /{bucket}?policy", json.dumps({"Statement": statements}))
+    assert "'later' is no user" in "".join(notes())
+    user = Raw(s3.endpoint, s3.new_user("later"))
+    assert [user.send(f"GET /{bucket}/{key}").status for key in ("k", "secret")] == [200, 403]
+    assert notes() == []
 
 
 def test_the_policy_of_a_key_is_checked(s3, bucket, tmp_path):

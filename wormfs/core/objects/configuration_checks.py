@@ -16,7 +16,7 @@ from wormfs.core.objects import lifecycle
 from wormfs.core.objects.access import parse_ownership, parse_public_access_block
 from wormfs.core.objects.bucket_names import named_record
 from wormfs.core.objects.documents import malformed, tags_in
-from wormfs.core.objects.grantees import grantee_id, name_in
+from wormfs.core.objects.grantees import grantee_id
 from wormfs.core.objects.policy import ShareAliases, Statement, split_aliases
 from wormfs.core.objects.policy_checks import check_bucket_policy, check_key_policy, check_principals
 from wormfs.core.objects.records import CONFIGURATION_XATTRS, DOCUMENT_XATTRS
@@ -108,13 +108,12 @@ def _examined(name: str, document: bytes, bucket: str) -> tuple[str, list[Statem
     return "", []
 
 
-def _is_or_was_user(view: StateView, grantee: str) -> bool:
-    name = name_in(grantee)
+def _is_or_was_user(view: StateView, name: str) -> bool:
     return view.accounts.get(name) is not None or grantee_id(view, name) != name
 
 
 def bucket_flaws(view: StateView, share: Share) -> Iterator[tuple[str, str]]:
-    """The subresource and the reason, for each stored document of a bucket that would be refused now."""
+    """The subresource and the reason, for each stored document that would be refused, or names no user."""
     stored = view.inodes.xattr_names(share.inode, S3_XATTR_PREFIX, len(CONFIGURATION_XATTRS) + 2)
     for name in sorted(each for each in (*_CHECKS, "policy") if DOCUMENT_XATTRS[each] in stored):
         if not (document := view.inodes.xattr(share.inode, DOCUMENT_XATTRS[name])):

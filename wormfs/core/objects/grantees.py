@@ -14,7 +14,6 @@ from wormfs.core.objects.policy import USER_ARN_END
 from wormfs.core.state import StateView
 
 _MARK = "#"
-_REMOVED = f"{_MARK}removed"
 
 
 def id_after(removal: Login) -> str:
@@ -53,14 +52,9 @@ class Grantees(NamedTuple):
         """Whether a stored id is that of a removed user."""
         return self.id_of(name_in(grantee)) != grantee
 
-    def is_known(self, named: str) -> bool:
-        """Whether a new policy may name this: a user, or a removed one as a stored policy may show it."""
-        name = named.removesuffix(_REMOVED)
-        return named in self.names or name in self.marked
-
     def shown(self, grantee: str) -> str:
         """A stored id as a policy shows it. That of a removed user admits nobody if it is stored again."""
-        return name_in(grantee) + (_REMOVED if self.is_removed(grantee) else "")
+        return name_in(grantee) + (f"{_MARK}removed" if self.is_removed(grantee) else "")
 
 
 def with_principals(policy: bytes, changed: Callable[[str], str]) -> bytes:

@@ -8,9 +8,12 @@ import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 
+from wormfs.core.auth.identities import check_name
 from wormfs.core.errors import InvalidError, S3Error
 from wormfs.core.objects import policy_words as words
+from wormfs.core.objects.grantees import name_in
 from wormfs.core.objects.policy import (
+    COPY_SOURCE,
     EXISTING_TAG,
     POLICY_MAX_BYTES,
     REQUEST_TAG,
@@ -26,12 +29,15 @@ from wormfs.core.objects.policy import (
 
 _MEMBERS = {"Version", "Id", "ID", "Statement"}
 _VERSIONS = ("2012-10-17", "2008-10-17", "")
+_ACCOUNT_ROOT = re.compile(r"arn:aws:iam::[^:]*:root")
+"""An Allow for it leaves the decision to the rights that the account gives its users. Grants do that here."""
 _BUCKET_PATTERN = re.compile(r"([A-Za-z0-9._?-]|\$\{aws:username\})*(\*.*)?", re.DOTALL)
 _WRITING = frozenset(each for each in words.ACTIONS if not each.startswith(("s3:get", "s3:list")))
 _ACTIONS_WITH_KEY = {
     **dict.fromkeys(("s3:prefix", "s3:delimiter", "s3:max-keys"), words.LISTING_ACTIONS),
     **dict.fromkeys(("s3:versionid", EXISTING_TAG), words.OBJECT_ACTIONS),
     **dict.fromkeys((*words.WRITE_HEADER_KEYS, REQUEST_TAG), _WRITING),
+    COPY_SOURCE: words.OBJECT_ACTIONS,  # a copy also reads its source
 }
 """The condition keys that only some requests have."""
 
@@ -40,13 +46,26 @@ def check_bucket_policy(document: bytes, bucket: str) -> list[Statement]:
     """The statements of a policy for the bucket with this name. Raises S3Error."""
     statements = parse_policy(document)
     _check(document, statements, lambda each: _check_in_bucket(each, bucket))
+    check_principals(statements, _can_name_user)
     return statements
 
 
-def check_principals(statements: Sequence[Statement], is_known: Callable[[str], bool]) -> None:
-    """Raise S3Error unless each principal is `*` or a known user."""
+def _can_name_user(name: str) -> bool:
+    """The user need not exist yet: a policy holds for a user from the first login on."""
+    try:
+        check_name(name, "user")
+    except InvalidError:
+        return False
+    return True
+
+
+def check_principals(statements: Sequence[Statement], is_user: Callable[[str], bool]) -> None:
+    """Raise S3Error unless each principal is `*`, a user, or in an Allow an account's root."""
     for number, statement in enumerate(statements, 1):
-        unknown = [each for each in statement.principals if each != "*" and not is_known(each)]
+        names = statement.principals
+        if statement.allows:
+            names = [name_in(each) for each in names if not _ACCOUNT_ROOT.fullmatch(each)]
+        unknown = [each for each in names if each != "*" and not is_user(each)]
         if unknown or not statement.principals:
             raise malformed_policy(
                 f"statement {number}: the principal {''.join(unknown[:1])[:80]!r} is no user of this "

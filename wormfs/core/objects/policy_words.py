@@ -96,17 +96,18 @@ CALL_ACTIONS = _words(
 
 WRITE_HEADER_KEYS = _words(
     "s3:x-amz-",
-    """acl copy-source grant-full-control grant-read grant-read-acp grant-write grant-write-acp
+    """acl grant-full-control grant-read grant-read-acp grant-write grant-write-acp
     metadata-directive storage-class""",
 )
 HEADER_KEYS = WRITE_HEADER_KEYS | _words(
     "s3:x-amz-",
-    """bucket-namespace bypass-governance-retention content-sha256 date expected-bucket-owner object-ownership
-    object-lock-legal-hold object-lock-mode object-lock-retain-until-date sdk-checksum-algorithm
-    security-token server-side-encryption server-side-encryption-aws-kms-key-id
-    server-side-encryption-customer-algorithm tagging tagging-directive website-redirect-location""",
+    """bucket-namespace bucket-object-lock-enabled bypass-governance-retention content-sha256 copy-source date
+    decoded-content-length expected-bucket-owner max-parts mfa mp-object-size object-attributes
+    object-lock-legal-hold object-lock-mode object-lock-retain-until-date object-ownership part-number-marker
+    request-payer sdk-checksum-algorithm security-token server-side-encryption source-expected-bucket-owner
+    tagging tagging-directive trailer user-agent website-redirect-location write-offset-bytes""",
 )
-HEADER_KEY_PREFIXES = ("s3:x-amz-checksum-", "s3:x-amz-meta-")
+HEADER_KEY_PREFIXES = tuple(_words("s3:x-amz-", "checksum- copy-source- meta- server-side-encryption-"))
 UNSUPPORTED_KEY = re.compile(
     r"""(jwt|ldap|sts|svc):.+
     | aws:( (principal|request|resource)tag/.+ | calledvia(first|last)? | (current|epoch|tokenissue)time

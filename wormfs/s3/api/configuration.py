@@ -16,7 +16,7 @@ from wormfs.core.objects.bucket_names import under_present_name
 from wormfs.core.objects.documents import malformed, not_implemented, parse_xml
 from wormfs.core.objects.grantees import with_principals
 from wormfs.core.objects.policy import parse_policy
-from wormfs.core.objects.policy_checks import check_bucket_policy, check_principals
+from wormfs.core.objects.policy_checks import check_bucket_policy
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1.buckets_pb2 import BucketRequest
 from wormfs.s3.api.headers import AES256, check_cold_policy
@@ -53,8 +53,9 @@ class Document(NamedTuple):
         """Replace it."""
         permit = await allow(call, f"Put{self.action}", fresh=True)
         body = self.checked(await call.body(), permit.bucket)
-        if self.subresource == "policy":
-            body = await _as_stored(call, body)
+        if self.subresource == "policy" and _admits_users(body):
+            body = with_principals(body, (await call.services.grantees()).id_of)
+            parse_policy(body)  # ids are longer than names
         await permit.configure(documents={self.subresource: body})
         await call.respond(status=204 if self.subresource in ("policy", "tagging") else 200)
 
@@ -81,22 +82,14 @@ def _policy(body: bytes, bucket: Bucket) -> bytes:
     return body
 
 
-async def _as_stored(call: Call, policy: bytes) -> bytes:
-    """With the ids of users. Raises S3Error."""
-    statements = parse_policy(policy)
-    if all(each.principals == ["*"] for each in statements):
-        return policy
-    users = await call.services.grantees()
-    check_principals(statements, users.is_known)
-    policy = with_principals(policy, users.id_of)
-    parse_policy(policy)  # ids are longer than names
-    return policy
+def _admits_users(policy: bytes) -> bool:
+    return any(each.admits_users for each in parse_policy(policy))
 
 
 async def _as_shown(call: Call, policy: bytes, bucket: Bucket) -> bytes:
     """With the present names of the bucket and of users, so that it can be changed and stored again."""
     try:
-        admits_users = any(each.admits_users for each in parse_policy(policy))
+        admits_users = _admits_users(policy)
     except S3Error:  # root on a mount can store anything
         return policy
     if admits_users:

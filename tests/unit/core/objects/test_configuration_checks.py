@@ -6,9 +6,7 @@ import pytest
 
 from wormfs.core.errors import InvalidError, S3Error
 from wormfs.core.objects import configuration_checks as checks
-from wormfs.core.objects.grantees import Grantees
-from wormfs.core.objects.policy import parse_policy
-from wormfs.core.objects.policy_checks import check_bucket_policy, check_principals, new_key_policy
+from wormfs.core.objects.policy_checks import check_bucket_policy, new_key_policy
 
 
 def statement(actions, resources, effect="Deny", **more):
@@ -56,6 +54,9 @@ ACCEPTED = [
     when("Null", "s3:x-amz-server-side-encryption-aws-kms-key-id", "true"),
     when("StringEquals", "s3:x-amz-acl", "public-read"),
     when("StringLikeIfExists", "s3:ExistingObjectTag/team", "a*"),
+    when("Null", "s3:x-amz-copy-source", "false", "GetObject"),  # a copy reads its source
+    when("Null", "s3:x-amz-copy-source-range", "false"),
+    when("Null", "s3:x-amz-write-offset-bytes", "false"),
 ]
 NEVER_APPLY = [
     statement("GetObjekt", "b/*"),
@@ -136,17 +137,16 @@ def test_a_mistake_is_told_from_a_missing_feature(document, code):
         check_bucket_policy(document, "b")
 
 
-def test_a_principal_is_or_was_a_user():
-    def check(principal):
-        statements = parse_policy(bucket_policy(ACCEPTED[3] | {"Principal": principal}))
-        check_principals(statements, Grantees.of(["anna"], ["bert#5"]).is_known)
+def test_a_principal_can_be_a_user():
+    def check(principal, effect="Deny"):
+        check_bucket_policy(bucket_policy(ACCEPTED[3] | {"Principal": principal, "Effect": effect}), "b")
 
-    check({"AWS": ["*", "anna", "arn:aws:iam::111122223333:user/anna", "bert", "bert#removed"]})
-    for named in "ana", "ann*", "anna#removed", "arn:aws:iam::111122223333:root":
+    root = "arn:aws:iam::111122223333:root"
+    check({"AWS": ["*", "anna", "arn:aws:iam::111122223333:user/anna"]})
+    check({"AWS": [root, "bert#removed"]}, "Allow")
+    for named in {"AWS": "ann*"}, {"AWS": "arn:aws:iam:::group/staff"}, {"AWS": root}, {}:
         with pytest.raises(S3Error, match="is no user"):
-            check({"AWS": named})
-    with pytest.raises(S3Error, match="is no user"):
-        check({})
+            check(named)
 
 
 def xml(tag, *children):
