@@ -228,7 +228,10 @@ def restricted_names(statements: Sequence[Statement], bucket: str) -> tuple[str,
     """For each other bucket in which a bucket's policy takes rights away, a name that its pattern matches.
 
     A copy that an older release has made does not know its original's name: only the policy has it.
+    A policy that names its own bucket is no such copy, but was written for several buckets.
     """
+    if any(each.partition("/")[0].rstrip("*") == bucket for one in statements for each in one.resources):
+        return ()
     patterns = [each for one in statements if not one.resources_give_rights for each in one.resources]
     heads = {each.partition("/")[0] for each in patterns if is_foreign(each, bucket)}
     return tuple(sorted(each.replace("*", "") for each in heads))

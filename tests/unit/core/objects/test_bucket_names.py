@@ -75,6 +75,12 @@ def test_such_a_copy_denies_only_what_the_policy_names():
     assert allowed(access, MEMBER) == ["public/a.jpg"]
 
 
+def test_a_stored_policy_for_several_buckets_denies_only_what_it_says_of_this_one():
+    given = policy(statement("Deny", "archive/*"), statement("Deny", "photos/secret/*"))
+    for names in "photos", BucketNames("copy", in_policy="photos"):
+        assert allowed(BucketAccess(names, {"policy": given}), MEMBER) == ["public/a.jpg"]
+
+
 @pytest.mark.parametrize(("operator", "prefix"), [("StringLike", "secret"), ("StringNotLike", "public")])
 def test_a_condition_on_the_source_of_a_copy_follows(operator, prefix):
     given = policy(statement("Deny", "photos/*", Condition={operator: {COPY_SOURCE: f"photos/{prefix}/*"}}))
