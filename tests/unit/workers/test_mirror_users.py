@@ -15,6 +15,7 @@ from wormfs.core.auth.rights import ApiKey, Rights, Role, ShareGrant
 from wormfs.core.events import MirrorSet, MirrorSettingsSet, PeerSet, ShareMade
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.mirrors import Mirror, MirrorPeer, MirrorRole
+from wormfs.core.objects.grantees import grantee_id
 from wormfs.core.shares.share_access import decide_grant, decide_revoke
 from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkOffer
 from wormfs.workers.mirroring.known_users import stored_settings
@@ -397,3 +398,14 @@ async def test_no_secret_comes_back_in_any_order_of_rounds_and_roles(it, seed):
     assert revoked
     for name in used_names:
         assert not any(revoked & (each or set()) for each in it.have(name))
+
+
+async def test_a_copy_inherits_no_policy_or_acl_of_a_user_who_was_removed_at_the_source(it):
+    it.a.add("anna")  # a guest, who does not go along
+    stored = it.a.machine.read(lambda state: grantee_id(state, "anna"))
+    it.a.remove("anna")
+    given = it.a.add("anna", ONE)
+    for _ in range(2):
+        assert await it.round() == ""
+        assert it.have("anna") == (given, given)
+        assert it.b.machine.read(lambda state: grantee_id(state, "anna")) != stored

@@ -301,6 +301,9 @@ class OfferedUsers:
                 raise ExistsError("it was removed at the target; remove it at the source, too")
             if not has_room:
                 raise InvalidError(f"the target takes at most {USERS_MAX} users of a peer")
+            if theirs.removed_ns and not self._users.removed_ns(name):
+                # Else the copy would get what mirrored policies and ACLs give to the removed user.
+                self._site.log(AccountRemoved(name))
             removed_ns = self._users.removed_ns(name)
             return KnownUser(name, is_copy=True, removed_ns=removed_ns, peer_removed_ns=theirs.removed_ns)
         elsewhere = [each.present[name] for each in self._others if name in each.present]
