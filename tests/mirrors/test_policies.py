@@ -54,6 +54,23 @@ def readable(site, bucket, key=None):
     return [each.partition("/")[0] for each in KEYS if client.outcome(f"GET /{bucket}/{each}") == "ok"]
 
 
+def copy_bucket(site, way, name, copy):
+    if way == "clone":
+        site.cluster.wormfs("clone", f"/{name}", f"/{copy}")
+    elif way == "share":
+        site.cluster.wormfs("share remove", name, "--yes")
+        site.cluster.wormfs("mv", f"/{name}", f"/{copy}")
+    elif way == "rename":
+        site.cluster.wormfs("share rename", name, copy)
+    else:
+        site.cluster.wormfs("snapshot create", name)
+        command, options = [WORMFS, "snapshot"], ["--cluster", site.cluster.addresses]
+        stream = subprocess.check_output([*command, "send", name, "--path", f"/{name}", *options])
+        subprocess.run([*command, "receive", f"/{copy}", "--name", copy, *options], input=stream, check=True)
+    if way != "rename":
+        site.cluster.wormfs("share create", f"/{copy}")
+
+
 def test_a_buckets_policy_holds_at_both_sites_in_every_role(sites):
     a, b, token = sites
     fill(a, "photos")
@@ -124,30 +141,29 @@ def test_policies_hold_in_a_copy_under_another_name(sites, tmp_path, way):
     fill(a, name)
     guard(a, name)
     key = key_with(a, tmp_path, f"s3/{way}", statement("Allow", "*"), statement("Deny", f"{name}/other/*"))
-    if way == "clone":
-        a.cluster.wormfs("clone", f"/{name}", f"/{copy}")
-    elif way == "share":
-        a.cluster.wormfs("share remove", name, "--yes")
-        a.cluster.wormfs("mv", f"/{name}", f"/{copy}")
-    elif way == "rename":
-        a.cluster.wormfs("share rename", name, copy)
-    else:
-        a.cluster.wormfs("snapshot create", "sent")
-        command, options = [WORMFS, "snapshot"], ["--cluster", a.cluster.addresses]
-        stream = subprocess.check_output([*command, "send", "sent", "--path", f"/{name}", *options])
-        subprocess.run([*command, "receive", f"/{copy}", "--name", "got", *options], input=stream, check=True)
-    if way != "rename":
-        a.cluster.wormfs("share create", f"/{copy}")
+    copy_bucket(a, way, name, copy)
     assert readable(a, copy) == readable(a, copy, key) == ["public"]
     assert readable(a, copy, a.key) == ["public", "other"]
 
 
-def test_a_keys_denial_holds_in_the_clone_of_a_share_that_s3_has_never_configured(sites, tmp_path):
+def test_a_keys_denial_holds_in_copies_of_a_share_that_s3_has_never_configured(sites, tmp_path):
     a = sites[0]
     a.cluster.wormfs("mkdir", "/plain")
     a.cluster.wormfs("share create", "/plain")
     fill(a, "plain")
     key = key_with(a, tmp_path, "s3/plain", statement("Allow", "*"), statement("Deny", "plain/secret/*"))
-    a.cluster.wormfs("clone", "/plain", "/plain-copy")
-    a.cluster.wormfs("share create", "/plain-copy")
-    assert readable(a, "plain-copy", key) == ["public", "other"]
+    for way in "clone", "stream":
+        copy_bucket(a, way, "plain", f"plain-{way}")
+        assert readable(a, f"plain-{way}", key) == ["public", "other"]
+
+
+def test_a_denial_to_copy_from_another_bucket_holds_under_its_new_name(sites):
+    a, admin = sites[0], Raw(sites[0].endpoint, sites[0].key)
+    fill(a, "drafts")
+    admin.ok("PUT /site")
+    condition = {"StringLike": {"s3:x-amz-copy-source": "drafts/secret/*"}}
+    denial = statement("Deny", "site/*", Action="s3:PutObject", Principal="*", Condition=condition)
+    admin.ok("PUT /site?policy", json.dumps({"Statement": [denial]}))
+    copy_bucket(a, "rename", "drafts", "old-drafts")
+    found = [admin.outcome("PUT /site/k", x_amz_copy_source=f"old-drafts/{key}") for key in KEYS]
+    assert found == ["ok", "AccessDenied", "ok"]

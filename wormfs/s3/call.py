@@ -72,6 +72,8 @@ class Call:
         self.caller: Caller | None = None
         self._signature: Signature | None = None
         self.is_kept_alive = False
+        self.source_names: tuple[str, ...] = ()
+        """Of a copy: those that its source's bucket has had."""
 
     @property
     def query(self) -> dict[str, str]:

@@ -14,7 +14,7 @@ from wormfs.core.errors import AccessDeniedError, BucketChangedError, RefusedErr
 from wormfs.core.objects.access import AccessReason, Requester, is_managing
 from wormfs.core.objects.acl import BY_OBJECT_ACL
 from wormfs.core.objects.changes import no_such_key
-from wormfs.core.objects.policy import CALL, COPY_SOURCE, REQUEST_TAG, BucketNames
+from wormfs.core.objects.policy import CALL, COPY_SOURCE, REQUEST_TAG, SOURCE_NAMES, BucketNames
 from wormfs.core.objects.policy_words import CALL_ACTIONS
 from wormfs.core.objects.records import NULL_VERSION, ObjectRecord, unpack_record
 from wormfs.metadata.operations.index import BY_METHOD
@@ -92,6 +92,7 @@ def condition_keys(call: Call, key: str = "", version_id: str = "") -> dict[str,
         **{f"s3:{name}": text for name, text in headers.items() if name.startswith(("x-amz-", "if-"))},
         **{REQUEST_TAG + name.lower(): text for name, text in parse_pairs(headers.get("x-amz-tagging", ""))},
         COPY_SOURCE: decoded(headers.get("x-amz-copy-source", "")).removeprefix("/") or None,
+        SOURCE_NAMES: " ".join(call.source_names) or None,
     }
     return {name: value for name, value in found.items() if value is not None}
 

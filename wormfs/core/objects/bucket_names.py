@@ -89,15 +89,22 @@ def decide_keep_name(view: StateView, at: At, share: Share) -> Decision:
     )
 
 
+def record_for_copy(view: StateView, source: int) -> bytes | None:
+    """The record that a copy of a share's directory gets, with the share's name; None for other inodes."""
+    share = view.shares.all.get(existing_inode(view, source).share)
+    if share is None or share.inode != real_inode(source):
+        return None
+    return pack_record(named_record(view, share, source))
+
+
 def with_names_of_original(view: StateView, source: int, step: Decision) -> Decision:
     """Complete the last step that clones a share's directory: its record may lack the share's name."""
-    row, copy = existing_inode(view, source), step.inode
-    share = view.shares.all.get(row.share)
-    if share is None or share.inode != real_inode(source) or copy is None or xattrs_after(step.events):
+    record, copy = record_for_copy(view, source), step.inode
+    if record is None or copy is None or xattrs_after(step.events):
         return step
     if is_share_directory(view, copy) or view.inodes.xattr(copy.inode, BUCKET_XATTR) is not None:
         return step  # a bucket keeps its own configuration
-    named = XattrSet(copy.inode, BUCKET_XATTR, pack_record(named_record(view, share, source)))
+    named = XattrSet(copy.inode, BUCKET_XATTR, record)
     return Decision((*step.events, named), copy, (Touch(copy.inode),))
 
 

@@ -22,6 +22,8 @@ POLICY_MAX_BYTES = 20 * 1024
 USER_ARN_END = ":user/"
 BUCKET_ARN = "arn:aws:s3:::"
 COPY_SOURCE = "s3:x-amz-copy-source"
+SOURCE_NAMES = "source names"
+"""In a copy's context: the former names of its source's bucket, with spaces between them."""
 CALL = "call"
 """In a request's context: one of policy_words.CALL_ACTIONS, without `s3:`."""
 ALIASES = "WormFSAliases"
@@ -141,9 +143,11 @@ class _Test(NamedTuple):
         if found is None:
             return self.if_exists or is_negated
         texts, compare = [found], _OPERATORS[self.operator]
-        if self.key == COPY_SOURCE and found.startswith(f"{resource.bucket}/"):
-            names = resource.names(gives_rights=allows != is_negated)
-            texts = [name + found.removeprefix(resource.bucket) for name in names]
+        if self.key == COPY_SOURCE and self.operator != "Null":
+            (bucket, slash, key), gives_rights = found.partition("/"), allows != is_negated
+            names = resource.names(gives_rights=gives_rights) if bucket == resource.bucket else (bucket,)
+            former = [] if gives_rights else context.get(SOURCE_NAMES, "").split()
+            texts = [name + slash + key for name in (*names, *former)]
         values = _for_account(self.values, account)
         return any(compare(text, each) for each in values for text in texts) != is_negated
 

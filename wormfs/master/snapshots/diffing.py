@@ -1,6 +1,7 @@
 """Reports what differs between two snapshots: the paths, and the ranges of a file."""
 
 import posixpath
+import stat
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import AsyncExitStack
 from functools import partial
@@ -16,6 +17,8 @@ from wormfs.core.model.snapshot_inodes import MADE_UP, Shown, parts_of, real_ino
 from wormfs.core.namespace.changes import check_content, existing_inode
 from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.namespace.xattrs import inline_values, xattrs_bytes
+from wormfs.core.objects.bucket_names import record_for_copy
+from wormfs.core.objects.records import BUCKET_XATTR
 from wormfs.core.retention.rules import is_sealed, lock_of, own_rule, ruling_directory
 from wormfs.master.pacer import Pacer
 from wormfs.master.snapshots.changed_names import ChangedNames, changed_names
@@ -185,8 +188,12 @@ def _add_xattrs(state: SqliteState, change: pb.PathChange, request: pb.DiffReque
     """Those of the new inode that are not in its row."""
     sizes = state.inodes.xattr_sizes(change.new.inode)
     change.xattrs_left_out = request.may_leave_out_xattrs and xattrs_bytes(sizes) > _XATTRS_BYTES
-    for name in () if change.xattrs_left_out else sorted(sizes.keys() - INLINE_FIELDS):
-        change.xattrs.add(name=name, value=state.inodes.xattr(change.new.inode, name))
+    # A mirror's target keeps the very record of its source, and knows that one's name.
+    is_copied_dir = stat.S_ISDIR(change.new.mode) and not request.for_mirror
+    record = record_for_copy(state, change.new.inode) if is_copied_dir else None
+    named = {} if record is None else {BUCKET_XATTR: record}
+    for name in () if change.xattrs_left_out else sorted((sizes | named).keys() - INLINE_FIELDS):
+        change.xattrs.add(name=name, value=named.get(name) or state.inodes.xattr(change.new.inode, name))
     # Not for the top: a target has made its own, which may have other attributes.
     if request.for_mirror and change.path and change.HasField("old"):
         change.keeps_xattrs = state.inodes.xattr_sizes(change.old.inode).keys() <= sizes.keys()

@@ -1,6 +1,7 @@
 """CopyObject and UploadPartCopy. The copy shares the source's stripes where it can (fs/joining.py)."""
 
 import re
+from contextlib import suppress
 from functools import partial
 from hashlib import md5
 from typing import NamedTuple
@@ -30,13 +31,26 @@ class _Source(NamedTuple):
     span: range
 
 
-async def _source(call: Call) -> _Source:
+def _named_source(call: Call) -> tuple[str, str, str | None]:
+    """Its bucket, key and version id, unchecked."""
     path, has_version, version_id = call.headers["x-amz-copy-source"].partition("?versionId=")
     bucket, _, key = decoded(path).removeprefix("/").partition("/")
+    return bucket, key, version_id if has_version else None
+
+
+async def _allow_copy(call: Call) -> Permit:
+    """As `allow_write`. A policy's condition may know the source's bucket by a former name."""
+    with suppress(S3Error):  # `_source` reports it, to those who may write
+        call.source_names = (await call.services.bucket(_named_source(call)[0], fresh=False)).names.former
+    return await allow_write(call)
+
+
+async def _source(call: Call) -> _Source:
+    bucket, key, version_id = _named_source(call)
     if not bucket or not key:
         raise S3Error.of("InvalidArgument", "x-amz-copy-source is BUCKET/KEY")
     check_key(key.encode())
-    permit = Permit(call, "GetObject", bucket, key, checked_version(version_id if has_version else None))
+    permit = Permit(call, "GetObject", bucket, key, checked_version(version_id))
     await permit.check()
     if call.headers.get("x-amz-source-expected-bucket-owner", permit.bucket.owner) != permit.bucket.owner:
         raise denied("the source's bucket has another owner")
@@ -61,7 +75,7 @@ async def copy_object(call: Call) -> None:
 
 
 async def _copy_object(call: Call) -> None:
-    permit = await allow_write(call)
+    permit = await _allow_copy(call)
     source, record = await _source(call), await new_record(call, permit)
     algorithm = known_algorithm(call.headers.get(f"{HEADER}algorithm", ""))
     if "x-amz-copy-source-range" in call.headers:
@@ -86,7 +100,7 @@ async def copy_part(call: Call) -> None:
 
 
 async def _copy_part(call: Call) -> None:
-    permit = await allow_write(call)
+    permit = await _allow_copy(call)
     (request, algorithm), source = await new_part(call, permit), await _source(call)
     if "x-amz-copy-source-range" in call.headers:
         found = _RANGE.fullmatch(call.headers["x-amz-copy-source-range"])
