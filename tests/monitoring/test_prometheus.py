@@ -267,7 +267,7 @@ def _age(cluster: Cluster) -> None:
     (cluster.folder / "node-1/audit/monitoring").write_bytes(past.SerializeToString())
     old = CertificateAuthority.form(cluster_id, now - datetime.timedelta(days=CA_VALID_DAYS - 10))
     identity = Identity(cluster_id, Kind.NODE, "node-1")
-    give_identity(cluster.folder / "node-1/security", old, identity, now, may_be_master=True)
+    give_identity(cluster.folder / "node-1/security", old, identity, now)  # without the key it cannot renew
     for count, disk in enumerate(status.map.disks[:2], 1):
         history = DiskHistory(disk.uuid)
         history.add(Day(int(now_s // DAY_S), io_errors=count))
