@@ -1,5 +1,6 @@
 """The newest backup restores whole, whatever happened since, or it is marked as stale."""
 
+import datetime
 import os
 from random import Random
 
@@ -10,6 +11,7 @@ from tests.unit.node.one_node import CHUNK_BYTES, ROOMY, one_node
 from tests.unit.node.restoring import Maintenance, back_up, chunk_files, hurry_collector, report, restore
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from wormfs.client.options import ClientOptions
+from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.core.model.jobs import JobKind
 from wormfs.core.model.records import FileStripe
@@ -18,6 +20,9 @@ from wormfs.core.types import Policy
 from wormfs.node.monitoring.ledger import merged
 from wormfs.rpc.v1 import filesystem_pb2
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord, Ledger
+from wormfs.security.ca import CertificateAuthority
+from wormfs.security.credentials import use
+from wormfs.security.offline import give_identity
 from wormfs.workers import backup_retention
 from wormfs.workers.compaction import Compactor
 
@@ -174,6 +179,20 @@ async def test_the_next_master_keeps_the_chunks_until_the_time_is_over(tmp_path)
         await upkeep.collect()
         assert not chunk_files(tmp_path)
         assert "backup_keep" in records.flushed.stale
+
+
+async def test_the_chunks_stay_while_the_date_is_in_doubt(tmp_path):
+    then = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=7300)
+    ca, identity = CertificateAuthority.form("c", then), Identity("c", Kind.NODE, "one")
+    async with one_node(tmp_path) as world:
+        upkeep = await kept(world, tmp_path)
+        upkeep.records.backup.taken_ns = int(then.timestamp()) * 10**9
+        use(give_identity(tmp_path / "security", ca, identity, then))
+        try:
+            await upkeep.collect()
+        finally:
+            use(None)
+        assert (len(chunk_files(tmp_path)), upkeep.records.backup.stale) == (6, "")
 
 
 @pytest.mark.parametrize("keep_s", [86400, 0])

@@ -22,8 +22,8 @@ def trust_problems(cluster: Cluster, master: str) -> Iterator[Problem]:
     if until_s := doubted_until_s(now.timestamp()):
         until = datetime.datetime.fromtimestamp(until_s, datetime.UTC)
         text = (
-            f"{master} found its certificate expired, and its clock shows {now:%Y-%m-%d}: the trash and "
-            f"lifecycle rules delete nothing by age before {until:%Y-%m-%d}"
+            f"{master} found its certificate expired, and its clock shows {now:%Y-%m-%d}: no data is "
+            f"deleted for its age before {until:%Y-%m-%d}"
         )
         yield Problem(Grade.NOTE, text, "if the date is wrong, set the clock", "ClockJumped", master)
     online = [node.number for node in cluster.nodes.trusted() if node.online]
