@@ -23,7 +23,7 @@ from wormfs.core.wording import human_time
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import VALID_DAYS, key_pem, new_key, signing_request
+from wormfs.security.ca import CLOCKS_DIFFER, VALID_DAYS, key_pem, new_key, signing_request
 from wormfs.security.credentials import (
     TlsCredentials,
     find_identity,
@@ -47,8 +47,6 @@ _SHARE_USED = 1 / 3
 """A certificate is replaced after this share of its time."""
 _BEHIND = datetime.timedelta(days=1)
 """A clock in the wrong time zone is behind by less. Its machine must not renew again and again."""
-_CLOCKS_DIFFER_S = 3600
-"""A new certificate is valid from so long ago."""
 log = logging.getLogger(__name__)
 
 
@@ -81,7 +79,7 @@ def explained(address: str, told: pb.TrustedReply, trusted_pem: bytes) -> Iterat
         yield
     except UnavailableError as error:
         now = datetime.datetime.now(datetime.UTC)
-        if told.now_s and abs(ahead_s := now.timestamp() - told.now_s) > _CLOCKS_DIFFER_S:
+        if told.now_s and abs(ahead_s := now.timestamp() - told.now_s) > CLOCKS_DIFFER.total_seconds():
             raise UnavailableError(
                 f"the clock here shows {now:%Y-%m-%d %H:%M} UTC, which is {human_time(abs(ahead_s))} "
                 f"{'ahead of' if ahead_s > 0 else 'behind'} that of {address}: set the one that is wrong"

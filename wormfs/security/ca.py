@@ -36,7 +36,8 @@ _RENEWED = datetime.timedelta(days=CA_VALID_DAYS // 2)
 """A CA's certificate is extended by this time whenever less is left."""
 FOR_BROWSERS = datetime.timedelta(days=365)
 _KEY_BYTES = 32
-_CLOCKS_DIFFER = datetime.timedelta(hours=1)
+CLOCKS_DIFFER = datetime.timedelta(hours=1)
+"""A new certificate is valid from so long ago."""
 
 PrivateKey = ec.EllipticCurvePrivateKey
 _MALFORMED = (ValueError, x509.InvalidVersion)
@@ -116,7 +117,7 @@ class CertificateAuthority:
         """A new CA for a cluster. `before`: the one that it replaces."""
         key = new_key()
         name = _name(f"WormFS cluster {cluster_id} {now:%y%m%d%H%M%S}")  # 64 characters at most
-        since, until = now - _CLOCKS_DIFFER, now + datetime.timedelta(days=CA_VALID_DAYS)
+        since, until = now - CLOCKS_DIFFER, now + datetime.timedelta(days=CA_VALID_DAYS)
         certificates = [_certify_ca(key, name, since, until, issuer_key=key, issuer=name)]
         if before is not None:
             old = before._certificate
@@ -139,7 +140,7 @@ class CertificateAuthority:
         old = self._certificate
         since, until = old.not_valid_before_utc, old.not_valid_after_utc
         if now < since and (backwards or any(each.not_valid_before_utc <= now for each in self._chain)):
-            since = now - _CLOCKS_DIFFER
+            since = now - CLOCKS_DIFFER
         while until - now < _RENEWED:
             until += _RENEWED
         if (since, until) == _dates(old):
@@ -250,7 +251,7 @@ class CertificateAuthority:
             .issuer_name(self._certificate.subject)
             .public_key(key)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - _CLOCKS_DIFFER)
+            .not_valid_before(now - CLOCKS_DIFFER)
             .not_valid_after(min(now + valid, self._certificate.not_valid_after_utc))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs_certificates=False), critical=True)
@@ -332,7 +333,7 @@ def is_valid_at(certificate: x509.Certificate, now: datetime.datetime) -> bool:
 
 def issued_s(not_before_s: float) -> float:
     """When a certificate of a CA was made, from the time at which it begins to be valid."""
-    return not_before_s + _CLOCKS_DIFFER.total_seconds()
+    return not_before_s + CLOCKS_DIFFER.total_seconds()
 
 
 def made_at(certificate_pem: bytes) -> float:

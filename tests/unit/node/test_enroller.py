@@ -17,7 +17,14 @@ from wormfs.node.trust.enroller import Enroller
 from wormfs.node.trust.file_records import FileRecords
 from wormfs.rpc.enrollment_messages import kind_number
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import CertificateAuthority, new_key, signing_request
+from wormfs.security.ca import (
+    CertificateAuthority,
+    identity_in,
+    is_valid_at,
+    load_certificate,
+    new_key,
+    signing_request,
+)
 from wormfs.security.credentials import TlsCredentials, use
 
 NOW = datetime.datetime.now(datetime.UTC)
@@ -46,6 +53,23 @@ async def test_an_old_authority_certifies_nobody(node: TlsCredentials) -> None:
         await enroller.create_token(request)
     node.keep_ca(new)
     assert new.fingerprint in (await enroller.create_token(request)).text
+
+
+async def test_a_name_that_was_revoked_under_a_wrong_clock_does_not_use_up_the_token(node, monkeypatch):
+    """Its next certificate would not be valid for twenty years."""
+    records = FileRecords(node.folder)
+    revoked = {"node/old": int(time.time()) + 7300 * 86400}
+    monkeypatch.setattr(records, "revoked_s", lambda identity: revoked.get(identity, 0))
+    enroller = Enroller(records)
+    made = await enroller.create_token(pb.CreateTokenRequest(kind=pb.MACHINE_KIND_NODE, valid_s=60))
+    token = parse_token(made.text)
+    request = pb.JoinRequest(number=token.number, secret=token.secret, kind=pb.MACHINE_KIND_NODE, name="old")
+    request.signing_request = signing_request(new_key())
+    with pytest.raises(UnavailableError, match=r"node/old is revoked until 2\d{3}-.* another name"):
+        await enroller.join(request)
+    request.name = "new"
+    certificate = load_certificate((await enroller.join(request)).certificate)
+    assert (identity_in(certificate).short, is_valid_at(certificate, NOW)) == ("node/new", True)
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,14 @@ from wormfs.core.auth.tokens import (
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, UnavailableError
 from wormfs.rpc.enrollment_messages import kind_of, token_message
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import VALID_DAYS, CertificateAuthority, fingerprint, issued_s, public_key_hash
+from wormfs.security.ca import (
+    CLOCKS_DIFFER,
+    VALID_DAYS,
+    CertificateAuthority,
+    fingerprint,
+    issued_s,
+    public_key_hash,
+)
 from wormfs.security.credentials import TlsCredentials, is_ca_unknown, own, split_pem
 from wormfs.security.renewal import verify_renewal
 from wormfs.security.trusted import first_certificates, why_invalid, with_renewals
@@ -229,8 +236,14 @@ class Enroller:
         token: Token | None = None,
     ) -> pb.IdentityReply:
         # An identity that was revoked just now gets a later certificate.
-        made_s = max(wall_time_ns() // _S_NS, self._records.revoked_s(identity.short) + 1)
+        now_s = wall_time_ns() // _S_NS
+        made_s = max(now_s, self._records.revoked_s(identity.short) + 1)
         made = datetime.datetime.fromtimestamp(made_s, datetime.UTC)
+        if made_s - now_s > CLOCKS_DIFFER.total_seconds():  # the certificate would not be valid yet
+            raise UnavailableError(
+                f"{identity.short} is revoked until {made:%Y-%m-%d %H:%M} UTC, because a clock is or was "
+                "wrong: set the master's clock; if it is right, join under another name"
+            )
         certificate = ca.issue(signing_request, identity, made)
         until_ns = (made_s + VALID_DAYS * 86400) * _S_NS
         record = Certificate(identity.short, public_key_hash(signing_request), made_s * _S_NS, until_ns)
