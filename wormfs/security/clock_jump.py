@@ -2,19 +2,29 @@
 
 A server renews its certificate two months before the end. If it finds it expired, either the server was off
 for that long, or its clock is wrong. It cannot tell which. So it serves, but gives the admin a week to set
-the clock before the trash, lifecycle rules and the end of an old CA go by the new date.
+the clock. Whatever destroys data or trust because a date has passed must ask doubted_until_s() first.
 """
 
-from wormfs.security.credentials import own
+from wormfs.security.credentials import ClockJump, TlsCredentials, own
 
 DOUBT_S = 7 * 86400
+
+
+def current_jump(credentials: TlsCredentials, now_s: float) -> ClockJump | None:
+    """The jump that puts this time in doubt, if there is one.
+
+    If the clock goes back, but not to before the jump, it may still be wrong. The week then begins again.
+    """
+    end_s, noted = int(credentials.certificate.not_valid_after_utc.timestamp()), credentials.clock_jump
+    if now_s > end_s:
+        return ClockJump(min(end_s, noted.from_s) if noted else end_s, int(now_s))
+    if noted and noted.from_s < now_s < noted.to_s + DOUBT_S:
+        return ClockJump(noted.from_s, min(noted.to_s, int(now_s)))
+    return None
 
 
 def doubted_until_s(now_s: float) -> float:
     """Until when this server doubts its date, in seconds since 1970 UTC; 0 if it does not."""
     credentials = own()
-    if credentials is None:
-        return 0
-    has_expired = now_s > credentials.certificate.not_valid_after_utc.timestamp()  # it is not noted yet
-    since_s = now_s if has_expired else credentials.found_expired_s
-    return since_s + DOUBT_S if since_s and since_s <= now_s < since_s + DOUBT_S else 0
+    jump = current_jump(credentials, now_s) if credentials is not None else None
+    return jump.to_s + DOUBT_S if jump else 0

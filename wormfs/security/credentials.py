@@ -8,18 +8,18 @@
 | `open` | exists while the cluster is open: it may have nodes without an identity, which speak no TLS |
 | `joining.pem` | only while the machine joins: its private key |
 | `found-nearby` | only if the machine joined without addresses: where it found the cluster last |
-| `found-expired` | when a node last found that its certificate had expired (clock_jump.py) |
+| `clock-jump` | exists while a node doubts its date (clock_jump.py) |
 | `unknown-to-cluster` | exists while the CA replaces a lost one, and the metadata do not name it yet |
 
 Only their owner may read the files with private keys. The folder is on no disk of a node, and in no backup.
 """
 
-import datetime
 import os
 import ssl
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
@@ -36,8 +36,17 @@ _IDENTITY = "identity.pem"
 _CA_FILE = "authority.pem"
 _OPEN = "open"
 _JOINING = "joining.pem"
-_FOUND_EXPIRED = "found-expired"
+_CLOCK_JUMP = "clock-jump"
 _UNKNOWN = "unknown-to-cluster"
+
+
+class ClockJump(NamedTuple):
+    """A node found its certificate expired. Both times are in seconds since 1970 UTC."""
+
+    from_s: int
+    """The end of that certificate."""
+    to_s: int
+    """What the clock showed."""
 
 
 class TlsCredentials:
@@ -54,8 +63,8 @@ class TlsCredentials:
     """Whether a node that speaks no TLS may be called without: only while the cluster is open."""
     ca_sha256: str
     """The fingerprint of the CA whose key is here. Empty: there is none."""
-    found_expired_s: int
-    """What note_expired() was last told, in seconds since 1970 UTC. 0: it was never called."""
+    clock_jump: ClockJump | None
+    """What note_jump() has recorded."""
 
     def __init__(self, folder: Path) -> None:
         """Raises NotFoundError when the folder has no identity yet, ConfigError when it cannot be used."""
@@ -83,9 +92,11 @@ class TlsCredentials:
             raise ConfigError(f"the identity in {self.folder} cannot be used: {error}") from error
         self.identity = identity_in(self.certificate)
         self.plain_allowed = (self.folder / _OPEN).exists()
-        self.found_expired_s = 0
+        jump = None
         with suppress(OSError, ValueError):
-            self.found_expired_s = int((self.folder / _FOUND_EXPIRED).read_bytes())
+            from_s, to_s = map(int, (self.folder / _CLOCK_JUMP).read_bytes().split())
+            jump = ClockJump(from_s, to_s)
+        self.clock_jump = jump
         ca = self.ca()
         self.ca_sha256 = ca.fingerprint if ca is not None else ""
         self._server, self._client = server, client
@@ -105,10 +116,15 @@ class TlsCredentials:
             self.trust(renewed)
         return renewed != known
 
-    def note_expired(self, now: datetime.datetime) -> None:
-        """Record that the certificate had expired at this time. Raises OSError."""
-        self.found_expired_s = int(now.timestamp())
-        write_file(self.folder / _FOUND_EXPIRED, b"%d\n" % self.found_expired_s)
+    def note_jump(self, jump: ClockJump | None) -> None:
+        """Record a jump of the clock, or that its week is over. Raises OSError."""
+        if jump == self.clock_jump:
+            return
+        if jump is None:
+            (self.folder / _CLOCK_JUMP).unlink(missing_ok=True)
+        else:
+            write_file(self.folder / _CLOCK_JUMP, b"%d %d\n" % jump)
+        self.clock_jump = jump
 
     def keep_ca(self, ca: CertificateAuthority) -> None:
         """Keep the key of the cluster's CA here. Raises OSError."""

@@ -15,7 +15,7 @@ from wormfs.node.admin.trust_status import trust_problems
 from wormfs.node.trust.expiry import expiring
 from wormfs.rpc.v1.enrollment_pb2 import TrustedReply
 from wormfs.security.ca import CertificateAuthority, new_key
-from wormfs.security.credentials import use
+from wormfs.security.credentials import ClockJump, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import AdminConfig, MetadataConfig, NodeConfig
 
@@ -69,7 +69,7 @@ async def test_machines_get_a_week_if_the_cluster_was_off_since_a_rotation(
         machine = world.served.machine
         machine.change(lambda _: Decision((AuthoritiesSet(both.decode()),)))
         use(own := give_identity(tmp_path / "security", new, ONE, NOW, may_be_master=True, trusted_pem=both))
-        own.note_expired(NOW - back_since)
+        own.note_jump(ClockJump(int((NOW - YEAR).timestamp()), int((NOW - back_since).timestamp())))
         own.reload()
         await mind_cas(machine)
         assert machine.cluster.access.trusted.count("BEGIN") == trusted_count

@@ -4,19 +4,23 @@ import datetime
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 import trio.testing
 from cryptography import x509
 
+from tests.unit.master.trash_world import DAY_S, with_trash
 from tests.unit.node.one_node import one_node
 from tests.unit.security.machines import shake_hands
 from wormfs.core.auth.identities import Identity, Kind
-from wormfs.core.events import JobSet
+from wormfs.core.events import JobSet, XattrSet
 from wormfs.core.model.jobs import Job, JobKind, JobState
+from wormfs.core.objects.records import DOCUMENT_XATTRS
 from wormfs.core.state import Decision
 from wormfs.etcd.member.certificate import certify
+from wormfs.node.trust import maintenance
 from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.security.ca import CertificateAuthority
 from wormfs.security.clock_jump import doubted_until_s
@@ -25,6 +29,7 @@ from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, NodeConfig
 from wormfs.workers import routine
 from wormfs.workers.jobs import Jobs
+from wormfs.workers.lifecycle import Lifecycle
 
 NOW = datetime.datetime.now(datetime.UTC)
 YEAR = datetime.timedelta(days=365)
@@ -76,8 +81,54 @@ async def test_a_node_renews_an_expired_ca_and_then_doubts_its_date_for_a_week(
     shake_hands(own, own.client_context())
     use(own := TlsCredentials(tmp_path))
     assert own.trusted() == before
-    doubted = [bool(doubted_until_s(time.time() + days * 86400)) for days in (-1, 0, 6, 8)]
+    doubted = [bool(doubted_until_s(time.time() + days * 86400)) for days in (-20 * 365, 0, 6, 8)]
     assert doubted == [False, True, True, False]
+
+
+async def look_at_time(folder: Path, monkeypatch: pytest.MonkeyPatch, now: datetime.datetime) -> float:
+    """Start the node under this clock. Returns for how many days it doubts the date."""
+
+    class Clock(datetime.datetime):
+        @classmethod
+        def now(cls, tz=None):
+            return now
+
+    monkeypatch.setattr(maintenance, "datetime", SimpleNamespace(datetime=Clock, UTC=datetime.UTC))
+    use(TlsCredentials(folder))
+    await IdentityMaintenance(NodeConfig(disks=(folder / "disk",), name="one")).wait_usable()
+    return round(max(0, doubted_until_s(now.timestamp()) - now.timestamp()) / DAY_S)
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        pytest.param([(7300, 7), (7299.99, 7), (7301, 6), (7308, 0)], id="each boot has the same wrong date"),
+        pytest.param([(7300, 7), (14600, 7), (3650, 7), (3658, 0)], id="one wrong date after another"),
+        pytest.param([(7300, 7), (1, 0), (60, 0), (120, 0)], id="the clock is set right"),
+    ],
+)
+async def test_the_doubt_lasts_while_the_clock_goes_back_to_another_wrong_date(
+    tmp_path, monkeypatch, autojump_clock, steps
+):
+    be_node(tmp_path, formed=NOW, certified=NOW)
+    for day, days_left in steps:
+        assert await look_at_time(tmp_path, monkeypatch, NOW + datetime.timedelta(days=day)) == days_left
+
+
+async def test_lifecycle_rules_wait_while_the_date_is_in_doubt(tmp_path, monkeypatch):
+    rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>365</Days></Expiration></Rule>"
+    document = f"<LifecycleConfiguration>{rule}</LifecycleConfiguration>".encode()
+    async with with_trash(tmp_path, monkeypatch, keep_s=0) as t:
+        t.machine.change(
+            lambda _: Decision((XattrSet(t.world.photos, DOCUMENT_XATTRS["lifecycle"], document),))
+        )
+        t.wait(20 * 365 * DAY_S)
+        be_node(tmp_path / "security", formed=NOW, certified=NOW)
+        await Lifecycle(t.machine, t.master, DAY_S)._round()
+        use(None)
+        assert await t.exists(t.world.inside)
+        await Lifecycle(t.machine, t.master, DAY_S)._round()
+        assert not await t.exists(t.world.inside)
 
 
 async def test_a_node_keeps_its_certificate_if_its_clock_is_before_the_life_of_the_authority(

@@ -30,6 +30,7 @@ from wormfs.security.ca import (
     made_at,
     pinned,
 )
+from wormfs.security.clock_jump import current_jump
 from wormfs.security.credentials import TlsCredentials, own
 from wormfs.security.offline import give_identity
 from wormfs.security.trusted import by_ca, why_invalid
@@ -122,6 +123,7 @@ class IdentityMaintenance:
         if trusted and trusted.encode("ascii") != b"".join(credentials.trusted()):
             credentials.trust(trusted.encode("ascii"))
         now = datetime.datetime.now(datetime.UTC)
+        credentials.note_jump(current_jump(credentials, now.timestamp()))  # before the certificate changes
         if renew_ca(credentials, now):
             log.warning("the certificate of the cluster's CA is renewed: see `wormfs security status`")
         issuer = credentials.trusted()[0]
@@ -161,8 +163,6 @@ class IdentityMaintenance:
         The key of an older CA does, too, if that is still trusted, and the certificate is due.
         """
         ca, now = credentials.ca(), datetime.datetime.now(datetime.UTC)
-        if now > credentials.certificate.not_valid_after_utc:
-            credentials.note_expired(now)
         if ca is None or not _is_of(ca, issuer):
             try:
                 return await renew(credentials, await self._others())
@@ -203,7 +203,10 @@ def _date_of_next(credentials: TlsCredentials, now: datetime.datetime) -> dateti
     dated_s, table = made_at(credentials.identity_pem), kept_table(credentials.folder)
     rights = table.rights.get(credentials.identity.short) if table is not None else None
     if rights is not None and int(now.timestamp()) <= rights.revoked_s < dated_s:
-        raise UnavailableError(f"this server joined after {now:%Y-%m-%d %H:%M} UTC: set its clock")
+        raise UnavailableError(
+            f"this server joined after {now:%Y-%m-%d %H:%M} UTC: set its clock; if that is right, it joined "
+            "under a wrong one, and must join again under another name"
+        )
     return min(now, datetime.datetime.fromtimestamp(dated_s, datetime.UTC))
 
 
