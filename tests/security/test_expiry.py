@@ -33,7 +33,8 @@ def cluster(short_folder: Callable[[], Path]) -> Iterator[Cluster]:
 def joined(cluster: Cluster, name: str) -> Path:
     """The client.yaml of a machine that joins with a new token."""
     token = parse_token(cluster.wormfs("token create").split()[0])
-    servers = yaml.safe_load(cluster.config.read_text())["cluster"]
+    nodes = sorted(cluster.folder.glob("node-*/node.yaml"))
+    servers = [yaml.safe_load(each.read_text())["listen"] for each in nodes]  # a unix socket has no TLS
     trio.run(join, Joiner(token, Kind.CLIENT, name), servers, cluster.folder / name)
     file = cluster.folder / f"{name}.yaml"
     file.write_text(yaml.safe_dump({"cluster": servers, "identity": str(cluster.folder / name)}))
