@@ -23,7 +23,15 @@ from wormfs.core.wording import human_time
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
-from wormfs.security.ca import CLOCKS_DIFFER, VALID_DAYS, key_pem, new_key, signing_request
+from wormfs.security.ca import (
+    CLOCKS_DIFFER,
+    VALID_DAYS,
+    is_valid_at,
+    key_pem,
+    load_certificate,
+    new_key,
+    signing_request,
+)
 from wormfs.security.credentials import (
     TlsCredentials,
     find_identity,
@@ -85,8 +93,12 @@ def explained(address: str, told: pb.TrustedReply, trusted_pem: bytes) -> Iterat
                 f"{'ahead of' if ahead_s > 0 else 'behind'} that of {address}: set the one that is wrong"
             ) from error
         if why := why_invalid(trusted_pem, now):
-            old = "if the date is right, upgrade WormFS on the servers: they then renew the CA"
-            remedy = f"the log of {address} says why it does not renew the CA" if told.now_s else old
+            if any(is_valid_at(load_certificate(each), now) for each in told.certificates):
+                remedy = f"{address} has another CA now: join with a token"
+            elif told.now_s:
+                remedy = f"the log of {address} says why it does not renew the CA"
+            else:
+                remedy = "if the date is right, upgrade WormFS on the servers: they then renew the CA"
             raise UnavailableError(f"{why}: {remedy}") from error
         raise
 

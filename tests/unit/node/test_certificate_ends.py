@@ -91,3 +91,13 @@ def test_a_wrong_clock_is_told_from_an_expired_ca(server_clock, formed, message)
     trusted = CertificateAuthority.form("c", formed).certificate_pem
     with pytest.raises(UnavailableError, match=message), explained("a:1", told, trusted):
         raise UnavailableError("no connection")
+
+
+def test_a_machine_whose_ca_was_replaced_and_has_expired_is_told_to_join_again():
+    old = CertificateAuthority.form("c", NOW - 11 * YEAR)
+    told = TrustedReply(certificates=[CertificateAuthority.form("c", NOW, old).certificate_pem])
+    with (
+        pytest.raises(UnavailableError, match="join with a token"),
+        explained("a:1", told, old.certificate_pem),
+    ):
+        raise UnavailableError("no connection")
