@@ -123,9 +123,8 @@ class MembershipService:
     async def _search(self) -> None:
         if not (self._lacks_master or self.state.now.is_moving):
             return
-        await self.state.change(
-            lambda now: now
-        )  # the folder with its member's data may have been mounted late
+        # This reads the settings of etcd again: the folder with the member's data may have been mounted late.
+        await self.state.change(lambda now: now)
 
         async def ask(address: str) -> None:
             with suppress(WormError):
