@@ -100,6 +100,7 @@ class Replica:
         except BaseException:
             log.close()
             raise
+        keeper.spare_disks.keeps_other_copies = True
         keeper.checkpointer.replicate_now()
         return cls(log, keeper, disks)
 
@@ -301,7 +302,7 @@ class Replica:
         await self._replace(reopen, "no data disk takes the metadata replica")
 
     async def reopen(self, disks: Sequence[Path], places: NodeFolders) -> None:
-        """Replace this replica by the longest one that these folders have. After an error it is closed."""
+        """Replace this replica by the newest one that these folders have. After an error it is closed."""
 
         def reopen() -> tuple[EmbeddedLog, StateKeeper]:
             self.keeper.close()

@@ -54,9 +54,10 @@ class Candidate:
         except TrimmedError as error:
             await self._own.rescue(error.floor, None)
             return
-        self._own.caught_up()
+        self._own.check_cluster()
         if replica.keeper.is_lost or not await self._may_begin():
             return
+        self._own.caught_up()
         if credentials.own() is None and parts.access.table.closing:
             await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
         if not replica.keeper.has_space:

@@ -90,7 +90,7 @@ async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList |
     disks = NodeDisks(config, listed)
     trail = open_trail(config)
     try:
-        await disks.open()
+        await disks.open(is_seeding=membership.state.now.is_seeding)
         cluster_id = next((disk.cluster_id for disk in disks.disks if disk.cluster_id), "")
         await join_with_token(config, cluster_id)
         credentials = own_credentials(config, cluster_id, datetime.datetime.now(datetime.UTC))

@@ -24,6 +24,7 @@ from wormfs.metadata.log.disks import read_copy_list
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.log.evacuation import evacuate
 from wormfs.metadata.replica import Replica
+from wormfs.node.chunks.inspection import FORGET
 from wormfs.node.fast_disks.survey import Calls
 from wormfs.node.membership.state import MembershipState
 from wormfs.node.not_master import NOBODY, serve_as_not_master
@@ -46,6 +47,8 @@ log = logging.getLogger(__name__)
 def open_replica(parts: NodeParts) -> Replica:
     """Recover the node's replica. Blocks, and raises as Replica.open."""
     disks, places = [disk.path for disk in parts.disks], places_of(parts.config, parts.fast_disks)
+    if parts.membership.state.now.is_seeding:  # no other server has the metadata yet
+        pointers.refuse_outdated(places.fast, disks, FORGET)
     try:
         return Replica.open(disks, places=places, has_peers=True)
     except (DataLossError, UnavailableError, OSError) as error:
@@ -71,8 +74,7 @@ class OwnReplica:
         self.health = EtcdHealth(parts.config.metadata, client, self.keys, member)
         self.is_named = False
         self._calls = Calls()
-        self._compared: set[str] = set()  # ids of the node's other copies of the log that are not longer
-        replica.keeper.spare_disks.keeps_other_copies = True
+        self._compared: set[str] = set()  # ids of the node's other copies of the log that are not newer
         self.seen: cluster_pb2.ClusterMap | None = None
         """The newest map of an earlier mastership."""
 
@@ -169,30 +171,30 @@ class OwnReplica:
 
     async def rescue(self, floor: int, follower: Follower | None) -> None:
         """Get the entries up to `floor`, which etcd has trimmed: from a late disk or another replica."""
-        if follower is None and await self._take_longer_copy():  # without a master, no other may have them
+        if follower is None and await self._take_newer_copy():  # without a master, no other may have them
             return
         peers = await peers_of(self.client, self.keys, self.parts.config.name)
         await fetch_checkpoint(self.replica, peers, floor, follower)
 
-    async def _take_longer_copy(self) -> bool:
-        """Open the replica again if a disk that was away at the start has a longer copy. True if it did."""
-        parts, used, sequence = self.parts, self.replica.log.used_disks(), self.replica.sequence
+    async def _take_newer_copy(self) -> bool:
+        """Open the replica again if a disk that was away at the start has a newer copy. True if it did."""
+        parts, used = self.parts, self.replica.log.used_disks()
         await parts.fast_disks.open_late()
         disks = [disk.path for disk in parts.disks if disk.online]
 
-        def is_longer(folder: Path) -> bool:
-            found = read_copy_list(folder)
-            if found is None or found.copy in self._compared:
-                return False
-            self._compared.add(found.copy)
-            return pointers.last_entry(folder) > sequence
+        def is_newer(folder: Path) -> bool:
+            return pointers.last_entry(folder) > max(map(pointers.last_entry, used), default=(0, 0))
 
         for folder in [each for each in (*parts.fast_disks.with_copies(), *disks) if each not in used]:
             with suppress(OSError):  # it hangs
-                if await self._calls.on(folder, is_longer, folder):
+                found = await self._calls.on(folder, read_copy_list, folder)
+                if found is None or found.copy in self._compared:
+                    continue
+                is_wanted = await self._calls.on(folder, is_newer, folder)
+                self._compared.add(found.copy)  # only now: a disk that was too slow is asked again
+                if is_wanted:
                     log.warning("%s has come with newer metadata: the replica goes on from there", folder)
                     await self.replica.reopen(disks, places_of(parts.config, parts.fast_disks))
-                    self.replica.keeper.spare_disks.keeps_other_copies = True
                     return True
         return False
 

@@ -4,6 +4,7 @@ import errno
 import os
 import threading
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 import trio
@@ -67,6 +68,24 @@ async def test_a_master_waits_for_a_frozen_disk_with_the_only_current_copy(confi
             await until(lambda: "its newest metadata may be on them" in caplog.text, "the node waits")
             thawed.set()
         assert config.disks[0] in [disk.path for disk in disks.disks]
+
+
+async def test_a_server_that_is_moving_its_metadata_to_etcd_waits_as_a_master_does(config, monkeypatch):
+    leave_newest_on_first(config)
+    real = Disk.open
+
+    def failing(path, **given):
+        if path == config.disks[0]:
+            raise DiskError(f"{path}: cannot be used as a disk: Input/output error")
+        return real(path, **given)
+
+    monkeypatch.setattr(Disk, "open", failing)
+    monkeypatch.setattr(disks_module, "ANSWER_S", 0.0)
+    on_etcd = replace(config, metadata=replace(config.metadata, engine="etcd", endpoints=("127.0.0.1:1",)))
+    with closing(NodeDisks(on_etcd)) as disks:
+        with pytest.raises(DiskError, match="its newest metadata may be on them"):
+            await disks.open(is_seeding=True)
+        await disks.open()
 
 
 async def test_a_master_does_not_start_without_a_read_only_disk_that_has_the_only_current_copy(

@@ -11,16 +11,22 @@ and it stays: the dropped copy may come back while all current ones are away.
 import json
 import logging
 import os
+from collections import deque
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, NoReturn
 
-from wormfs.core.errors import DiskError
+from google.protobuf.message import DecodeError
+
+from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata.log import disks as files
+from wormfs.metadata.log.checkpoints import read_header
 from wormfs.metadata.log.recovery import recover
-from wormfs.metadata.log.segment import whole_through
+from wormfs.metadata.log.segment import scan
+from wormfs.rpc.v1.event_pb2 import LogEntry
 from wormfs.system import spares
 from wormfs.system.durable import fsync_folder, write_file
 
@@ -172,7 +178,8 @@ def replica_folders(fast: Sequence[Path], disks: Sequence[Path]) -> list[Path]:
     """The folders on which to open a replica. Raises as `current_copies` for another node's fast folder.
 
     While the disks with its replica were away, a node may have begun another one, or gone on with an old
-    copy. All have only committed entries, so the longest is used, without the copies that contradict it.
+    copy. All have only committed entries, so the newest is used, without the copies that contradict it. That
+    does not hold for a log that the node has led without etcd: it may have given up a longer copy.
     """
     folders = [*fast, *disks]
     if not {folder for each in read_all(disks) for folder in each.folders}.issuperset(map(str, fast)):
@@ -180,23 +187,40 @@ def replica_folders(fast: Sequence[Path], disks: Sequence[Path]) -> list[Path]:
     lists = {folder: found for folder in folders if (found := files.read_copy_list(folder))}
     if len({(each.log_id, each.generation, *sorted(each.copies)) for each in lists.values()}) < 2:
         return folders
-    longest = lists[max(lists, key=lambda folder: (last_entry(folder), lists[folder].generation))]
+    ends = {folder: last_entry(folder) for folder in lists}
+    current = max(lists, key=lambda folder: lists[folder].generation)
+    if was_led_alone(disks, lists[current].log_id, ends[current][0]) and not is_replica(disks):
+        return folders
+    newest = lists[max(lists, key=lambda folder: (ends[folder], lists[folder].generation))]
 
     def contradicts(other: files.CopyList) -> bool:
-        has_dropped_it = other.generation >= longest.generation and longest.copy not in other.copies
-        return other.log_id != longest.log_id or has_dropped_it
+        has_dropped_it = other.generation >= newest.generation and newest.copy not in other.copies
+        return other.log_id != newest.log_id or has_dropped_it
 
     return [folder for folder in folders if folder not in lists or not contradicts(lists[folder])]
 
 
-def last_entry(folder: Path) -> int:
-    """How far the copy of the log in a folder goes; 0 if it cannot be read. Reads its last segment."""
+def last_entry(folder: Path) -> tuple[int, int]:
+    """Epoch and sequence of the last entry of the copy in a folder; zeros if it cannot be read.
+
+    Of two copies, the one with the greater pair is newer. The length alone would not tell: a restore shortens
+    the log, and raises the epoch.
+    """
+    ends = [(0, 0)]
+    with suppress(OSError, DataLossError):
+        for sequence in files.checkpoints(folder)[-1:]:
+            ends.append((read_header(files.checkpoint_path(folder, sequence)).epoch, sequence))
     with suppress(OSError):
-        ends = [
-            whole_through(files.segment_path(folder, first).read_bytes(), first)
-            for first in files.segments(folder)[-1:]
-        ]
-        return max([0, *ends, *files.checkpoints(folder)])
+        for first in reversed(files.segments(folder)):  # each start begins one, which may be empty
+            data = files.segment_path(folder, first).read_bytes()
+            for record in deque(takewhile(lambda each: each.payload, scan(data)), maxlen=1):
+                return max(*ends, (_epoch_in(record.payload or b""), record.sequence))
+    return max(ends)
+
+
+def _epoch_in(entry: bytes) -> int:
+    with suppress(DecodeError):
+        return LogEntry.FromString(entry).epoch
     return 0
 
 

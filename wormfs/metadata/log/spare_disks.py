@@ -35,7 +35,7 @@ class SpareDisks:
         self.slow: Collection[Path] = ()
         self.offline: Collection[Path] = ()  # if one is unmounted, a copy would land in the folder beneath
         self.keeps_other_copies = False
-        """Set while a replica may be behind: a disk that came late may have the longest copy that exists."""
+        """Set until etcd has confirmed a replica: another of its disks may have the only right copy."""
 
     def note_failed(self, disk: Path) -> None:
         """Put no copy on this disk any more."""

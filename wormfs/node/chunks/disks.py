@@ -69,6 +69,7 @@ class NodeDisks:
     def __init__(self, config: NodeConfig, listed: DiskList | None = None) -> None:
         self.listed = listed or DiskList(config)
         self._config = config
+        self._is_sole_holder = config.is_master  # of the cluster's metadata
         self._home = Home(config.home)
         self._paths = [path.absolute() for path in config.disks]
         self._known = self._home.known(self._paths)
@@ -83,13 +84,15 @@ class NodeDisks:
         self.disks: list[Disk] = []
         self.fast = FastDisks(config, self.disks)
 
-    async def open(self) -> None:
+    async def open(self, *, is_seeding: bool = False) -> None:
         """Open the disks that are mounted. A node with recorded disks waits for them.
 
+        `is_seeding`: its metadata is moving to etcd, and no other server has it yet.
         Raises DiskError when too few can be used, WrongClusterError when they belong to several clusters.
         """
         for problem in self._config.class_problems():
             log.warning("%s", problem)
+        self._is_sole_holder = self._config.is_master or is_seeding
         began_s = time.monotonic()
 
         def failed(error: DiskError) -> None:
@@ -156,7 +159,7 @@ class NodeDisks:
         # The records lag, so any m+1 disks that cannot be read may have all copies.
         unknown = {*(Path(known.path) for known in unread), *self._looks.late}
         count = len({*self._known, *unknown, *(() if self._known else found)})
-        if config.is_master:
+        if self._is_sole_holder:
             must_wait = is_behind or len(unknown) >= min(config.policy.m + 1, count)
         else:
             must_wait = (
