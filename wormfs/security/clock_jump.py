@@ -2,12 +2,12 @@
 
 A server renews its certificate two months before the end. If it finds it expired, either the server was off
 for that long, or its clock is wrong. It cannot tell which. So it serves, but gives the admin a week to set
-the clock. Whatever destroys data or trust because a date has passed must ask doubted_until_s() first.
+the clock. Whatever destroys data or trust because a date has passed must ask deletions_held_until_s() first.
 """
 
 from wormfs.security.credentials import ClockJump, TlsCredentials, own
 
-DOUBT_S = 7 * 86400
+HOLD_S = 7 * 86400
 
 
 def current_jump(credentials: TlsCredentials, now_s: float) -> ClockJump | None:
@@ -18,13 +18,13 @@ def current_jump(credentials: TlsCredentials, now_s: float) -> ClockJump | None:
     end_s, noted = int(credentials.certificate.not_valid_after_utc.timestamp()), credentials.clock_jump
     if now_s > end_s:
         return ClockJump(min(end_s, noted.from_s) if noted else end_s, int(now_s))
-    if noted and noted.from_s < now_s < noted.to_s + DOUBT_S:
+    if noted and noted.from_s < now_s < noted.to_s + HOLD_S:
         return ClockJump(noted.from_s, min(noted.to_s, int(now_s)))
     return None
 
 
-def doubted_until_s(now_s: float) -> float:
-    """Until when this server doubts its date, in seconds since 1970 UTC; 0 if it does not."""
+def deletions_held_until_s(now_s: float) -> float:
+    """Until when this server holds deletions back, in seconds since 1970 UTC; 0 if it does not."""
     credentials = own()
     jump = current_jump(credentials, now_s) if credentials is not None else None
-    return jump.to_s + DOUBT_S if jump else 0
+    return jump.to_s + HOLD_S if jump else 0

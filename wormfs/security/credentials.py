@@ -8,7 +8,7 @@
 | `open` | exists while the cluster is open: it may have nodes without an identity, which speak no TLS |
 | `joining.pem` | only while the machine joins: its private key |
 | `found-nearby` | only if the machine joined without addresses: where it found the cluster last |
-| `clock-jump` | exists while a node doubts its date (clock_jump.py) |
+| `clock-jump` | exists while a node holds deletions back (clock_jump.py) |
 | `unknown-to-cluster` | exists while the CA replaces a lost one, and the metadata do not name it yet |
 
 Only their owner may read the files with private keys. The folder is on no disk of a node, and in no backup.

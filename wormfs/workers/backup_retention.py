@@ -23,7 +23,7 @@ from wormfs.core.placement.moving import Move
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1.monitoring_pb2 import BackupRecord
-from wormfs.security.clock_jump import doubted_until_s
+from wormfs.security.clock_jump import deletions_held_until_s
 from wormfs.workers.repair import Repair
 
 log = logging.getLogger(__name__)
@@ -147,7 +147,7 @@ class BackupRetention:
         record, now_ns = self._records.backup, self._machine.now_ns()
         until_ns = record.taken_ns + round(self.keep_s * 1e9)
         if not record.stale:
-            until_ns = max(until_ns, round(doubted_until_s(now_ns / 1e9) * 1e9))
+            until_ns = max(until_ns, round(deletions_held_until_s(now_ns / 1e9) * 1e9))
         is_kept = self.keep_s and self._is_tracked(record) and now_ns < until_ns
         return until_ns if is_kept else 0
 

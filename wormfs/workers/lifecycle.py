@@ -19,7 +19,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.objects import DELETE_OBJECTS, DELETIONS_MAX, UPDATE_OBJECT
 from wormfs.rpc.v1 import objects_pb2 as pb
-from wormfs.security.clock_jump import doubted_until_s
+from wormfs.security.clock_jump import deletions_held_until_s
 from wormfs.system.worker import Worker, item
 
 log = logging.getLogger(__name__)
@@ -53,7 +53,7 @@ class Lifecycle:
 
     async def _round(self) -> None:
         await self._master.admit()
-        if doubted_until_s(self._machine.now_ns() / 1e9):
+        if deletions_held_until_s(self._machine.now_ns() / 1e9):
             return
         failure = None
         for share in self._machine.read(lambda state: list(state.shares.all.values())):

@@ -23,7 +23,7 @@ from wormfs.etcd.member.certificate import certify
 from wormfs.node.trust import maintenance
 from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.security.ca import CertificateAuthority
-from wormfs.security.clock_jump import doubted_until_s
+from wormfs.security.clock_jump import deletions_held_until_s
 from wormfs.security.credentials import TlsCredentials, use
 from wormfs.security.offline import give_identity
 from wormfs.settings.node import MetadataConfig, NodeConfig
@@ -76,12 +76,12 @@ async def test_a_node_renews_an_expired_ca_and_then_doubts_its_date_for_a_week(
 ) -> None:
     own = be_node(tmp_path, formed=NOW - 20 * YEAR, certified=NOW - 20 * YEAR)
     before = own.trusted()
-    assert doubted_until_s(NOW.timestamp())
+    assert deletions_held_until_s(NOW.timestamp())
     await look_after_identity(tmp_path, 3)
     shake_hands(own, own.client_context())
     use(own := TlsCredentials(tmp_path))
     assert own.trusted() == before
-    doubted = [bool(doubted_until_s(time.time() + days * 86400)) for days in (-20 * 365, 0, 6, 8)]
+    doubted = [bool(deletions_held_until_s(time.time() + days * 86400)) for days in (-20 * 365, 0, 6, 8)]
     assert doubted == [False, True, True, False]
 
 
@@ -96,7 +96,7 @@ async def look_at_time(folder: Path, monkeypatch: pytest.MonkeyPatch, now: datet
     monkeypatch.setattr(maintenance, "datetime", SimpleNamespace(datetime=Clock, UTC=datetime.UTC))
     use(TlsCredentials(folder))
     await IdentityMaintenance(NodeConfig(disks=(folder / "disk",), name="one")).wait_usable()
-    return round(max(0, doubted_until_s(now.timestamp()) - now.timestamp()) / DAY_S)
+    return round(max(0, deletions_held_until_s(now.timestamp()) - now.timestamp()) / DAY_S)
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ from wormfs.security.ca import (
     load_certificate,
     made_at,
 )
-from wormfs.security.clock_jump import doubted_until_s
+from wormfs.security.clock_jump import deletions_held_until_s
 from wormfs.security.credentials import own, split_pem
 from wormfs.security.trusted import newest_certificates, with_renewals
 from wormfs.settings.known_servers import valid_servers
@@ -272,7 +272,11 @@ async def mind_cas(machine: Machine) -> None:
     if is_newer_than(credentials, named) or (is_renewed and not named):
         await _trust(machine, credentials.trusted())
     trusted, now_s = _trusted(machine), machine.now_ns() / 1e9
-    if len(trusted) > 1 and now_s > made_at(trusted[0]) + VALID_DAYS * 86400 and not doubted_until_s(now_s):
+    if (
+        len(trusted) > 1
+        and now_s > made_at(trusted[0]) + VALID_DAYS * 86400
+        and not deletions_held_until_s(now_s)
+    ):
         await _trust(machine, trusted[:1])
         log.warning("the old CA of the cluster is trusted no more: its certificates have expired")
 

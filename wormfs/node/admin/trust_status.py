@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from wormfs.node.admin.operations import Cluster
 from wormfs.node.admin.problems import Grade, Problem
 from wormfs.security.ca import VALID_DAYS
-from wormfs.security.clock_jump import doubted_until_s
+from wormfs.security.clock_jump import deletions_held_until_s
 from wormfs.security.credentials import own
 from wormfs.security.trusted import by_ca
 
@@ -19,7 +19,7 @@ def trust_problems(cluster: Cluster, master: str) -> Iterator[Problem]:
     if credentials is None:
         return
     now = datetime.datetime.fromtimestamp(cluster.machine.now_ns() / 1e9, datetime.UTC)
-    if until_s := doubted_until_s(now.timestamp()):
+    if until_s := deletions_held_until_s(now.timestamp()):
         until = datetime.datetime.fromtimestamp(until_s, datetime.UTC)
         text = (
             f"{master} found its certificate expired, and its clock shows {now:%Y-%m-%d}: no data is "

@@ -127,7 +127,7 @@ class Settings:
         return found
 
     async def take_revocations(self, share: int, offer: LinkOffer) -> None:
-        """Both sites are sources. If the other one gives way, take over what it has revoked."""
+        """Both sites are sources. If the other one fails back, take over what it has revoked."""
         if offer.gives_way and offer.settings.HasField("known"):
             async with self._following_users:
                 await OfferedUsers(self._site, share, offer.settings).take_revocations()

@@ -65,7 +65,7 @@ class MirrorProgress:
     refusals: int = 0  # the failures there that were not the link's
     step_began_s: float | None = None  # a target works on a record since then; a source waits for its target
     step_path: bytes = b""  # of that record
-    stalls: int = 0  # transfers in a row that the source has given up because they did not advance
+    stalls: int = 0  # transfers in a row that the source has cancelled because they did not advance
     offered: ShareSettings | None = None  # the quotas and rules of a target's last offer
     kept_as: Snapshot | None = None  # by a failback
     warning: str = ""

@@ -19,7 +19,7 @@ from wormfs.workers.mirroring.site import MirrorProgress, Site
 
 
 class StalledError(BusyError):
-    """The source has given up a transfer that did not advance."""
+    """The source has cancelled a transfer that did not advance."""
 
 
 def _stalled_s(progress: MirrorProgress) -> float:

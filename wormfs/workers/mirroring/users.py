@@ -153,7 +153,7 @@ class OfferedUsers:
         return self._warning
 
     async def take_revocations(self) -> None:
-        """As a source, to which the other source gives way. That one cannot add anything."""
+        """As a source, to which the other source fails back. That one cannot add anything."""
         await self._revoke_all(is_target=False)
         for name, user in self._sent.items():
             known, own = self._known.present.get(name), self._users.grant(name)
