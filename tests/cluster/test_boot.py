@@ -169,12 +169,22 @@ def test_the_first_server_that_is_back_names_the_others(short_folder):
         assert not [each for each in said if f"Start {own}" in each or f"of {own}" in each]
 
 
-def test_reads_and_writes_wait_for_a_node_that_is_starting(short_folder, tmp_path):
+@pytest.mark.parametrize(
+    "way", ["commands", pytest.param("soft mount", marks=[pytest.mark.fuse, pytest.mark.unsampled])]
+)
+def test_reads_and_writes_wait_for_a_node_that_is_starting(short_folder, tmp_path, way):
     """The node reaches the master through a link that is made late."""
     with prepared(short_folder(), DevSize(3, 1, 2, 1, "embedded")) as three, ThreadPoolExecutor() as pool:
         three.up()
         (tmp_path / "big").write_bytes(content := os.urandom(3_000_000))
         three.wormfs("put", tmp_path / "big", "/big")
+        if way == "commands":
+            read = [WORMFS, "get", "--cluster", three.local(1), "/big", tmp_path / "got"]
+            write = [WORMFS, "put", "--cluster", three.local(1), tmp_path / "big", "/again"]
+        else:
+            point = three.mount()
+            read = ["cp", point / "big", tmp_path / "got"]
+            write = ["dd", f"if={tmp_path}/big", f"of={point}/again", "bs=1M", "conv=fsync", "status=none"]
         three.stop(2)
         three.stop(3)
         wait_until(
@@ -183,8 +193,7 @@ def test_reads_and_writes_wait_for_a_node_that_is_starting(short_folder, tmp_pat
         settings_of(three, 2, join=[f"unix:{three.folder}/link"])
         start_only(three, 2)
         wait_until(lambda: "waiting to join" in log_of(three, 2).rpartition("stopped")[2], "the node listens")
-        reading = pool.submit(run, "get", "--cluster", three.local(1), "/big", tmp_path / "got")
-        writing = pool.submit(run, "put", "--cluster", three.local(1), tmp_path / "big", "/again")
+        reading, writing = pool.submit(run_command, read), pool.submit(run_command, write)
         with suppress(TimeoutError):
             reading.result(5)  # they would have failed by now
         (three.folder / "link").symlink_to(three.folder / "node-1/sock")
