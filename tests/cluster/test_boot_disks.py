@@ -10,9 +10,11 @@ from tests.cluster.test_moved_disks import online, with_metadata
 from tests.cluster.test_replicas import fill
 from tests.monitoring.watched import prepared, settings_of
 from tests.storm.disks import LoopDisk
-from tests.support.clusters.harness import run_well, wait_until
+from tests.support.clusters.harness import run, run_well, wait_until
 from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.dev.processes import spawn_node
+from wormfs.etcd.member.command import data_argument
+from wormfs.etcd.member.process import find_running
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 ONE_SERVER = DevSize(1, 4, 2, 1, "embedded")
@@ -151,3 +153,35 @@ def test_a_cluster_comes_back_when_all_replicas_are_mounted_late(short_folder, t
         three.up()
         assert get(three, tmp_path, "file") == content
         verify(three)
+
+
+def running_member(cluster, node):
+    folder = cluster.folder / f"node-{node}/etcd"
+    found = find_running(folder / "pid", data_argument(folder / "data"))
+    return found and found.pid
+
+
+@unsampled
+def test_a_server_without_any_disk_still_counts_for_the_quorum(short_folder):
+    with prepared(short_folder(), DevSize(3, 1, 1, 2, "etcd")) as three:
+        with_homes(three, 3)
+        three.up()
+        three.wormfs("mkdir", "/made")
+        wait_until(lambda: len(list(three.folder.glob("node-*/home/disks/*.json"))) == 3, "all are recorded")
+        run_well("dev", "down", "--dir", three.folder)
+        away = three.disk(2).rename(three.folder / "away")
+        for node in DevFolder(three.folder).nodes()[:2]:
+            spawn_node(node)
+        wait_until(lambda: "made" in run("ls", "--cluster", three.local(1), "/").stdout, "it serves", 60)
+        member = running_member(three, 2)
+        away.rename(three.disk(2))
+        three.start(2)
+        three.wormfs("mkdir", "/after")
+        assert running_member(three, 2) == member
+
+        three.stop(2)
+        three.disk(2).rename(away)
+        spawn_node(DevFolder(three.folder).nodes()[1])
+        wait_until(lambda: running_member(three, 2), "the member runs again", 60)
+        three.stop(2)
+        assert not running_member(three, 2)

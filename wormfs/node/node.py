@@ -8,6 +8,7 @@ A disk or an address that is late is waited for (chunks/disks.py, listening.py).
 import datetime
 import logging
 from collections.abc import Callable
+from functools import partial
 
 import trio
 
@@ -28,6 +29,7 @@ from wormfs.node.master_role import MasterRole
 from wormfs.node.membership.parity import fitting_policy
 from wormfs.node.membership.service import MembershipService, refuse_start
 from wormfs.node.membership.state import MembershipState
+from wormfs.node.membership.without_disks import with_member_running
 from wormfs.node.own_files import restore_small_files
 from wormfs.node.parts import NodeParts
 from wormfs.node.registration import NodeRegistration
@@ -90,7 +92,8 @@ async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList |
     disks = NodeDisks(config, listed)
     trail = open_trail(config)
     try:
-        await disks.open(is_seeding=membership.state.now.is_seeding)
+        open_disks = partial(disks.open, is_seeding=membership.state.now.is_seeding)
+        await with_member_running(membership.state, open_disks)
         cluster_id = next((disk.cluster_id for disk in disks.disks if disk.cluster_id), "")
         await join_with_token(config, cluster_id)
         credentials = own_credentials(config, cluster_id, datetime.datetime.now(datetime.UTC))
