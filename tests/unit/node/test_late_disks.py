@@ -53,6 +53,17 @@ def freeze(monkeypatch, path):
     return thawed
 
 
+def make_read_only(monkeypatch, path):
+    real = Disk.open
+
+    def read_only(opened_path, **given):
+        if opened_path == path:
+            raise DiskError(f"{path}: cannot be used as a disk: Read-only file system")
+        return real(opened_path, **given)
+
+    monkeypatch.setattr(Disk, "open", read_only)
+
+
 def leave_newest_on_first(config):
     with closing(EmbeddedLog.open(config.disks, copies=3)) as log:
         log.drop(config.disks[1:], "the test says so")
@@ -72,14 +83,7 @@ async def test_a_master_waits_for_a_frozen_disk_with_the_only_current_copy(confi
 
 async def test_a_server_that_is_moving_its_metadata_to_etcd_waits_as_a_master_does(config, monkeypatch):
     leave_newest_on_first(config)
-    real = Disk.open
-
-    def failing(path, **given):
-        if path == config.disks[0]:
-            raise DiskError(f"{path}: cannot be used as a disk: Input/output error")
-        return real(path, **given)
-
-    monkeypatch.setattr(Disk, "open", failing)
+    make_read_only(monkeypatch, config.disks[0])
     monkeypatch.setattr(disks_module, "ANSWER_S", 0.0)
     on_etcd = replace(config, metadata=replace(config.metadata, engine="etcd", endpoints=("127.0.0.1:1",)))
     with closing(NodeDisks(on_etcd)) as disks:
@@ -92,14 +96,7 @@ async def test_a_master_does_not_start_without_a_read_only_disk_that_has_the_onl
     config, monkeypatch
 ):
     leave_newest_on_first(config)
-    real = Disk.open
-
-    def read_only(path, **given):
-        if path == config.disks[0]:
-            raise DiskError(f"{path}: cannot be used as a disk: Read-only file system")
-        return real(path, **given)
-
-    monkeypatch.setattr(Disk, "open", read_only)
+    make_read_only(monkeypatch, config.disks[0])
     monkeypatch.setattr(disks_module, "WAIT_S", 0.0)
     with pytest.raises(DiskError, match=r"1 of 3 disks of cluster c1 are not here \(.*disk-1\)"):
         await opened(config)
