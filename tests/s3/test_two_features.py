@@ -13,6 +13,7 @@ from botocore.exceptions import ClientError
 
 from tests.s3.clusters import s3_cluster
 from tests.s3.sdk import Upload, connect, get, refused
+from tests.support.clusters.harness import run
 from tests.support.clusters.small_disks import keep_trash_on_full_disks
 from tests.support.files.acls import ACCESS, ANNA, BERT, access_of, acl, acting_as, may_read
 
@@ -123,6 +124,30 @@ def test_an_id_survives_chmod_and_cp_but_no_write(boto, bucket, root, size_bytes
 
 
 @pytest.mark.usefixtures("versioned")
+@pytest.mark.parametrize("is_own", [False, True])
+def test_a_restore_names_the_rights_that_it_leaves(s3, boto, bucket, root, is_own):
+    """An intruder may have made the bucket public."""
+    share, top = (("--share", bucket), "/") if is_own else ((), f"/{bucket}/")
+    put(boto, bucket, "k", b"old")
+    s3.cluster.wormfs("snapshot create", bucket, *share)
+
+    def warnings(path):
+        done = run("snapshot", "restore", bucket, path, *share, "--cluster", s3.cluster.addresses)
+        assert done.returncode == 0, done.stderr
+        return done.stderr
+
+    assert warnings(top) == ""
+    statement = {
+        "Effect": "Allow",
+        "Principal": "*",
+        "Action": "s3:*",
+        "Resource": f"arn:aws:s3:::{bucket}/*",
+    }
+    boto.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Statement": [statement]}))
+    assert warnings(top).startswith(f"wormfs: the bucket {bucket} keeps its present policy, ")
+    assert warnings(f"{top}k") == ""
+
+
 def test_a_restore_leaves_the_configuration_of_a_bucket(s3, boto, bucket, root):
     statement = {
         "Effect": "Allow",

@@ -73,7 +73,7 @@ def run_copy(
             last = report
             progress.update(report.compared)
             problems += report.problems
-            for problem in report.problems:
+            for problem in (*report.warnings, *report.problems):
                 print(f"wormfs: {printable(problem.encode())}", file=sys.stderr)
     if not last.end:
         raise UnavailableError(f"the copy ended after {counted(last.changed, 'path')}, and is not complete")

@@ -42,6 +42,7 @@ from wormfs.core.shares.membership import share_numbered, share_with
 from wormfs.core.state import Decision
 from wormfs.master.snapshots.changed_names import changed_names
 from wormfs.master.snapshots.diffing import differences, file_differences
+from wormfs.master.snapshots.kept_policies import changed_bucket_rights
 from wormfs.master.snapshots.tree_copy import TreeCopy
 from wormfs.metadata.state.mirror_view import users_view
 from wormfs.metadata.state.policy_places import path_of
@@ -196,7 +197,8 @@ async def restore(
     copy, owner = _copy_to(cluster, top + _clean(request.path), is_restore=True), _own(cluster, share)
     name = _free_name(cluster, "before-restore", owner)
     before = await cluster.snapshots.take(name, wanted=Wanted(owner, is_needed=True))
-    yield pb.CopyProgress(before=before.name)
+    warnings = machine.read(lambda state: changed_bucket_rights(state, snapshot, top + _clean(request.path)))
+    yield pb.CopyProgress(before=before.name, warnings=warnings)
     async with (
         changed_names(machine, before, snapshot) as changed,
         aclosing(copy.run(_row_at(cluster, before, request.path, share), wanted, changed)) as reports,

@@ -1599,6 +1599,7 @@ COMMENTS = {
     'CopyProgress.problems': 'since the reply before: paths that were left as they are, one line each',
     'CopyProgress.before': 'of a restore: the snapshot that was taken first',
     'CopyProgress.end': 'this is the last reply, and all changes are durable',
+    'CopyProgress.warnings': 'of a restore: what it leaves as it is by design, one line each',
     'CloneStepRequest': "The master's delegated command: no service takes it. One step of copying an inode out of a snapshot.",
     'CloneStepRequest.caller': 'empty',
     'CloneStepRequest.source': 'an inode in a snapshot',

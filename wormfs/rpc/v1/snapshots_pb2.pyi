@@ -223,18 +223,20 @@ class CloneRequest(_message.Message):
     def __init__(self, source: _Optional[bytes] = ..., target: _Optional[bytes] = ...) -> None: ...
 
 class CopyProgress(_message.Message):
-    __slots__ = ("compared", "changed", "problems", "before", "end")
+    __slots__ = ("compared", "changed", "problems", "before", "end", "warnings")
     COMPARED_FIELD_NUMBER: _ClassVar[int]
     CHANGED_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     compared: int
     changed: int
     problems: _containers.RepeatedScalarFieldContainer[str]
     before: str
     end: bool
-    def __init__(self, compared: _Optional[int] = ..., changed: _Optional[int] = ..., problems: _Optional[_Iterable[str]] = ..., before: _Optional[str] = ..., end: _Optional[bool] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, compared: _Optional[int] = ..., changed: _Optional[int] = ..., problems: _Optional[_Iterable[str]] = ..., before: _Optional[str] = ..., end: _Optional[bool] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CloneStepRequest(_message.Message):
     __slots__ = ("caller", "source", "parent", "name", "replace", "inode", "first_index", "xattrs_after")
