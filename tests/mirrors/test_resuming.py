@@ -113,6 +113,38 @@ def test_a_share_that_is_made_again_gets_a_mirror_beside_the_renamed_target(site
     assert found == [b"new", b"old", b"old"]
 
 
+def test_a_renamed_target_with_locks_keeps_its_path_and_the_new_mirror_gets_another(sites):
+    here, there = sites.share("held")
+    write(here / "locked", b"evidence")
+    sites.a.wormfs("retention hold", "/held/locked")
+    for name in ("held-first", "held-second"):
+        write(here / "file", name.encode())
+        sites.add("held")
+        sites.sync("held")
+        sites.b.wormfs("snapshot create", "kept", "--share", "held")
+        sites.a.wormfs("share remove", "held")
+        sites.a.wormfs("share create", "/held")
+        assert "`wormfs share rename held " in refusal(sites.a, "mirror", "add", "held", "--to", sites.token)
+        sites.b.wormfs("share rename", "held", name)
+    write(here / "file", b"new")
+    sites.add("held")
+    sites.sync("held")
+    sites.b.wormfs("share rename", "held", "held-live")
+    write(here / "file", b"newer")
+    sites.sync("held")
+
+    second, third = sites.at_b / "held~2", sites.at_b / "held~3"
+    places = (there, there / ".snapshots/kept", second, second / ".snapshots/kept", third)
+    found = [(each / "file").read_bytes() for each in places]
+    assert found == [b"held-first", b"held-first", b"held-second", b"held-second", b"newer"]
+    for path in ("/held/locked", "/held~2/locked", "/held~3/locked"):
+        assert json.loads(sites.b.wormfs("retention show", path, "--json"))["lock"]["legal_hold"]
+    sites.b.wormfs("mirror remove", "held-first", "--yes")
+    with pytest.raises(PermissionError):
+        there.rename(sites.at_b / "hidden")
+    assert (there / "locked").read_bytes() == b"evidence"
+
+
 @pytest.mark.unsampled
 def test_a_mirror_goes_on_when_either_site_renames_its_share(sites):
     here, _ = sites.share("named")

@@ -1,6 +1,8 @@
 """What its mirror means for a share: whether it has one, and what an admin may change of a target."""
 
-from wormfs.core.errors import InvalidError
+from itertools import count
+
+from wormfs.core.errors import ExistsError, InvalidError
 from wormfs.core.model.mirrors import Mirror, MirrorRole, MirrorsView
 from wormfs.core.shares.membership import share_with
 from wormfs.core.state import StateView
@@ -19,6 +21,22 @@ def has_mirror(mirrors: MirrorsView, share: int) -> bool:
 def mirror_count(mirrors: MirrorsView) -> int:
     """Without those that were removed."""
     return sum(not is_removed(each) for each in mirrors.all.values())
+
+
+def target_directory_name(view: StateView, parent: int, share: str) -> bytes:
+    """The name for the directory of a new target. Raises ExistsError if an admin can and must make room.
+
+    It is the share's name. Retention may keep another directory there for good. Then the name gets a number
+    after a `~`, which no share has in its name.
+    """
+    name = share.encode()
+    found = view.names.get(parent, name)
+    if found is None:
+        return name
+    if not view.retention.is_pinned(found):
+        raise ExistsError(f"it has a directory {share} already: move that away, or use `token --prefix`")
+    numbered = (b"%s~%d" % (name, number) for number in count(2))
+    return next(each for each in numbered if view.names.get(parent, each) is None)
 
 
 def check_no_target(view: StateView, inode: int, what: str, *, is_own_at_top: bool = False) -> None:

@@ -194,7 +194,10 @@ async def rename_share(cluster: Cluster, _: Principal, request: pb.RenameShareRe
 
 
 def _decide_move(state: SqliteState, at: At, share: Share, name: str) -> Decision:
-    """A directory that a mirror has named follows the share's name, to make room for another mirror."""
+    """A directory that a mirror has named follows the share's name, to make room for another mirror.
+
+    One that retention keeps in place stays, and the other mirror's directory gets another name.
+    """
     mirror, parent = state.mirrors.all.get(share.number), existing_inode(state, share.inode).parent
     if mirror is None or not (mirror.role == MirrorRole.TARGET or is_removed(mirror)):
         return Decision(())
@@ -202,6 +205,7 @@ def _decide_move(state: SqliteState, at: At, share: Share, name: str) -> Decisio
     if (
         path_of(state, parent) != state.mirrors.peers[mirror.peer].path
         or state.names.get(parent, old) != share.inode
+        or state.retention.is_pinned(share.inode)
     ):
         return Decision(())
     if state.names.get(parent, new) is not None:

@@ -24,7 +24,7 @@ from wormfs.core.model.records import Snapshot
 from wormfs.core.namespace.changes import decide_make_node
 from wormfs.core.objects.editor import Draft
 from wormfs.core.shares.membership import decide_make_share
-from wormfs.core.shares.mirrored import is_removed, mirror_count
+from wormfs.core.shares.mirrored import is_removed, mirror_count, target_directory_name
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import Decision
 from wormfs.core.wording import name_text
@@ -204,13 +204,10 @@ class MirrorTarget:
                     f"it has a share {name} already: `wormfs share rename {name} NEW-NAME` there keeps that "
                     "one with its snapshots"
                 )
-            if state.names.get(parent, name.encode()) is not None:
-                raise ExistsError(
-                    f"it has a directory {name} already: move that away, or use `token --prefix`"
-                )
+            entry = target_directory_name(state, parent, name)
             at, number = site.machine.next_place(), state.shares.next_number
             made = decide_make_node(
-                state, at, parent=parent, name=name.encode(), mode=stat.S_IFDIR | 0o700, uid=0, gid=0
+                state, at, parent=parent, name=entry, mode=stat.S_IFDIR | 0o700, uid=0, gid=0
             )  # it gets the source's rights with the first copy
             assert made.inode is not None
             draft = Draft(state, at)
