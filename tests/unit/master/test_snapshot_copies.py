@@ -4,6 +4,7 @@ import pytest
 
 from tests.unit.master.test_share_gate import ADMIN, FOLDER, shared
 from tests.unit.master.test_share_keys import encrypt
+from wormfs.core.errors import CrossShareError
 from wormfs.core.events import FileWritten
 from wormfs.core.model.encryption import INLINE_OVERHEAD_BYTES, EncryptedBytes
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
@@ -40,6 +41,31 @@ async def test_a_clone_keeps_hard_links(tmp_path, flags):
         copies = rows(world, rows(world, 1)[b"copy"].inode)
         ((inode, nlink, kept),) = {(row.inode, row.nlink, row.flags) for row in copies.values()}
         assert (len(copies), inode != file, nlink, kept) == (3, True, 3, flags)
+
+
+async def problems_of_clone(world, source, target):
+    request = pb.CloneRequest(source=source, target=target)
+    return [line async for each in clone(world.cluster, ADMIN, request) for line in each.problems]
+
+
+async def test_a_clone_across_the_border_of_an_encrypted_share_is_refused_before_it_begins(tmp_path):
+    async with shared(tmp_path, ClusterKeys(tmp_path / "security")) as world:
+        await encrypt(world, "private")
+        world.mark()
+        private, plain = rows(world, 1)[b"private"].inode, world.make(1, b"plain", FOLDER)
+        secret, public = world.make(world.make(private, b"d", FOLDER), b"f"), world.make(plain, b"f")
+        assert await problems_of_clone(world, b"/private", b"/without-data") == []
+        encrypted = InlineRange(0, EncryptedBytes(bytes(INLINE_OVERHEAD_BYTES + 5)))
+        writes = (
+            FileWritten(secret, (), (encrypted,), 5, 0),
+            FileWritten(public, (), (InlineRange(0, b"plain"),), 5, 0),
+        )
+        world.served.machine.change(lambda _: Decision(writes))
+        for source, target in (b"/private", b"/c"), (b"/private/d", b"/c"), (b"/plain", b"/private/c"):
+            with pytest.raises(CrossShareError, match="border of an encrypted share: use cp"):
+                await problems_of_clone(world, source, target)
+        assert (b"c" in rows(world, 1), b"c" in rows(world, private)) == (False, False)
+        assert await problems_of_clone(world, b"/private/d", b"/private/c") == []
 
 
 async def removed_share(world):

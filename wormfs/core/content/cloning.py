@@ -74,6 +74,11 @@ def check_clonable(view: StateView, source: Inode, holder: Inode, name: bytes, o
         check_removable(holder, old)
 
 
+def changes_key(view: StateView, source: Inode, holder: Inode) -> bool:
+    """Whether the directory `holder` has another key than `source`, or only one of them has one."""
+    return newest_key(view, source.share) != newest_key(view, share_below(view, holder))
+
+
 def _share_of_copy(view: StateView, source: Inode, holder: Inode) -> int:
     """A copy's share number selects its key, which must fit the stripes. Raises CrossShareError."""
     share, key = share_below(view, holder), newest_key(view, source.share)

@@ -13,7 +13,7 @@ from functools import partial
 import trio
 
 from wormfs.core.auth.unfinished_copies import narrowed
-from wormfs.core.content.cloning import check_clonable, check_restorable
+from wormfs.core.content.cloning import changes_key, check_clonable, check_restorable
 from wormfs.core.errors import NoSpaceError, NotPermittedError, QuotaError, UnavailableError, WormError
 from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.core.model.records import Inode
@@ -84,6 +84,23 @@ class TreeCopy:
         await self._machine.log.wait_durable(self._machine.sequence)
         progress.end = True
         yield self._report()
+
+    async def check_border(self, top: Inode) -> None:
+        """Refuse a tree whose data cannot cross the border of an encrypted share. Raises as check_clonable.
+
+        The first file with data decides. A tree without data may cross, and so may inherited files.
+        """
+        holder, pacer = self._machine.read(partial(directory, inode=self._parent)), Pacer(self._machine)
+        if not top.is_dir or not self._machine.read(partial(changes_key, source=top, holder=holder)):
+            return
+        for pair in self._pairs(None, top):
+            if pair.new is not None and pair.new.is_file and pair.new.allocated_bytes:
+                name = os.path.basename(self._path)
+                self._machine.read(
+                    partial(check_clonable, source=pair.new, holder=holder, name=name, old=None)
+                )
+                return
+            await pacer.rest_if_due()
 
     def _pairs(self, old: Inode | None, new: Inode | None) -> Iterator[PathPair]:
         found = pairs(self._machine, old, new, self._changed)

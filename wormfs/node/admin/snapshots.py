@@ -212,7 +212,10 @@ async def restore(
 async def clone(
     cluster: Cluster, principal: Principal, request: pb.CloneRequest
 ) -> AsyncIterator[pb.CopyProgress]:
-    """Copy a file or tree as it is now. Raises ExistsError, NotFoundError, RefusedError, as TreeCopy.run."""
+    """Copy a file or tree as it is now.
+
+    Raises ExistsError, NotFoundError, RefusedError, CrossShareError; and as TreeCopy.run.
+    """
     _check_root(principal)
     await cluster.master.admit_to_names()
     machine = cluster.machine
@@ -238,6 +241,7 @@ async def clone(
             frozen = await stack.enter_async_context(cluster.snapshots.temporary(share))
             source = number_in(frozen.number, source)
         row = machine.read(lambda state: existing_inode(state, source))
+        await copy.check_border(row)
         async for report in await stack.enter_async_context(aclosing(copy.run(None, row))):
             yield report
     made = machine.read(lambda state: state.names.get(holder, name))  # a quota may have refused it
