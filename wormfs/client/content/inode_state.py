@@ -96,6 +96,7 @@ class InodeState:
         "failure",
         "final_times",
         "gate",
+        "has_refused_pages",
         "inline",
         "inode",
         "keeps_pieces",
@@ -153,6 +154,7 @@ class InodeState:
         self.synced_change = 0  # `change` of the last commit that the master made durable at once
         self.turn = Turn()
         self.lost: WormError | None = None  # why bytes or changes are lost, until fsync or close reports it
+        self.has_refused_pages = False  # mapped pages are lost, and the kernel may not have reported it yet
         self.failure: WormError | None = None  # of the last flush
         self.failed_s = 0.0
 

@@ -229,6 +229,7 @@ class OpenFiles:
                 state.leases.void()
                 self.inodes.doubted(state)
                 error = LockLostError.at(inode, "bytes were written under a lock that was lost")
+                log.error("data is lost: %s", error.message)
                 self.inodes.note_lost(state, error)
 
     def on_confirmed(self, inodes: Iterable[int], sequence: int) -> None:

@@ -340,11 +340,14 @@ class SessionLink:
             if reply.trusts_claims and self._record.has_expired:  # the last master may have given them away
                 self.owner.on_expiry()
         if reply.entries_lost:
+            inodes = self._kept.inodes()
             log.error(
-                "lost: %s that a master had answered before it failed; the next master cannot replay them",
+                "lost: %s that a master had answered before it failed; the next master cannot replay them; "
+                "affected inodes: %s",
                 counted(len(self._kept), "change"),
+                ", ".join(map(str, sorted(inodes))) if inodes else "unknown",
             )
-            self.owner.on_lost(self._kept.inodes())
+            self.owner.on_lost(inodes)
         self._kept.clear()
         self.delegated.connected(connection, reply)
         kept = bool(self.session_id) and reply.resumed and reply.session_id == self.session_id

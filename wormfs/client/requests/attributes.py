@@ -1,5 +1,6 @@
 """Attributes and extended attributes of inodes: asking for them and changing them."""
 
+import logging
 from contextlib import nullcontext
 from functools import partial
 
@@ -16,6 +17,8 @@ from wormfs.core.model.inode_flags import check_flags, check_writable
 from wormfs.core.model.retention import seals_by_mode
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2
+
+log = logging.getLogger(__name__)
 
 
 class AttributeChanges:
@@ -129,9 +132,9 @@ class AttributeChanges:
                 except BaseException:
                     if cut:  # dirty bytes are gone, but the file may still have its old length
                         self._leases.drop_pages(state)
-                        self._inodes.note_lost(
-                            state, DataLossError.at(inode, "truncation failed, cut bytes are lost")
-                        )
+                        error = DataLossError.at(inode, "truncation failed, cut bytes are lost")
+                        log.error("data is lost: %s", error.message)
+                        self._inodes.note_lost(state, error)
                         state.adopt_attributes(state.attributes)
                     raise
                 if size_bytes is not None:

@@ -125,6 +125,7 @@ class FlushRequests:
         """Commit what was written: every other mount sees it afterwards."""
         state = handle.state
         state.end_append(handle)
+        self._forget_refused_pages(handle)
         failure = state.failure
         lately = trio.current_time() - state.failed_s < self._options.suspect_s
         if failure is not None and state.has_dirty and lately:
@@ -140,6 +141,18 @@ class FlushRequests:
         self._report_loss(state)
         if handle.number in self._locks.damaged.writers.get(state.inode, ()):
             raise damage_error(state.inode)
+
+    def _forget_refused_pages(self, handle: Handle) -> None:
+        """A writer's close or fsync has arrived, so an earlier call has reported the refused pages.
+
+        The kernel keeps the error of a writeback, and fails the next msync, fsync or close with it. It does
+        not pass that call on to the mount.
+        """
+        state = handle.state
+        if state.has_refused_pages and handle.writable:
+            state.has_refused_pages = False
+            if state.lost is None:  # else another loss waits for its report
+                self._losses.forget_dropped(state.inode)
 
     def _report_loss(self, state: InodeState) -> None:
         """Raise the error of lost bytes or changes, once."""
@@ -180,6 +193,7 @@ class FlushRequests:
     async def fsync(self, handle: Handle, data_only: bool = False) -> None:
         """Make written bytes durable. After an error they are kept, and the next attempt may succeed."""
         handle.state.end_append(handle)
+        self._forget_refused_pages(handle)
         is_synced = await self._commit_dirty(handle.state, sync=True)
         # A master whose queue is full commits stripes before the mount knows whether they are durable.
         if not is_synced or self._session.delegated.waits_for_flush(handle.inode):

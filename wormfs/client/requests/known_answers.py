@@ -202,7 +202,7 @@ class KnownAnswers:
         state = handle.state
         if state.has_dirty or state.lost is not None or not self._locks.is_reported:
             return False
-        if state.inode in self._locks.damaged.writers:
+        if state.has_refused_pages or state.inode in self._locks.damaged.writers:
             return False
         state.end_append(handle)
         return True

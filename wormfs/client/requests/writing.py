@@ -1,5 +1,6 @@
 """Writing to open files: bytes are taken into memory under the write lease, and committed later."""
 
+import logging
 import os
 from typing import NoReturn
 
@@ -12,6 +13,8 @@ from wormfs.client.options import ClientOptions
 from wormfs.core.errors import BadHandleError, DataLossError, NotPermittedError, TooLargeError, WormError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.model.inode_flags import check_writable
+
+log = logging.getLogger(__name__)
 
 DIRTY_CHECKS = 64
 """Writers check for too many dirty data once per `dirty_bytes` / DIRTY_CHECKS written bytes, and not at
@@ -69,12 +72,19 @@ class WriteRequests:
             return await self._write(handle, offset_bytes, data, flags)
         except WormError as error:
             if flags == 0:  # the kernel does not write these pages again, and no program waits for the reply
-                self._losses.add_dropped(handle.inode)
+                self._note_refused_pages(handle.state, error)
             elif error is handle.state.lost and self._kernel.is_heard() and not handle.flags & os.O_APPEND:
                 self._losses.forget_dropped(handle.inode)  # for appends, see `_refuse_rest`
             if flags:  # the kernel has copied the bytes into its pages already
                 await self._kernel.invalidate_written(handle.inode)
             raise
+
+    def _note_refused_pages(self, state: InodeState, error: WormError) -> None:
+        """Record the loss of mapped pages. One line in the log stands for all until the next report."""
+        if not state.has_refused_pages:
+            log.error("data is lost: mapped pages of inode %d were refused: %s", state.inode, error.message)
+        state.has_refused_pages = True
+        self._losses.add_dropped(state.inode)
 
     async def _write(self, handle: Handle, offset_bytes: int, data: Buffer, flags: int | None) -> int:
         check_open_for_writing(handle)
@@ -167,6 +177,7 @@ class WriteRequests:
             "an append is incomplete: the mount's process ended in the middle of it, "
             "and another mount changed the file before the takeover",
         )
+        log.error("data is lost: %s", error.message)
         self._leases.note_lost(state, error)
         raise error
 
