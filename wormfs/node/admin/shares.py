@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from functools import partial
 
 from wormfs.core.account_changes import check_known, check_local
-from wormfs.core.auth.access import Permission, Principal
+from wormfs.core.auth.access import Permission, Principal, authorize
 from wormfs.core.auth.identities import client_name
 from wormfs.core.auth.rights import ShareGrant
 from wormfs.core.errors import ExistsError, InvalidError, NotDirectoryError, NotFoundError, UnavailableError
@@ -128,6 +128,8 @@ async def find_share(
     cluster: Cluster, principal: Principal, request: pb.FindShareRequest
 ) -> pb.FindShareReply:
     """The present name of a mount's share. Raises NotFoundError, also if the caller may not know of it."""
+    if Permission.VIEW not in principal.permissions:  # a role is enough, and so is access to files
+        authorize(principal, Permission.READ)
     await cluster.master.admit()
     named = cluster.machine.read(numbers_by_name).get(request.name)
     for share in cluster.machine.keeper.identity.shares.all.values():
