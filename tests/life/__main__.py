@@ -163,10 +163,9 @@ class Life:
         wait_until(
             lambda: "WormFS" in self.laptop.call(f'python3 -c "{fetch}"').stdout, "the page answers", LIMIT_S
         )
-        self.laptop.run(
-            "cp -a /usr/share/common-licenses /mnt/wormfs/ && head -c 9M /dev/urandom > /bay/film"
-        )
-        self.laptop.run("cp /bay/film /mnt/wormfs/film && sync /mnt/wormfs/film")
+        # The film comes first: `members recover` names only the ten lost files with the lowest inode numbers.
+        self.laptop.run("head -c 9M /dev/urandom > /bay/film && cp /bay/film /mnt/wormfs/film")
+        self.laptop.run("cp -a /usr/share/common-licenses /mnt/wormfs/ && sync /mnt/wormfs/film")
         self.begin_witness(first)
         self.begin_witness(self.laptop)
         self.settle(1)
@@ -316,7 +315,8 @@ class Life:
         self.refused(self.admin, "wormfs members recover --yes", "nothing is lost")
         self.server[2].cut_power()
         self.server[4].cut_power()
-        assert "/film" in self.type(self.admin, manual("wormfs members recover") + " --yes")
+        said = self.type(self.admin, manual("wormfs members recover") + " --yes")
+        assert "/film" in said, said
         wait_until(lambda: self.status().get("health") == "failed", "the cluster runs again", LIMIT_S)
         assert re.search(
             r"^/film: .*monday", self.admin.call(manual("wormfs loss list")).stdout, re.MULTILINE
