@@ -23,6 +23,7 @@ from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.model.stripes import chunk_length_bytes, with_parity_bytes
+from wormfs.core.namespace.own_names import unlisted_entries
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state import scans
 from wormfs.metadata.state.scans import PAGE_ROWS, OwnedStripe, Owners
@@ -78,7 +79,8 @@ class TreeUsage(NamedTuple):
 
 
 def _names_after(directory: int, after: bytes, state: SqliteState) -> list[tuple[bytes, Inode]]:
-    return state.names.listing(directory, after, PAGE_ROWS)
+    unlisted = unlisted_entries(state, directory, after) if directory < MADE_UP else []
+    return unlisted + state.names.listing(directory, after, PAGE_ROWS - len(unlisted))
 
 
 def _unpacked_bytes(length_bytes: int, k: int, m: int) -> int:

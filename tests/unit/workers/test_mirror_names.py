@@ -21,6 +21,7 @@ from wormfs.core.objects.buckets import decide_delete_bucket
 from wormfs.core.state import Decision, Touch
 from wormfs.master.snapshots.tree_copy import TreeCopy
 from wormfs.node.admin.retention import page_of_files
+from wormfs.workers.usage import UsageCount
 
 OLD = ".wormfs-superseded"
 NEW = ".snapshots/.superseded"
@@ -147,6 +148,16 @@ async def test_the_list_of_sealed_files_has_those_that_are_set_aside(tmp_path, m
             files, after = page_of_files(b.machine, Principal("a test"), b"/", after or b"", only_sealed=True)
             paths += [path.removeprefix(b.path + b"/").decode() for path, _ in files]
         assert paths == [*[f"{NEW}/{each}" for each in inodes], ".a"]
+
+
+async def test_the_usage_of_a_target_has_what_is_set_aside(tmp_path):
+    async with two_sites(tmp_path) as (a, b):
+        await set_aside(a, b, 2)
+        for top, name in (ROOT_INODE, b.path[1:]), (await b.inode(), NEW.encode()):
+            found = dict((await UsageCount(b.machine).of_directory(top, 10)).directories)
+            assert {each: (tally.file_count, tally.data_bytes) for each, tally in found.items()} == {
+                name: (2, 6)
+            }
 
 
 async def test_a_directory_can_be_removed_when_nothing_is_set_aside_in_it_any_more(tmp_path):

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from wormfs.core.model.mirrors import SET_ASIDE_NAME
+from wormfs.core.model.mirrors import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.model.records import Inode
-from wormfs.core.state import NamesView
+from wormfs.core.state import NamesView, StateView
 
 _PREFIX_PAGE = 16
 PUT_PREFIX = b".wormfs-put-"
@@ -28,6 +28,12 @@ def is_upload_name(name: bytes) -> bool:
 def is_own_name(name: bytes) -> bool:
     """Whether a name is one of these."""
     return name in (S3_NAME, SUPERSEDED_NAME, SET_ASIDE_NAME) or is_upload_name(name)
+
+
+def unlisted_entries(view: StateView, directory: int, after: bytes) -> list[tuple[bytes, Inode]]:
+    """What a walk must put before a page of a directory's listing: the path and row of SET_ASIDE_NAME."""
+    row = None if after else view.inodes.get(view.names.get(directory, SET_ASIDE_NAME) or 0)
+    return [] if row is None else [(SET_ASIDE_PATH, row)]
 
 
 def set_aside_names(row: Inode) -> Iterator[bytes]:

@@ -7,11 +7,11 @@ from itertools import islice
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import InvalidError, NotFoundError, RefusedError, RetainedError, StaleError
-from wormfs.core.model.mirrors import SET_ASIDE_NAME, SET_ASIDE_PATH
+from wormfs.core.model.mirrors import SET_ASIDE_PATH
 from wormfs.core.model.records import Inode
 from wormfs.core.model.retention import SECOND_NS, Lock, Rule, left_ns, snapshot_subject
 from wormfs.core.namespace.changes import check_name, directory, existing_inode
-from wormfs.core.namespace.own_names import is_own_name
+from wormfs.core.namespace.own_names import is_own_name, unlisted_entries
 from wormfs.core.namespace.snapshots import HIDDEN as HIDDEN_PERIODS
 from wormfs.core.namespace.snapshots import snapshot_named
 from wormfs.core.objects.versions import decide_set_aside
@@ -274,8 +274,10 @@ def _walk(state: SqliteState, top: int, after: bytes, only_pinned: bool) -> Iter
         return row.is_dir and (not only_pinned or state.retention.is_pinned(row.inode))
 
     def entries(inode: int, above: bytes, last: bytes) -> Iterator[tuple[bytes, Inode]]:
-        if only_pinned and not last and (aside := state.names.get(inode, SET_ASIDE_NAME)):
-            yield posixpath.join(above, SET_ASIDE_PATH), directory(state, aside)
+        if only_pinned:
+            yield from [
+                (posixpath.join(above, path), row) for path, row in unlisted_entries(state, inode, last)
+            ]
         while page := state.names.listing(inode, last, _LISTED):
             yield from [(posixpath.join(above, name), row) for name, row in page]
             last = page[-1][0]
