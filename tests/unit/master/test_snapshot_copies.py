@@ -105,6 +105,18 @@ async def test_a_restore_that_cannot_bring_back_an_encrypted_file_removes_nothin
         assert "nothing newer is removed, because /private/old cannot be brought back" in problems[0]
 
 
+@pytest.mark.parametrize(("flags", "word"), [(IMMUTABLE, "immutable"), (APPEND_ONLY, "append-only")])
+async def test_a_restore_names_a_file_with_a_flag_and_the_remedy(tmp_path, flags, word):
+    async with shared(tmp_path) as world:
+        machine, top = world.served.machine, world.make(1, b"top", FOLDER)
+        file = world.make(top, b"photo")
+        await world.cluster.snapshots.take("s")
+        machine.execute(fs.SetAttrRequest(inode=file, size_bytes=1))
+        machine.execute(fs.SetAttrRequest(inode=file, flags=flags))
+        problems = await problems_of_restore(world, b"/top")
+        assert problems == [f"/top/photo: it is {word}: `chattr -{word[0]}` removes that flag"]
+
+
 async def test_a_file_that_cannot_go_back_into_an_immutable_directory_keeps_its_new_name(tmp_path):
     async with shared(tmp_path) as world:
         machine, top = world.served.machine, world.make(1, b"top", FOLDER)
@@ -116,6 +128,10 @@ async def test_a_file_that_cannot_go_back_into_an_immutable_directory_keeps_its_
         machine.execute(fs.SetAttrRequest(inode=locked, flags=IMMUTABLE))
         machine.execute(fs.UnlinkRequest(parent=top, name=b"removed"))
         problems = await problems_of_restore(world, b"/top")
-        assert f"/top/locked/photo: directory {locked} is immutable" in problems
+        why = "directory /top/locked is immutable: `chattr -i` removes that flag"
+        assert f"/top/locked/photo: {why}" in problems
+        assert (
+            f"nothing newer is removed, because /top/locked/photo cannot be brought back: {why}" in problems
+        )
         assert list(rows(world, top)) == [b"a", b"locked", b"removed"]
         assert rows(world, top)[b"a"].inode == file

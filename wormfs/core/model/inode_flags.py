@@ -54,5 +54,6 @@ def check_writable(inode: int, flags: int, *, appends: bool) -> None:
 
 def _refuse(inode: int, flags: int, *, is_dir: bool = False) -> None:
     check_not_sealed(inode, flags)
-    flag = "immutable" if flags & IMMUTABLE else "append-only"
-    raise NotPermittedError.about(inode, f"is {flag}", "directory" if is_dir else "inode")
+    flag, letter = ("immutable", "i") if flags & IMMUTABLE else ("append-only", "a")
+    predicate = f"is {flag}: `chattr -{letter}` removes that flag"
+    raise NotPermittedError.about(inode, predicate, "directory" if is_dir else "inode")

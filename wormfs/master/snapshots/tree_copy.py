@@ -26,11 +26,20 @@ from wormfs.master.snapshots.comparing import PathPair, is_unchanged, pairs
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations import attributes, names
 from wormfs.metadata.operations.internal import CLONE_STEP
+from wormfs.metadata.state.policy_places import path_of
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import filesystem_pb2 as fs
 from wormfs.rpc.v1 import snapshots_pb2 as pb
 
 REPORT_S = 0.2
+
+
+def _reason(state: SqliteState, error: WormError) -> str:
+    """Why a path cannot be changed, without an inode number. The cause may be the directory above it."""
+    row = state.inodes.get(real_inode(error.inode)) if error.inode else None
+    if row is not None and row.is_dir and row.nlink:
+        return error.message.replace(str(error.inode), path_of(state, row.inode).decode(errors="replace"), 1)
+    return error.reason or error.message
 
 
 class TreeCopy:
@@ -77,7 +86,8 @@ class TreeCopy:
                 raise
             except WormError as error:
                 assert pair is not None
-                progress.problems.append(f"{self._shown(pair)}: {error.message}")
+                reason = self._machine.read(partial(_reason, error=error))
+                progress.problems.append(f"{self._shown(pair)}: {reason}")
             if await pacer.rest_if_due() and trio.current_time() > reported_s + REPORT_S:
                 reported_s = trio.current_time()
                 yield self._report()
@@ -148,7 +158,7 @@ class TreeCopy:
             if old is None or not old.is_dir:
                 check_clonable(state, new, holder, os.path.basename(pair.path or self._path), old)
         except WormError as error:
-            return error.message
+            return _reason(state, error)
         return ""
 
     async def _follow_or_postpone(self, pair: PathPair) -> None:
