@@ -22,8 +22,8 @@ from wormfs.core.errors import BusyError, CrossShareError, ExistsError, InvalidE
 from wormfs.core.events import Event, InodesMarked, ShareMade, ShareRemoved, ShareRenamed
 from wormfs.core.inheritance import setting_directory
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.mirrors import SET_ASIDE_NAME, SET_ASIDE_PATH
 from wormfs.core.model.records import Inode, Share
-from wormfs.core.namespace.own_names import unlisted_entries
 from wormfs.core.state import Decision, StateView
 
 RETIRED_PREFIX = "removed-"
@@ -177,8 +177,8 @@ def decide_mark_page(view: StateView, page_size: int) -> Decision:
         return Decision(())
     page = view.names.page(place.directory, place.after, page_size)
     marked = []
-    unlisted = [(path, row.inode) for path, row in unlisted_entries(view, place.directory, place.after)]
-    for name, inode in unlisted + page:
+    aside = None if place.after else view.names.get(place.directory, SET_ASIDE_NAME)
+    for name, inode in [(SET_ASIDE_PATH, aside), *page] if aside else page:
         row = view.inodes.get(inode)
         if row is None or row.share == place.share:
             continue
