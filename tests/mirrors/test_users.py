@@ -22,7 +22,8 @@ def can_read(site, key):
             return False
 
 
-def test_what_either_site_revokes_during_the_drill_stays_revoked_at_both(short_folder):
+@pytest.mark.parametrize("consent", ["switch", pytest.param("set", marks=pytest.mark.unsampled)])
+def test_what_either_site_revokes_during_the_drill_stays_revoked_at_both(short_folder, consent):
     with ExitStack() as stack:
         buckets = Buckets(stack, short_folder())
         a, b = buckets.a, buckets.b
@@ -46,6 +47,12 @@ def test_what_either_site_revokes_during_the_drill_stays_revoked_at_both(short_f
         wait_until(lambda: status(a.cluster, "office").is_writable_twice, "the old source knows")
         a.cluster.wormfs("mirror failback", "office")
         wait_in_sync(b.cluster, "office")
+        assert [name for name, key in keys.items() if can_read(a, key)] == ["bert"]
+        assert "wormfs mirror set office --users" in b.cluster.wormfs("mirror list")
+        if consent == "set":
+            b.cluster.wormfs("mirror set", "office", "--users")
+            wait_until(lambda: can_read(a, keys["new"]), "the new key arrives")
+            wait_until(lambda: not status(b.cluster, "office").warning, "the warning ends")
         b.cluster.wormfs("mirror switch", "office")
         buckets.sync("office")
 

@@ -106,6 +106,9 @@ class Mirrored:
     exposed: set[Data] = field(default_factory=set)
     """The contents that all users of a mount could ever read at a source."""
 
+    withholds: bool = False
+    """The source was promoted, and has not been switched since."""
+
     def change(self, **changes):
         instant = self.source.instant = self.source.instant._replace(**changes)
         self.exposed.update(map(instant.read_by_mount, instant.objects))
@@ -121,7 +124,7 @@ class Mirrored:
             if each.is_revoked:
                 each.works = dict.fromkeys(each.works, False)
             elif each.works[source]:
-                each.works[other] = True
+                each.works[other] = each.works[other] if self.withholds else True
             else:
                 each.works = dict.fromkeys(each.works)
 

@@ -215,7 +215,7 @@ def promote(run):
     if model.other.instant is not None:
         run.do(model.other, "mirror promote", model.other.name)
         model.change_roles()
-        model.state = "split"
+        model.state, model.withholds = "split", True
 
 
 def fail_back(run):
@@ -230,6 +230,8 @@ def fail_back(run):
 def switch(run):
     _catch_up(run)
     run.do(run.model.source, "mirror switch", run.model.source.name)
+    run.model.withholds = False
+    run.model.exchange_users()
     run.model.change_roles()
     transfer(run)
 

@@ -21,7 +21,7 @@ from wormfs.rpc.v1.mirror_link_pb2 import LinkAnswer, LinkOffer
 from wormfs.workers.mirroring.known_users import stored_settings
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import Site
-from wormfs.workers.mirroring.users import MirroredUsers, confirm_users
+from wormfs.workers.mirroring.users import MirroredUsers, confirm_users, withhold_secrets
 
 ONE, TWO, OWN = 1, 2, 3  # the last share has no mirror
 _numbers = count()
@@ -276,6 +276,40 @@ async def test_a_promoted_site_can_keep_its_new_secrets_until_the_first_one_is_t
     it.b.site.update(ONE, with_users=True)
     await it.round()
     assert (it.have("anna"), it.have("bert")) == ((wanted, wanted), (None, None))
+
+
+async def test_after_a_promotion_no_answer_of_the_other_site_makes_it_send_a_secret(it):
+    it.a.add("anna", ONE), it.a.add("bert", ONE)
+    await it.round()
+    withhold_secrets(it.b.site, ONE, withholds=True)
+    await it.promote(ONE)
+    narrow_key(it.b), it.b.set_password("anna"), it.b.remove("bert")
+    wanted = it.b.has("anna")
+    await it.fail_back(it.a, ONE)
+    assert (it.a.has("anna"), it.have("bert")) == ({ONE}, (None, None))
+    sent = it.b.settings.collect(ONE)
+    for claim in LinkAnswer(), LinkAnswer(known=sent.known):
+        confirm_users(it.b.site, ONE, sent, claim)
+        for role in MirrorRole.YIELDING, MirrorRole.SOURCE:
+            it.b.site.update(ONE, role=role)
+            offer = it.b.settings.collect(ONE).SerializeToString()
+            assert not [each for each in wanted - {ONE} if each.encode() in offer]
+    withhold_secrets(it.b.site, ONE, withholds=False)
+    await it.round()
+    assert it.have("anna") == (wanted, wanted)
+
+
+async def test_a_user_who_has_only_a_target_share_left_is_removed_when_the_roles_change(it):
+    await it.round()
+    anna = it.a.add("anna", ONE, TWO)
+    await it.round(ONE)  # the other mirror is in a long transfer, and has not offered her
+    it.a.become_target(ONE)
+    await it.b.promote(ONE)
+    it.a.remove("anna")
+    assert "remove it at the source, too" in await it.round()
+    assert it.have("anna") == (None, anna - {TWO})
+    await it.switch(ONE)
+    assert it.have("anna") == (None, None)
 
 
 async def test_the_calls_of_release_0_6_0_still_work(it):

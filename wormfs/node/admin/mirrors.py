@@ -53,6 +53,7 @@ from wormfs.workers.mirroring.known_users import stored_settings
 from wormfs.workers.mirroring.pace import URGENT_S, is_behind
 from wormfs.workers.mirroring.roles import SCHEDULE
 from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
+from wormfs.workers.mirroring.users import withhold_secrets
 from wormfs.workers.mirroring.verifying import verify
 
 Limited = TypeVar("Limited", Mirror, MirrorPeer)
@@ -308,6 +309,8 @@ async def change(cluster: Cluster, principal: Principal, request: pb.SetMirrorRe
     rate_bytes = _with_limits(peer, request.limits).rate_bytes
     peer = peer._replace(rate_bytes=rate_bytes, addresses=_addresses(request.addresses) or peer.addresses)
     keeper.site.log(PeerSet(peer), MirrorSet(_with_limits(mirror, request.limits)))
+    if request.limits.users:
+        withhold_secrets(keeper.site, mirror.share, withholds=False)
     if request.resend:
         await keeper.old_data.resend(mirror.share)
     keeper.hurry(mirror.share)
@@ -385,6 +388,8 @@ async def promote(cluster: Cluster, principal: Principal, request: pb.MirrorRequ
         async with site.alone(mirror.share) as progress:
             role = site.mirror(mirror.share).role
             is_writable = role in (MirrorRole.SOURCE, *FROZEN)
+            if not is_writable:
+                withhold_secrets(site, mirror.share, withholds=True)
             site.update(mirror.share, role=MirrorRole.SOURCE if is_writable else MirrorRole.PROMOTING)
             progress.succeed()
     keeper.hurry(mirror.share)

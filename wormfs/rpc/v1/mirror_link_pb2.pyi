@@ -107,18 +107,20 @@ class KnownUsers(_message.Message):
     def __init__(self, present: _Optional[_Iterable[_Union[KnownUser, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[KnownUser, _Mapping]]] = ...) -> None: ...
 
 class ShareSettings(_message.Message):
-    __slots__ = ("quotas", "rules", "users", "has_users", "known")
+    __slots__ = ("quotas", "rules", "users", "has_users", "known", "withholds_secrets")
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
     HAS_USERS_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FIELD_NUMBER: _ClassVar[int]
+    WITHHOLDS_SECRETS_FIELD_NUMBER: _ClassVar[int]
     quotas: _containers.RepeatedCompositeFieldContainer[MirroredQuota]
     rules: _containers.RepeatedCompositeFieldContainer[_retention_pb2.Retained]
     users: _containers.RepeatedCompositeFieldContainer[MirroredUser]
     has_users: bool
     known: KnownUsers
-    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ..., has_users: _Optional[bool] = ..., known: _Optional[_Union[KnownUsers, _Mapping]] = ...) -> None: ...
+    withholds_secrets: bool
+    def __init__(self, quotas: _Optional[_Iterable[_Union[MirroredQuota, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[_retention_pb2.Retained, _Mapping]]] = ..., users: _Optional[_Iterable[_Union[MirroredUser, _Mapping]]] = ..., has_users: _Optional[bool] = ..., known: _Optional[_Union[KnownUsers, _Mapping]] = ..., withholds_secrets: _Optional[bool] = ...) -> None: ...
 
 class LinkOffer(_message.Message):
     __slots__ = ("mirror", "share", "encrypted", "instants", "is_current", "settings", "gives_way")

@@ -224,12 +224,13 @@ class SiteUsers:
 
     # --- what is remembered -------------------------------------------------------------------
 
-    def _stored(self) -> pb.ShareSettings:
+    def stored(self) -> pb.ShareSettings:
+        """As `stored_settings`."""
         return self._machine.read(partial(stored_settings, share=self._share))
 
     def load(self) -> KnownUsers:
         """With what was revoked here meanwhile."""
-        stored, is_source = self._stored(), not self._site.mirror(self._share).shown
+        stored, is_source = self.stored(), not self._site.mirror(self._share).shown
         known = KnownUsers.of(stored.known) if stored.HasField("known") else self._assume(stored)
         for name, user in list(known.present.items()):
             if self.removed_ns(name) != user.removed_ns:
@@ -257,7 +258,7 @@ class SiteUsers:
 
     def store(self, known: KnownUsers) -> None:
         """Raises InvalidError."""
-        stored, message = self._stored(), known.message()
+        stored, message = self.stored(), known.message()
         if message.ByteSize() > KNOWN_MAX_BYTES:
             raise InvalidError("the share's users have too many keys: revoke some, or set --no-users")
         if not stored.HasField("known") or stored.known != message:

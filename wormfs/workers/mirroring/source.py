@@ -33,7 +33,7 @@ from wormfs.workers.mirroring.peers import Peers
 from wormfs.workers.mirroring.settings import Settings
 from wormfs.workers.mirroring.site import InterruptedWorkError, Site
 from wormfs.workers.mirroring.stalls import StalledError, until_stalled
-from wormfs.workers.mirroring.users import confirm_users
+from wormfs.workers.mirroring.users import confirm_users, withheld_warning
 from wormfs.workers.space_work import read_by_map
 
 TRIES_MIN = 3
@@ -90,11 +90,13 @@ class MirrorSource:
         await self._machine.log.confirm()  # a master that was deposed must not speak for the cluster
         await connection.send(pb.LinkMessage(offer=offer))
         answer = await connection.answer()
+        warning = printable(answer.warning, TEXT_MAX)
         if not answer.is_source:
             confirm_users(site, share, offer.settings, answer)
+            warning = warning or withheld_warning(offer.share, offer.settings, answer)
         progress = site.progress[share]
         progress.is_writable_twice = answer.is_source
-        progress.contact_s, progress.warning = trio.current_time(), printable(answer.warning, TEXT_MAX)
+        progress.contact_s, progress.warning = trio.current_time(), warning
         return answer
 
     async def round(self, share: int) -> None:

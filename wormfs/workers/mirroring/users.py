@@ -15,7 +15,15 @@ from wormfs.core.auth.identities import Kind, check_name, owner_of
 from wormfs.core.auth.rights import Rights, Role
 from wormfs.core.auth.s3_keys import check_imported, credential_of, is_s3_key
 from wormfs.core.errors import ExistsError, InvalidError
-from wormfs.core.events import AccountRemoved, AccountSet, ApiKeyRemoved, PeerSet, RightsSet
+from wormfs.core.events import (
+    AccountRemoved,
+    AccountSet,
+    ApiKeyRemoved,
+    MirrorSettingsSet,
+    PeerSet,
+    RightsSet,
+)
+from wormfs.core.model.mirrors import MirrorRole
 from wormfs.core.objects.buckets import decide_forget_creator
 from wormfs.core.wording import printable
 from wormfs.master.pacer import Pacer
@@ -58,9 +66,40 @@ def offer_users(site: Site, share: int, settings: pb.ShareSettings, *, with_user
         for name, user in known.removed.items():
             offered.removed[name] = KnownUser(name, user.is_copy, users.removed_ns(name))
         name_share(settings.users, site.share(share))
+        if site.mirror(share).role != MirrorRole.FREEZING and users.stored().withholds_secrets:
+            settings.withholds_secrets = True
+            for each in settings.users:
+                each.password_hash = ""
+                del each.keys[:]
         settings.has_users = True
         settings.known.CopyFrom(offered.message())
     users.store(known)
+
+
+def withhold_secrets(site: Site, share: int, *, withholds: bool) -> None:
+    """Keep a source's passwords and keys at this site until the next switch, or send them again.
+
+    A promotion begins this, because an intruder may control the other site. Revocations still reach it.
+    """
+    stored = SiteUsers(site, share).stored()
+    if stored.withholds_secrets != withholds:
+        stored.withholds_secrets = withholds
+        site.log(MirrorSettingsSet(share, stored.SerializeToString()))
+
+
+def withheld_warning(name: str, sent: pb.ShareSettings, answer: pb.LinkAnswer) -> str:
+    """What to tell the admin of the share `name` if its target lacks something that was withheld."""
+    theirs = {each.name: set(each.prints) for each in answer.known.present}
+    if not sent.withholds_secrets or all(
+        theirs.get(each.name, set()).issuperset(each.prints)
+        for each in sent.known.present
+        if GRANTED in each.prints
+    ):
+        return ""
+    return (
+        "since the promotion, the other site gets no new passwords or keys: "
+        f"when you trust it again, run `wormfs mirror set {name} --users`"
+    )
 
 
 def users_of(site: Site, state: SqliteState, share: int) -> Iterator[pb.MirroredUser]:
