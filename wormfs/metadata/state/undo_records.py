@@ -195,6 +195,10 @@ class SqliteUndoRecords:
         row = self._real_row(inode) if found is None else Inode._make(found)
         return row if row is not None and row.nlink and snapshot.share in (0, row.share) else None
 
+    def has_changed(self, snapshot: Snapshot, inode: int) -> bool:
+        """Whether a real inode's row or lock has changed since a snapshot that has the inode."""
+        return self._execute(INODES.is_kept, (snapshot.number, inode)).fetchone() is not None
+
     def last_row(self, inode: int) -> Inode | None:
         """An inode's row, or the newest kept one if the inode is gone."""
         row = self._real_row(inode)

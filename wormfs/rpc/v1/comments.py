@@ -1730,6 +1730,7 @@ COMMENTS = {
     'PathDigest.attributes': 'SHA-256 of its type, mode, owner, mtime, flags, link target and extended attributes',
     'PathDigest.content': "SHA-256 of a file's size and bytes",
     'PathDigest.size_bytes': 'of a file',
+    'PathDigest.lock': 'its present mode and date, which may be empty; release 0.6.0 sends none',
     'LinkDigests': 'The next paths of a snapshot, depth first.',
     'LinkDigests.digests': 'may be empty',
     'LinkDigests.end': 'these are the last',

@@ -191,16 +191,18 @@ class LinkInstant(_message.Message):
     def __init__(self, mirror: _Optional[str] = ..., instant: _Optional[str] = ...) -> None: ...
 
 class PathDigest(_message.Message):
-    __slots__ = ("path", "attributes", "content", "size_bytes")
+    __slots__ = ("path", "attributes", "content", "size_bytes", "lock")
     PATH_FIELD_NUMBER: _ClassVar[int]
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LOCK_FIELD_NUMBER: _ClassVar[int]
     path: bytes
     attributes: bytes
     content: bytes
     size_bytes: int
-    def __init__(self, path: _Optional[bytes] = ..., attributes: _Optional[bytes] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ...) -> None: ...
+    lock: _retention_pb2.RetentionLock
+    def __init__(self, path: _Optional[bytes] = ..., attributes: _Optional[bytes] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., lock: _Optional[_Union[_retention_pb2.RetentionLock, _Mapping]] = ...) -> None: ...
 
 class LinkDigests(_message.Message):
     __slots__ = ("digests", "end")

@@ -14,6 +14,8 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import DataLossError, NotFoundError
 from wormfs.core.model.inode_flags import IMMUTABLE, KEPT, SEALED
 from wormfs.core.model.records import Snapshot
+from wormfs.core.model.retention import NO_LOCK, Lock, lock_text
+from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.retention.rules import lock_of
 from wormfs.core.wording import escaped, name_text
@@ -21,10 +23,13 @@ from wormfs.fs.reading import read_fully
 from wormfs.fs.replication.sender import diff_request, for_stream
 from wormfs.fs.replication.stream import OWN_XATTR
 from wormfs.master.snapshots.diffing import differences, file_differences
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.retention_messages import lock_record
 from wormfs.rpc.v1 import mirror_link_pb2 as pb
 from wormfs.rpc.v1.mirrors_pb2 import VerifyMirrorReply
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
 from wormfs.rpc.v1.snapshots_pb2 import DiffFileRequest, PathChange
+from wormfs.workers.mirroring.kept_locks import is_stricter
 from wormfs.workers.mirroring.link import LinkConnection, checked
 from wormfs.workers.mirroring.site import Site
 
@@ -43,9 +48,9 @@ async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDige
             for change in reply.changes:
                 if change.leaves:
                     continue
-                digest = pb.PathDigest(
-                    path=change.path, attributes=await _attributes(site, filesystem, change)
-                )
+                attributes = await _attributes(site, filesystem, change)
+                lock = site.machine.read(partial(_dated_lock, snapshot=snapshot, inode=change.new.inode))
+                digest = pb.PathDigest(path=change.path, attributes=attributes, lock=lock._asdict())
                 if stat.S_ISREG(change.new.mode):
                     total, digest.size_bytes = (
                         hashlib.sha256(b"%d" % change.new.size_bytes),
@@ -60,6 +65,18 @@ async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDige
                     except DataLossError:
                         digest.content = b""
                 yield digest
+
+
+def _dated_lock(state: SqliteState, snapshot: Snapshot, inode: int) -> Lock:
+    """Without the legal hold, which `_attributes` has.
+
+    Snapshots keep no locks. So a source leaves out one that may be newer than the instant.
+    """
+    lock = lock_of(state, existing_inode(state, inode))._replace(legal_hold=False)
+    is_source = not state.mirrors.shown(snapshot.share)
+    return (
+        NO_LOCK if lock.mode and is_source and state.kept.has_changed(snapshot, real_inode(inode)) else lock
+    )
 
 
 async def _attributes(site: Site, filesystem: FileSystem, change: PathChange) -> bytes:
@@ -135,13 +152,18 @@ def _order(digest: pb.PathDigest) -> list[bytes]:
     return digest.path.split(b"/")
 
 
-def _difference(ours: pb.PathDigest, theirs: pb.PathDigest) -> str:
+def _difference(ours: pb.PathDigest, theirs: pb.PathDigest, now_ns: int) -> str:
     for digest, site in ((ours, "source"), (theirs, "target")):
         if digest.size_bytes and not digest.content:
             return f"the {site} cannot read it"
     if ours.content != theirs.content:
         return "the content differs"
-    return "the attributes differ" if ours.attributes != theirs.attributes else ""
+    if ours.attributes != theirs.attributes:
+        return "the attributes differ"
+    own, other = lock_record(ours.lock), lock_record(theirs.lock)
+    if theirs.HasField("lock") and own.until_ns > now_ns and is_stricter(own, other):
+        return f"the target's lock is weaker ({lock_text(other)}, instead of {lock_text(own)})"
+    return ""
 
 
 async def verify(
@@ -194,7 +216,9 @@ async def _compared(
                 continue
             async for each in before(ours):
                 yield each
-            is_common = theirs.waiting and theirs.waiting[0].path == ours.path
-            yield ours, _difference(ours, theirs.waiting.popleft()) if is_common else "only the source has it"
+            if theirs.waiting and theirs.waiting[0].path == ours.path:
+                yield ours, _difference(ours, theirs.waiting.popleft(), site.machine.now_ns())
+            else:
+                yield ours, "only the source has it"
     async for each in before(None):
         yield each
