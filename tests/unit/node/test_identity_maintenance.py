@@ -7,6 +7,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.unit.security.machines import shake_hands
 from wormfs.client.renewal import is_due
 from wormfs.core.auth.access import Link, Principal, resolve
 from wormfs.core.auth.identities import Identity, Kind
@@ -89,6 +90,23 @@ async def test_a_removed_server_stays_revoked_when_it_renews_its_certificate(tmp
     shown = Principal("one", str(identity), link=Link.TLS, issued_s=made_at(own.identity_pem))
     assert not resolve(shown, _revoked_at(now - 300 * day)).permissions
     assert resolve(shown, _revoked_at(now - 401 * day)).permissions
+
+
+@pytest.mark.parametrize("has_joined_again", [False, True])
+async def test_a_removed_server_stays_revoked_when_it_replaces_a_certificate_from_the_future(
+    tmp_path, autojump_clock, has_joined_again
+):
+    now, day = datetime.datetime.now(datetime.UTC), datetime.timedelta(days=1)
+    ca, identity = CertificateAuthority.form("c", now - 400 * day), Identity("c", Kind.NODE, "one")
+    own = give_identity(tmp_path, ca, identity, now + 365 * day, may_be_master=True)
+    known = _revoked_at(now - 300 * day) if has_joined_again else AccessTable()
+    (tmp_path / "access").write_bytes(table_message(known).SerializeToString())
+    await _look_after(own)
+    assert not is_due(own.certificate, now + 29 * day)
+    shake_hands(own, own.client_context())
+    shown = Principal("one", str(identity), link=Link.TLS, issued_s=made_at(own.identity_pem))
+    assert resolve(shown, known).permissions
+    assert not resolve(shown, _revoked_at(now - day)).permissions
 
 
 async def test_a_clock_that_is_behind_does_not_revoke_a_server_that_joined_again(

@@ -122,6 +122,7 @@ class Certificate(NamedTuple):
     """Names the public key of the certificate."""
     made_ns: int
     until_ns: int
+    """When it ends, or an earlier certificate that lasts longer because a clock was ahead."""
 
 
 def certificates_before(certificates: Iterable[Certificate], made_ns: int, now_ns: int) -> list[Certificate]:

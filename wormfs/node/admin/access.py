@@ -14,6 +14,7 @@ from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import requested_role, rights_message, user_record
 from wormfs.rpc.v1 import access_pb2 as pb
+from wormfs.security.ca import VALID_DAYS
 
 
 @operation(m.ACCESS_LIST_RIGHTS, Permission.VIEW)
@@ -126,11 +127,11 @@ def _nodes_left(cluster: Cluster, *, may_begin: bool = False) -> list[str]:
 def _last_made_s(cluster: Cluster, rights: Rights) -> int:
     """A time up to which all certificates of an identity were made.
 
-    The newest one may be from later than now: from a master whose clock was ahead, or from the second of the
+    Any of them may be from later than now: from a master whose clock was ahead, or from the second of the
     last revocation.
     """
     known = cluster.machine.read(lambda state: state.enrollment.certificate(rights.identity))
-    made_ns = known.made_ns if known is not None else 0
+    made_ns = max(known.made_ns, known.until_ns - VALID_DAYS * 86400 * 10**9) if known is not None else 0
     return max(cluster.machine.now_ns() // 10**9, made_ns // 10**9, rights.revoked_s)
 
 

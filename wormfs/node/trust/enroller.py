@@ -245,7 +245,8 @@ class Enroller:
                 "wrong: set the master's clock; if it is right, join under another name"
             )
         certificate = ca.issue(signing_request, identity, made)
-        until_ns = (made_s + VALID_DAYS * 86400) * _S_NS
+        known = self._records.certificate(identity.short)
+        until_ns = max((made_s + VALID_DAYS * 86400) * _S_NS, known.until_ns if known is not None else 0)
         record = Certificate(identity.short, public_key_hash(signing_request), made_s * _S_NS, until_ns)
         tokens = [token] if token is not None else []
         await self._records.keep(tokens, [record])

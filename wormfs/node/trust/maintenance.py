@@ -198,15 +198,19 @@ def _date_of_next(credentials: TlsCredentials, now: datetime.datetime) -> dateti
     """The date of a certificate that a node issues to itself. Raises UnavailableError.
 
     Revocations go by this date. So it must not advance, or a removed server would get in again by waiting.
-    Nor may a wrong clock move it back across a revocation after which the server has joined again.
+    A date in the future goes back to the last revocation that the server knows, so that all others hold.
+    It never crosses that one, after which the server has joined again.
     """
     dated_s, table = made_at(credentials.identity_pem), kept_table(credentials.folder)
     rights = table.rights.get(credentials.identity.short) if table is not None else None
-    if rights is not None and int(now.timestamp()) <= rights.revoked_s < dated_s:
+    revoked_s = rights.revoked_s if rights is not None else 0
+    if int(now.timestamp()) <= revoked_s < dated_s:
         raise UnavailableError(
             f"this server joined after {now:%Y-%m-%d %H:%M} UTC: set its clock; if that is right, it joined "
             "under a wrong one, and must join again under another name"
         )
+    if dated_s > now.timestamp():
+        dated_s = min(dated_s, revoked_s + 1)
     return min(now, datetime.datetime.fromtimestamp(dated_s, datetime.UTC))
 
 
