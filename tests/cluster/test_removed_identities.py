@@ -1,6 +1,7 @@
 """A server that was removed or replaced gets in no more, whatever it was called and whoever is master."""
 
 import json
+import re
 import shutil
 
 import pytest
@@ -40,7 +41,9 @@ def test_a_renamed_node_loses_its_identity_after_a_failover(servers):  # noqa: F
     master.start()
     wait_until(lambda: master.online() == ["s1", "s2", "s3"], "the node counts as dead", LIMIT_S)
 
-    assert master.run("node remove", "renamed", "--yes") == "renamed is removed\n"
+    done = master.call("node remove", "renamed", "--yes")
+    assert (done.returncode, done.stdout) == (0, "renamed is removed\n")
+    assert re.search("renamed keeps the key .* etcd.* erase .* --drop-old", done.stderr)
     assert revoked(master) == ["node/s4"]
     wait_until(lambda: "node/s4 was revoked" in answer_to(four.folder / "home/security", master), "a refusal")
 
@@ -53,7 +56,12 @@ def test_a_replaced_server_that_boots_again_ends(servers, tmp_path, name):  # no
     four = servers(4)
     four.name = name
     wait_until(lambda: two.online() == ["s2", "s3"], "the node counts as dead", LIMIT_S)
-    four.begin("join", token, "--replace", "s1", "--cluster", two.host)
+    joining = "join", token, "--replace", "s1", "--cluster", two.host
+    assert four.set_up(*joining).returncode == 0
+    four.start()
+    done = four.set_up(*joining, "--wait", "120")
+    assert done.returncode == 0, done.stderr
+    assert "the former server s1 keeps the key of the cluster's CA" in done.stderr
     _wait_healthy(four)
     wait_until(lambda: "node/s1 was revoked" in answer_to(tmp_path / "identity", two), "a refusal")
     assert answer_to(four.folder / "home/security", two) == ""

@@ -14,14 +14,16 @@ from wormfs.cli.habits import add_json, add_yes, report, report_each, types_yes
 from wormfs.cli.jobs import LOOK_S, MASTER_S, add_job_options, run_job
 from wormfs.cli.node_maintenance import add_maintenance_parsers, add_ready_parser
 from wormfs.cli.parsing import Subparsers, argument, command, command_with_actions
+from wormfs.cli.security import ca_key_warning
 from wormfs.cli.status import add_node_list_parser
 from wormfs.client.calls import Target, call_master
+from wormfs.core.auth.identities import owner_of
 from wormfs.core.errors import InvalidError, WormError
 from wormfs.core.wording import escaped
 from wormfs.node.setup.files import SYSTEM_FILE, NodeUnit
 from wormfs.node.setup.readdress import readdress_client, readdress_server
 from wormfs.rpc import methods as m
-from wormfs.rpc.v1 import cluster_pb2, job_pb2, servers_pb2
+from wormfs.rpc.v1 import cluster_pb2, enrollment_pb2, job_pb2, servers_pb2
 from wormfs.settings.kinds import ADDRESS, list_of
 
 
@@ -104,9 +106,15 @@ def _remove(arguments: argparse.Namespace) -> int:
         if not types_yes():
             raise InvalidError("nothing was changed")
 
+    identities = call_master(
+        target, m.ENROLLMENT_GET_IDENTITIES, enrollment_pb2.GetIdentitiesRequest(), patience_s=MASTER_S / 4
+    )
+
     def remove(name: str) -> str:
         request = servers_pb2.RemoveNodeRequest(name=name)
         job = call_master(target, m.SERVERS_REMOVE_NODE, request, patience_s=MASTER_S / 4).job
+        if identities.authorities and not owner_of(name):
+            print(ca_key_warning(escaped(name)), file=sys.stderr)
         if arguments.no_wait and job.state == job_pb2.JOB_STATE_RUNNING:
             return f"{name} is being removed: `wormfs status` says how far that is"
         _wait(target, job)

@@ -180,6 +180,15 @@ def _grant(arguments: argparse.Namespace) -> int:
             report(arguments, [rights_plain(each) for each in changed], text)
 
 
+def ca_key_warning(server: str) -> str:
+    """What an admin must know about a server that is revoked. Only a new CA shuts it out of etcd."""
+    return (
+        f"{server} keeps the key of the cluster's CA, which opens the cluster and its etcd: after the "
+        "removal, erase its system disk, or keep it off your network and run `wormfs security rotate`, a "
+        "minute later `wormfs security rotate --drop-old`"
+    )
+
+
 def _remove(arguments: argparse.Namespace) -> int:
     target = target_of(arguments)
 
@@ -187,10 +196,7 @@ def _remove(arguments: argparse.Namespace) -> int:
         revoked = call_master(target, methods.ACCESS_REVOKE, pb.RevokeRequest(identity=identity))
         text = f"{revoked.identity} is shut out; it can join again with a new token"
         if revoked.identity.startswith(f"{Kind.NODE}/"):
-            text += (
-                "\nit has the key of the cluster's CA: if it was stolen, keep it off your network, and run "
-                "`wormfs security rotate`, a minute later `wormfs security rotate --drop-old`"
-            )
+            text += f"\n{ca_key_warning('it')}"
         return text
 
     return report_each(arguments, arguments.identities, remove)

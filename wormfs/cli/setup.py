@@ -13,7 +13,9 @@ from wormfs.cli.node_config import use_own_identity
 from wormfs.cli.output import time_text
 from wormfs.cli.parsing import Subparsers, argument, command, seconds
 from wormfs.cli.secrets import take_secret
+from wormfs.cli.security import ca_key_warning
 from wormfs.client.calls import Target, call_master, master_map
+from wormfs.core.auth.identities import owner_of
 from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import ConfigError, DeadlineError, NotPermittedError, UnavailableError, WormError
 from wormfs.core.values.addresses import split_address
@@ -161,6 +163,8 @@ def _join(arguments: argparse.Namespace) -> int:
     if arguments.replace:
         request = servers_pb2.RemoveNodeRequest(name=arguments.replace, successor=draft.config.name)
         job = call_master(server.target(), m.SERVERS_REMOVE_NODE, request, patience_s=_CALL_S).job
+        if not owner_of(arguments.replace):
+            print(ca_key_warning(f"the former server {escaped(arguments.replace)}"), file=sys.stderr)
         if job.number:
             lines.append(f"the chunks of {arguments.replace} are being rebuilt: `wormfs status` says how far")
     layout = server.wait_settled()

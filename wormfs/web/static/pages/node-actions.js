@@ -14,7 +14,8 @@ const useAgain = (name, what) => act(api.delete("/jobs/drain", what), `New chunk
 
 const removeServer = ({ name, online }) => ask(`Remove ${name}`, {
   text: `${online ? "Its chunks move to other servers, and its node stops" : "Its chunks are rebuilt on other servers"}. Then ${name}
-    leaves the cluster for good, with its disks and its etcd member. It needs a new token to join again.`,
+    leaves the cluster for good, with its disks and its etcd member. It needs a new token to join again.
+    A server keeps the key of the cluster's CA: erase its system disk, or replace the CA with wormfs security rotate.`,
   verb: "Remove",
   danger: true,
   run: () => api.delete(`/nodes/${encodeURIComponent(name)}`).then(() => `The removal of ${name} has begun.`),
