@@ -71,13 +71,17 @@ def decide_end_links(view: StateView, name: str) -> Decision:
     )
 
 
-def decide_add_link(view: StateView, record: Login) -> Decision:
-    """Record a sharing link, and forget the account's expired ones. Beyond the limits nothing happens."""
+def decide_add_link(view: StateView, record: Login, deletion_ns: int | None = None) -> Decision:
+    """Record a sharing link, and forget the account's expired ones. Beyond the limits nothing happens.
+
+    `deletion_ns`: the time at which they must have expired, if not when the link was made.
+    """
+    now_ns = record.made_ns if deletion_ns is None else deletion_ns
     links = view.accounts.links(existing_account(view, record.account).name)
-    kept = [record, *[each for each in links if record.made_ns < each.until_ns]]
+    kept = [record, *[each for each in links if now_ns < each.until_ns]]
     if len(kept) > LINKS_MAX or sum(len(each.address.encode()) for each in kept) > LINKS_MAX_BYTES:
         return Decision(())
-    return Decision((*_ended(ended_logins(links, record.made_ns)), LoginBegun(record)))
+    return Decision((*_ended(ended_logins(links, now_ns)), LoginBegun(record)))
 
 
 def decide_end_link(view: StateView, name: str, number: str) -> Decision:
@@ -114,8 +118,11 @@ def decide_remove_account(view: StateView, name: str) -> Decision:
     return Decision((AccountRemoved(existing_account(view, name).name),))
 
 
-def decide_make_key(view: StateView, key: ApiKey) -> Decision:
-    """Make an API key, in place of an expired one of this name. Raises NotFoundError, ExistsError."""
+def decide_make_key(view: StateView, key: ApiKey, deletion_ns: int = 0) -> Decision:
+    """Make an API key, in place of an expired one of this name. Raises NotFoundError, ExistsError.
+
+    Keys that expired long before `deletion_ns` are forgotten.
+    """
     existing_account(view, key.account)
     keys = view.access.table.api_keys
     before = keys.get(key.name)
@@ -127,7 +134,7 @@ def decide_make_key(view: StateView, key: ApiKey) -> Decision:
     same = find_s3_key(view.access.table, credential_of(key).access_key) if is_s3_key(key) else None
     if same is not None and same.name != key.name:
         raise ExistsError(f"the S3 key {same.name} has this access key already: revoke it first")
-    old = [each for each in keys.values() if each.until_ns + KEY_SHOWN_NS < key.made_ns]
+    old = [each for each in keys.values() if each.until_ns + KEY_SHOWN_NS < deletion_ns]
     return Decision((*[ApiKeyRemoved(each.name) for each in old], ApiKeySet(key)))
 
 

@@ -40,6 +40,7 @@ from wormfs.fs.backend import Backend, released
 from wormfs.fs.replacing import NewFile, check_replaceable, copy_content, destination, publish_named
 from wormfs.fs.spools import Spool, step_bytes, store
 from wormfs.rpc.v1.types_pb2 import Attributes
+from wormfs.security.clock_jump import deletion_time_ns
 
 PREFIX = UPLOAD_PREFIX
 UMASK = 0o022
@@ -292,7 +293,7 @@ async def _hidden_directories(directory: UploadDirectory) -> dict[str, Attribute
 
 async def _remove_abandoned(directory: UploadDirectory) -> None:
     """Also those that a crash left without a plan."""
-    limit_ns = directory.client.now_ns() - ABANDONED_NS
+    limit_ns = deletion_time_ns(directory.client.now_ns()) - ABANDONED_NS
     for key, found in (await _hidden_directories(directory)).items():
         if found.mtime_ns < limit_ns:
             with suppress(errors.WormError):

@@ -2,7 +2,7 @@
 
 A server renews its certificate two months before the end. If it finds it expired, either the server was off
 for that long, or its clock is wrong. It cannot tell which. So it serves, but gives the admin a week to set
-the clock. Whatever destroys data or trust because a date has passed must ask deletions_held_until_s() first.
+the clock. Whatever deletes by age takes the time from deletion_time_ns(), and not from the clock.
 """
 
 from wormfs.security.credentials import ClockJump, TlsCredentials, own
@@ -28,3 +28,8 @@ def deletions_held_until_s(now_s: float) -> float:
     credentials = own()
     jump = current_jump(credentials, now_s) if credentials is not None else None
     return jump.to_s + HOLD_S if jump else 0
+
+
+def deletion_time_ns(now_ns: int) -> int:
+    """The time for deletions by age: `now_ns`, or while that is in doubt 0, at which nothing is old."""
+    return 0 if deletions_held_until_s(now_ns / 1e9) else now_ns

@@ -19,7 +19,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.objects import DELETE_OBJECTS, DELETIONS_MAX, UPDATE_OBJECT
 from wormfs.rpc.v1 import objects_pb2 as pb
-from wormfs.security.clock_jump import deletions_held_until_s
+from wormfs.security.clock_jump import deletion_time_ns
 from wormfs.system.worker import Worker, item
 
 log = logging.getLogger(__name__)
@@ -49,12 +49,11 @@ class Lifecycle:
     def _now_ns(self) -> int:
         """A wall clock that jumps ahead during this mastership must not expire everything."""
         began_ns, began_s = self._began
-        return min(self._machine.now_ns(), began_ns + int((trio.current_time() - began_s) * 1e9))
+        now_ns = deletion_time_ns(self._machine.now_ns())
+        return min(now_ns, began_ns + int((trio.current_time() - began_s) * 1e9))
 
     async def _round(self) -> None:
         await self._master.admit()
-        if deletions_held_until_s(self._machine.now_ns() / 1e9):
-            return
         failure = None
         for share in self._machine.read(lambda state: list(state.shares.all.values())):
             try:

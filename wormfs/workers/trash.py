@@ -31,7 +31,7 @@ from wormfs.master.service import MasterService
 from wormfs.master.trash.space_search import SpaceSearch
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1.replication_pb2 import ReplicaSpace
-from wormfs.security.clock_jump import deletions_held_until_s
+from wormfs.security.clock_jump import deletion_time_ns
 from wormfs.system.worker import Worker
 
 log = logging.getLogger(__name__)
@@ -205,11 +205,9 @@ class TrashKeeper:
 
     async def _expire(self) -> None:
         """Millions of entries take many rounds: the disks may run low meanwhile."""
-        if deletions_held_until_s(self._machine.now_ns() / 1e9):
-            return
-        until_s = trio.current_time() + LOOK_S
+        now_ns, until_s = deletion_time_ns(self._machine.now_ns()), trio.current_time() + LOOK_S
         for share in list(self._machine.keeper.identity.trash.shares):
-            while await self._drop(partial(decide_expire, share=share, now_ns=self._machine.now_ns())):
+            while await self._drop(partial(decide_expire, share=share, now_ns=now_ns)):
                 if trio.current_time() >= until_s:
                     self._worker.wake()
                     return

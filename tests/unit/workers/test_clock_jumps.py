@@ -5,23 +5,36 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
 import trio.testing
 from cryptography import x509
 
-from tests.unit.master.trash_world import DAY_S, with_trash
+from tests.unit.master.trash_world import DAY_S, ROOT, with_trash
 from tests.unit.node.one_node import one_node
 from tests.unit.security.machines import shake_hands
-from wormfs.core.auth.identities import Identity, Kind
-from wormfs.core.events import JobSet, XattrSet
+from tests.unit.workers.mirror_world import mirrored
+from wormfs.core.account_changes import decide_add_account
+from wormfs.core.auth.access import Link, Principal
+from wormfs.core.auth.accounts import Account
+from wormfs.core.auth.identities import Identity, Kind, user_uri
+from wormfs.core.auth.rights import Rights
+from wormfs.core.auth.tokens import Token
+from wormfs.core.events import JobSet, PeerSet, XattrSet
 from wormfs.core.model.jobs import Job, JobKind, JobState
+from wormfs.core.model.mirrors import MirrorPeer
 from wormfs.core.objects.records import DOCUMENT_XATTRS
 from wormfs.core.state import Decision
 from wormfs.etcd.member.certificate import certify
+from wormfs.node.admin import accounts
+from wormfs.node.admin.enrollment import MetadataRecords
+from wormfs.node.admin.own_account import add_own_link
 from wormfs.node.trust import maintenance
 from wormfs.node.trust.maintenance import IdentityMaintenance
+from wormfs.rpc.v1.access_pb2 import ROLE_VIEWER
+from wormfs.rpc.v1.accounts_pb2 import CreateKeyRequest, LinkRecord
 from wormfs.security.ca import CertificateAuthority
 from wormfs.security.clock_jump import deletions_held_until_s
 from wormfs.security.credentials import TlsCredentials, use
@@ -129,6 +142,43 @@ async def test_lifecycle_rules_wait_while_the_date_is_in_doubt(tmp_path, monkeyp
         assert await t.exists(t.world.inside)
         await Lifecycle(t.machine, t.master, DAY_S)._round()
         assert not await t.exists(t.world.inside)
+
+
+async def test_keys_links_and_tokens_are_kept_while_the_date_is_in_doubt(tmp_path, monkeypatch):
+    async with with_trash(tmp_path, monkeypatch, keep_s=0) as t:
+        anna = Account("anna", "a hash", made_ns=5)
+        t.machine.change(lambda state: decide_add_account(state, anna, Rights(anna.identity)))
+        person, records = Principal("a test", user_uri("anna"), link=Link.TLS), MetadataRecords(t.machine)
+        monkeypatch.setattr(accounts, "wait_known", AsyncMock())
+
+        async def make_one_of_each(name):
+            now_ns = t.machine.now_ns()
+            until_ns = now_ns + DAY_S * 10**9
+            key = CreateKeyRequest(name=f"anna/{name}", valid_s=DAY_S, role=ROLE_VIEWER)
+            await accounts.create_key(t.cluster, ROOT, key)
+            await add_own_link(t.cluster, person, LinkRecord(until_ns=until_ns))
+            await records.keep([Token(name, "", Kind.NODE, now_ns, until_ns)])
+            links = t.machine.read(lambda state: state.accounts.links())
+            return len(t.machine.cluster.access.api_keys), len(links), len(records.tokens())
+
+        assert await make_one_of_each("first") == (1, 1, 1)
+        t.wait(20 * 365 * DAY_S)
+        be_node(tmp_path / "security", formed=NOW, certified=NOW)
+        assert await make_one_of_each("second") == (2, 2, 2)
+        use(None)
+        assert await make_one_of_each("third") == (2, 2, 2)
+
+
+async def test_a_token_for_a_mirror_is_kept_while_the_date_is_in_doubt(tmp_path):
+    async with mirrored(tmp_path) as it:
+        waiting = MirrorPeer("waiting", b"", until_ns=1)
+        it.site.log(PeerSet(waiting))
+        be_node(tmp_path / "security", formed=NOW - YEAR, certified=NOW - YEAR)
+        it.keeper._look_at_peer(waiting, 0)
+        use(None)
+        assert "waiting" in it.site.mirrors.peers
+        it.keeper._look_at_peer(waiting, 0)
+        assert "waiting" not in it.site.mirrors.peers
 
 
 async def test_a_node_keeps_its_certificate_if_its_clock_is_before_the_life_of_the_authority(

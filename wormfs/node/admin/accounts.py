@@ -34,6 +34,7 @@ from wormfs.rpc.access_messages import api_key_message, requested_role, rights_m
 from wormfs.rpc.account_messages import account_message, login_message
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.security.clock_jump import deletion_time_ns
 from wormfs.security.passwords import check_hash
 
 _SECRET_BYTES = 32
@@ -109,7 +110,7 @@ async def create_key(cluster: Cluster, _: Principal, request: pb.CreateKeyReques
     """Make an API key. Raises NotFoundError, ExistsError, InvalidError."""
     secret = secrets.token_urlsafe(_SECRET_BYTES)
     key = requested_key(cluster, request, hash_secret(secret))
-    await _change(cluster, lambda state: decide_make_key(state, key))
+    await _change(cluster, lambda state: decide_make_key(state, key, deletion_time_ns(key.made_ns)))
     return pb.CreateKeyReply(text=key_text(key.name, secret), api_key=api_key_message(_without_hash(key)))
 
 

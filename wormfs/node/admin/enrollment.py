@@ -39,7 +39,7 @@ from wormfs.security.ca import (
     load_certificate,
     made_at,
 )
-from wormfs.security.clock_jump import deletions_held_until_s
+from wormfs.security.clock_jump import deletion_time_ns
 from wormfs.security.credentials import own, split_pem
 from wormfs.security.trusted import newest_certificates, with_renewals
 from wormfs.settings.known_servers import valid_servers
@@ -95,7 +95,7 @@ class MetadataRecords:
             if token.share and token.used_by and token != self.token(token.number):
                 grant = ShareGrant(token.share, token.read_only)
                 events += self._machine.read(partial(_grant, token.used_by, grant)).events
-        old = outdated_tokens(self.tokens(), self._machine.now_ns())
+        old = outdated_tokens(self.tokens(), deletion_time_ns(self._machine.now_ns()))
         events += [TokenRemoved(token.number) for token in old if token not in tokens]
         self._machine.change(lambda _: Decision(tuple(events)))
         await self._machine.log.wait_durable(self._machine.sequence)
@@ -271,12 +271,8 @@ async def mind_cas(machine: Machine) -> None:
     is_renewed = split_pem(credentials.trusted_pem) != credentials.trusted()
     if is_newer_than(credentials, named) or (is_renewed and not named):
         await _trust(machine, credentials.trusted())
-    trusted, now_s = _trusted(machine), machine.now_ns() / 1e9
-    if (
-        len(trusted) > 1
-        and now_s > made_at(trusted[0]) + VALID_DAYS * 86400
-        and not deletions_held_until_s(now_s)
-    ):
+    trusted, now_s = _trusted(machine), deletion_time_ns(machine.now_ns()) / 1e9
+    if len(trusted) > 1 and now_s > made_at(trusted[0]) + VALID_DAYS * 86400:
         await _trust(machine, trusted[:1])
         log.warning("the old CA of the cluster is trusted no more: its certificates have expired")
 

@@ -15,6 +15,7 @@ from wormfs.node.admin.operations import Cluster, operation
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import accounts_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.security.clock_jump import deletion_time_ns
 
 KEYS_MAX = 20
 """Every node has a copy of all keys, so a user without a role may have only this many."""
@@ -112,8 +113,9 @@ async def add_own_link(cluster: Cluster, principal: Principal, request: pb.LinkR
         return pb.LinkRecord()
     machine = cluster.machine
     record = Login(number, name, link_key(name, number), machine.now_ns(), request.until_ns, request.note)
+    deletion_ns = deletion_time_ns(record.made_ns)
     try:
-        if not machine.change(lambda state: decide_add_link(state, record)).events:
+        if not machine.change(lambda state: decide_add_link(state, record, deletion_ns)).events:
             return pb.LinkRecord()
     except NoSpaceError:
         return pb.LinkRecord()

@@ -38,6 +38,7 @@ from wormfs.rpc.v1 import s3_keys_pb2 as pb
 from wormfs.rpc.v1.access_pb2 import ROLE_ADMIN
 from wormfs.rpc.v1.accounts_pb2 import CreateKeyRequest, RevokeKeyRequest
 from wormfs.rpc.v1.types_pb2 import Empty
+from wormfs.security.clock_jump import deletion_time_ns
 
 _SECRET_BYTES = 20
 """As 40 hexadecimal digits, which need no quotes in a shell or a URL."""
@@ -113,7 +114,7 @@ async def _create(
     key = key._replace(manage=request.manage if request.HasField("manage") else None, policy=request.policy)
     # A key for one share has no role, but `bucket_rights` needs the requested one if the key may manage.
     key = key._replace(role=requested_role(common.role) if key.manage else highest_role(key))
-    cluster.machine.change(lambda state: decide_make_key(state, key))
+    cluster.machine.change(lambda state: decide_make_key(state, key, deletion_time_ns(key.made_ns)))
     shown = "" if request.secret_key else secret
     reply = pb.CreateS3KeyReply(key=_message(cluster, key), secret_key=shown, endpoints=_endpoints(cluster))
     await accounts.wait_known(cluster)

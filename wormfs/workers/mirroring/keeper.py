@@ -28,6 +28,7 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1.mirror_link_pb2 import LinkMessage
+from wormfs.security.clock_jump import deletion_time_ns
 from wormfs.system.cores import core_wait_s
 from wormfs.workers.mirroring import roles
 from wormfs.workers.mirroring.old_data import OldDataLimit
@@ -181,7 +182,7 @@ class MirrorKeeper:
 
     def _look_at_peer(self, peer: MirrorPeer, now_s: float) -> None:
         site = self.site
-        if not peer.cluster_id and peer.until_ns < site.machine.now_ns():
+        if not peer.cluster_id and peer.until_ns < deletion_time_ns(site.machine.now_ns()):
             if all(each.peer != peer.id for each in site.mirrors.all.values()):
                 site.log(PeerRemoved(peer.id))
             return
