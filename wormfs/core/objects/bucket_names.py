@@ -132,6 +132,15 @@ def with_alias(key: ApiKey, aliases: ShareAliases, share: int, names: Sequence[s
     return key._replace(policy=with_aliases(split_aliases(key.policy)[0], aliases))
 
 
+def with_share_replaced(key: ApiKey, old: int, new: int) -> ApiKey:
+    """A key that means the share with the number `new` wherever it meant `old`."""
+    with suppress(S3Error):  # a key whose policy cannot be read may do nothing
+        aliases = split_aliases(key.policy)[1]
+        if old in aliases.by_share:
+            key = with_alias(key, aliases, new, aliases.by_share[old])
+    return key._replace(share=new) if key.share == old else key
+
+
 def with_peers_shares(view: StateView, key: ApiKey) -> ApiKey:
     """A mirrored key that also knows its peer's mirrors without users, if its user was granted one here."""
     aliases = split_aliases(key.policy)[1]

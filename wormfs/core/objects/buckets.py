@@ -25,6 +25,7 @@ from wormfs.core.events import (
     ScheduleSet,
     ShareMade,
     ShareRemoved,
+    ShareRenamed,
     SnapshotLimitSet,
     TokenSet,
     XattrRemoved,
@@ -44,7 +45,7 @@ from wormfs.core.namespace.changes import (
 from wormfs.core.namespace.snapshots import deleted_with
 from wormfs.core.objects.access import BucketAccess
 from wormfs.core.objects.acl import pack_acl, unpack_acl
-from wormfs.core.objects.bucket_names import named_record
+from wormfs.core.objects.bucket_names import named_record, with_share_replaced
 from wormfs.core.objects.editor import BucketEditor, Draft
 from wormfs.core.objects.grantees import grantee_id
 from wormfs.core.objects.records import (
@@ -61,6 +62,7 @@ from wormfs.core.objects.tree import entries
 from wormfs.core.retention.rules import decide_set_rule, own_rule
 from wormfs.core.shares.membership import decide_make_share, decide_remove_share, share_numbered, share_of
 from wormfs.core.shares.mirrored import has_mirror
+from wormfs.core.shares.renaming import former_names
 from wormfs.core.shares.share_access import decide_grant, grant_for, revoked_with
 from wormfs.core.state import At, Decision, StateView, Touch
 
@@ -267,7 +269,7 @@ def configure_bucket(editor: BucketEditor, wanted: Configuration) -> None:
 
 
 def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[Token]) -> Decision:
-    """Replace an empty share by one with the same name, grants, keys, tokens and payer. Raises S3Error."""
+    """Replace an empty share by one with the same names, grants, keys, tokens and payer. Raises S3Error."""
     root, old, new = share.inode, share.number, view.shares.next_number
     if view.names.has_any(root):
         raise S3Error.of(
@@ -278,10 +280,12 @@ def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[T
         raise S3Error.of(
             "InvalidBucketState", "the bucket has a mirror: remove that, or encrypt a new bucket"
         )
+    first_name, *later_names = *former_names(view, old), share.name
     events: list[Event] = [
         *_snapshots_deleted(view, share, "InvalidBucketState"),
         ShareRemoved(old),
-        ShareMade(new, share.name, root),
+        ShareMade(new, first_name, root),
+        *[ShareRenamed(new, each) for each in later_names],
         InodesMarked(new, (root,)),
         InodesMarked(new, (), root, b""),
         new_revision(view, at, root),
@@ -291,7 +295,9 @@ def decide_renew_share(view: StateView, at: At, share: Share, tokens: Iterable[T
         grants = sorted(each._replace(share=new) if each.share == old else each for each in rights.shares)
         if any(each.share == new for each in grants):
             events.append(RightsSet(rights._replace(shares=tuple(grants))))
-    events += [ApiKeySet(each._replace(share=new)) for each in table.api_keys.values() if each.share == old]
+    for key in table.api_keys.values():
+        if (changed := with_share_replaced(key, old, new)) != key:
+            events.append(ApiKeySet(changed))
     events += [TokenSet(each._replace(share=new)) for each in tokens if each.share == old]
     if payer := view.ledger.payers.get(old):
         events.append(PayerSet(new, payer))

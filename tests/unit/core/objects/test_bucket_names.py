@@ -16,9 +16,10 @@ from wormfs.core.objects.bucket_names import (
     names_in,
     under_present_name,
 )
-from wormfs.core.objects.buckets import documents_of
+from wormfs.core.objects.buckets import decide_renew_share, documents_of
 from wormfs.core.objects.policy import COPY_SOURCE, BucketNames, KeyPolicy, ShareAliases, with_aliases
 from wormfs.core.objects.records import BUCKET_XATTR, DOCUMENT_XATTRS, BucketRecord
+from wormfs.core.shares.renaming import former_names
 from wormfs.metadata.operations.objects import CONFIGURE_BUCKET
 
 KEYS = ("public/a.jpg", "secret/a.jpg", "secret/b.txt")
@@ -136,6 +137,22 @@ def test_policies_follow_two_renames(is_of_old_release):
     assert [each for each in KEYS if key.allows("anna", "GetObject", names, each, {})] == list(KEYS[:2])
     assert json.loads(key.text) == json.loads(text)
     assert under_present_name(given, names).count(b":::third/public/*") == 1
+
+
+def test_a_renamed_bucket_keeps_its_names_when_it_is_encrypted():
+    bucket, text = Bucket(), json.dumps({"Statement": [statement("Allow", "bucket/*")]})
+    (share,) = bucket.state.shares.all.values()
+    bucket.apply(ev.ApiKeySet(ApiKey("anna/app", "", 1, 2, share=share.number, policy=text)))
+    for name in "second", "third":
+        followed = decide_follow_rename(bucket.state, bucket.next(), share)
+        bucket.apply(*followed.events, ev.ShareRenamed(share.number, name))
+        (share,) = bucket.state.shares.all.values()
+    bucket.apply(*decide_renew_share(bucket.state, bucket.next(), share, ()).events)
+    (new,) = bucket.state.shares.all.values()
+    key = bucket.state.access.table.api_keys["anna/app"]
+    assert KeyPolicy(key.policy).allows("anna", "GetObject", BucketNames(new.name, new.number), "k", {})
+    assert (new.name, key.share) == ("third", new.number)
+    assert former_names(bucket.state, new.number) == ["bucket", "second"]
 
 
 def test_a_long_chain_of_copies_keeps_the_first_name_and_the_latest():
