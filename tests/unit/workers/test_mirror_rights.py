@@ -10,6 +10,7 @@ from tests.support.files.acls import acl
 from tests.unit.workers.two_sites import SHARE, two_sites
 from wormfs.core.auth.permissions import READ, SEARCH, User, may_access
 from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
 from wormfs.master.snapshots.tree_copy import TreeCopy
 
 BOB = User(1000, 1000, frozenset({1000}))
@@ -185,3 +186,23 @@ async def test_a_restore_never_has_wider_rights_than_either_state(tmp_path, open
                 assert [each async for report in reports for each in report.problems] == []
         assert seen == set()
         assert stat.S_IMODE((await a.stat("z")).mode) == (0o755 if opens else 0o700)
+
+
+@pytest.mark.parametrize(("flags", "path"), [(APPEND_ONLY, "z/file"), (IMMUTABLE, "z/inner/secret")])
+async def test_a_restore_does_not_fill_a_directory_whose_flag_keeps_it_open(tmp_path, flags, path):
+    async with two_sites(tmp_path) as (a, _):
+        await private_directory(a)
+        private = await a.site.take(SHARE)
+        await a.rename(path, "only-copy")
+        await a.setattr("only-copy", mode=0o600)
+        await a.remove("z/file" if flags == IMMUTABLE else "z/inner/secret")
+        await a.setattr("z", mode=0o755)
+        await a.setattr("z", flags=flags)
+        tops = a.site.top_in(await a.site.take(SHARE)), a.site.top_in(private)
+        async with aclosing(
+            TreeCopy(a.machine, a.master, ROOT_INODE, a.path, is_restore=True).run(*tops)
+        ) as run:
+            problems = [each async for report in run for each in report.problems]
+        assert secrets_for_bob(a) == []
+        assert await a.names() == ["only-copy", "z"]
+        assert problems[-1].startswith(f"{a.path.decode()}/z: ")

@@ -15,7 +15,7 @@ import trio
 from wormfs.core.auth.unfinished_copies import narrowed
 from wormfs.core.content.cloning import changes_key, check_clonable, check_restorable
 from wormfs.core.errors import NoSpaceError, NotPermittedError, QuotaError, UnavailableError, WormError
-from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE
+from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE, check_changeable
 from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import Shown, parts_of, real_inode
 from wormfs.core.namespace.changes import directory
@@ -150,9 +150,13 @@ class TreeCopy:
 
     def _refusal(self, state: SqliteState, pair: PathPair, holder: Inode) -> str:
         old, new = pair.old, pair.new
-        if new is None or (old is not None and real_inode(old.inode) == real_inode(new.inode)):
+        if new is None:
             return ""
         try:
+            if pair.is_dir and old is not None and narrowed(old, new):
+                check_changeable(old)
+            if old is not None and real_inode(old.inode) == real_inode(new.inode):
+                return ""
             if pair.is_dir or not pair.path:
                 check_restorable(state, holder.inode, old, new)
             if old is None or not old.is_dir:
@@ -193,8 +197,8 @@ class TreeCopy:
         if self._is_restore and parent and not pair.leaves and (enters or not pair.path):
             self._machine.read(lambda state: check_restorable(state, parent, old, new))
         if enters and parent and old is not None:
-            self._directories[-1] = real_inode(old.inode)
             await self._narrow(old, new, has_moved=pair.has_moved)
+            self._directories[-1] = real_inode(old.inode)
             if pair.has_moved and self.bring_back is not None:
                 await self.bring_back(real_inode(old.inode), parent, name)
         elif enters and parent and new is not None:
@@ -211,11 +215,13 @@ class TreeCopy:
                 self._copies[new.inode] = made
 
     async def _narrow(self, old: Inode, new: Inode | None, *, has_moved: bool) -> None:
-        """A directory gets its attributes after its entries, and until then must not give them away."""
+        """A directory gets its attributes after its entries, and until then must not give them away.
+
+        Raises NotPermittedError if a flag keeps its rights. Nothing below it is restored then.
+        """
         if new is not None and (rights := narrowed(old, new, has_moved=has_moved)) is not None:
             request = fs.SetAttrRequest(inode=real_inode(old.inode), mode=rights.mode, uid=rights.uid)
-            with suppress(NotPermittedError):  # its flags keep its rights, which the last step reports
-                await self._perform(attributes.SET_ATTR, request)
+            await self._perform(attributes.SET_ATTR, request)
 
     async def _remove(self, parent: int, name: bytes, directory: int) -> None:
         """`directory`: its inode, if the name is that of one."""
