@@ -318,12 +318,9 @@ class WorkingTree:
     async def _end_stream(self) -> None:
         """From now on the last stream cannot be resumed."""
         await self._site.master.end_exclusive(self._share)
-        is_first_whole = is_whole(self._site.mirror(self._share).receiving) and not is_whole(
-            self._shown_instant()
-        )
-        if is_first_whole and self._entry(
-            self._top, SUPERSEDED_NAME
-        ):  # only `receiving` tells who has made it
+        # Without `receiving`, nothing would tell an entry that this stream has brought from the site's own.
+        receiving, shown = self._site.mirror(self._share).receiving, self._shown_instant()
+        if is_whole(receiving) and not is_whole(shown) and self._entry(self._top, SUPERSEDED_NAME):
             await self._remove_all(lambda name: name == SUPERSEDED_NAME)
         self._site.update(self._share, receiving=UNKNOWN)
 
