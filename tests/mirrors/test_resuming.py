@@ -184,3 +184,22 @@ def test_a_share_that_was_made_at_the_promoted_site_is_mirrored_back(paired_anew
     write(sites.at_a / "later/file", b"and goes on at the first")
     sites.sync("later")
     assert describe(sites.at_b / "later") == describe(sites.at_a / "later")
+
+
+def test_a_new_name_never_moves_a_directory_at_the_first_site(paired_anew):
+    sites = paired_anew
+    here, _ = sites.share("home")
+    write(here / "file", b"stays")
+    sites.add("home")
+    sites.sync("home")
+    sites.a.wormfs("mirror switch", "home")
+    sites.a.wormfs("share rename", "home", "as-target")
+    assert (here / "file").read_bytes() == b"stays"
+    sites.a.wormfs("mv", "/home", "/away")  # as the refusal of another mirror with that name advises
+    sites.a.wormfs("mv", "/away", "/home")
+    sites.a.wormfs("share rename", "as-target", "home")
+    wait_in_sync(sites.b, "home")
+    sites.b.wormfs("mirror switch", "home")
+    sites.a.wormfs("mirror remove", "home")
+    sites.a.wormfs("share rename", "home", "without-mirror")
+    assert (here / "file").read_bytes() == b"stays"

@@ -196,16 +196,17 @@ async def rename_share(cluster: Cluster, _: Principal, request: pb.RenameShareRe
 
 
 def _decide_move(state: SqliteState, at: At, share: Share, name: str) -> Decision:
-    """A directory that a mirror has named follows the share's name, to make room for another mirror.
+    """A target in a token's directory follows the share's name, to make room for another mirror.
 
     One that retention keeps in place stays, and the other mirror's directory gets another name.
     """
     mirror, parent = state.mirrors.all.get(share.number), existing_inode(state, share.inode).parent
     if mirror is None or not (mirror.role == MirrorRole.TARGET or is_removed(mirror)):
         return Decision(())
-    old, new = share.name.encode(), name.encode()
+    old, new, peer = share.name.encode(), name.encode(), state.mirrors.peers[mirror.peer]
     if (
-        path_of(state, parent) != state.mirrors.peers[mirror.peer].path
+        not peer.until_ns  # the other site has made the token, so the directories here are the admin's
+        or path_of(state, parent) != peer.path
         or state.names.get(parent, old) != share.inode
         or state.retention.is_pinned(share.inode)
     ):
