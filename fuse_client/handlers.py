@@ -472,7 +472,7 @@ class MountOperations(pyfuse3.Operations):
         """One extended attribute, or the mount's state for commands. That never waits."""
         if name == STATE_XATTR:
             session = self._filesystem.session
-            root, waits_for = session.root, "" if session.session_id else session.outage.why
+            root, waits_for = session.root, session.outage.why if session.link.awaits_first_session else ""
             return MountState(root.name, waits_for, root.mounted.root if root.mounted else 0).encode()
         if name not in INLINE_FIELDS:
             return await self._filesystem.getxattr(inode, name)

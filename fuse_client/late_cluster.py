@@ -37,7 +37,7 @@ class HardOperations(MountOperations):
 
         Boot scripts and health checks run it, and it uses none of them. All others wait for the real ones.
         """
-        if self._filesystem.session.session_id:
+        if not self._filesystem.session.link.awaits_first_session:
             return await super().getattr(inode, ctx)
         if threads.read(ctx.pid, "comm") == b"mountpoint\n" and ctx.uid == os.getuid():
             self._provisional_count += 1
@@ -61,7 +61,7 @@ def _provisional_root() -> EntryAttributes:
 async def help_first_session(filesystem: FileSystem, pause_s: float) -> None:
     """Return when the mount has a session. Until then renew its certificate, and search for its servers."""
     given, failing = filesystem.peers.addresses(), RepeatFilter()
-    while not filesystem.session.session_id:
+    while filesystem.session.link.awaits_first_session:
         if (credentials := own()) is not None:
             try:
                 if _were_discovered(credentials.folder, given):

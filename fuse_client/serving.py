@@ -45,7 +45,7 @@ from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.settings.metrics import MetricsConfig
 from wormfs.system.mount_channel import Message, Word, is_connected
-from wormfs.system.mounts import KernelMount, find_kernel_mount, mount_source, mount_state, unmount
+from wormfs.system.mounts import STATE_XATTR, KernelMount, find_kernel_mount, mount_source, unmount
 from wormfs.system.service_manager import tell_stopping
 
 _log = logging.getLogger(__name__)
@@ -109,7 +109,7 @@ async def serve_mount(
             root=root,
             prepare=partial(supervised.prepare, tables, kernel) if supervised else None,
         ) as filesystem:
-            if successor is None and root.is_known:
+            if successor is None and not filesystem.session.link.awaits_first_session:
                 with trio.move_on_after(settings.options.connect_s if settings.options.hard else math.inf):
                     await filesystem.getattr(ROOT_INODE)  # a refusal is best reported before the mount
             scope.deadline = math.inf
@@ -155,11 +155,11 @@ def _attach(
     sizes = FileSizes(filesystem, tables, kernel)
     kind = HardOperations if settings.options.hard else MountOperations
     operations = kind(filesystem, tables, sizes, FirstPages(filesystem, kernel.store), settings.flags)
-    share = settings.share or (root.name if root.is_known else None)  # as it was asked for, if renamed
+    chosen = None if filesystem.session.link.awaits_first_session else root.name
     device.attach(
         operations,
         Path(f"/dev/fd/{successor.device}") if successor else settings.point,
-        source=mount_source(settings.cluster[0], share),
+        source=mount_source(settings.cluster[0], settings.share or chosen),  # as asked for, also if renamed
         read_only=settings.read_only or root.read_only,
         flags=settings.flags,
     )
@@ -239,7 +239,7 @@ async def _serve(
                 kernel.note_max_background(device.max_background(point))
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
-                nursery.start_soon(_announce, point, kernel, on_ready, is_hard)
+                nursery.start_soon(_announce, point, kernel, on_ready)
             nursery.start_soon(meanwhile)
             raw_requests.install(raw_handlers, nursery)
             if is_hard:
@@ -260,14 +260,12 @@ async def _serve(
         pyfuse3.close(unmount=False)  # requests without a reply get an error now
 
 
-async def _announce(
-    point: Path, kernel: MountKernelCache, on_ready: Callable[[], None], is_hard: bool
-) -> None:
+async def _announce(point: Path, kernel: MountKernelCache, on_ready: Callable[[], None]) -> None:
     """When the kernel has sent its first request, set its limits, and report that the mount is usable."""
     kernel.attach(KernelNotifier(find_fuse_descriptor()))
     try:
         with trio.fail_after(_FIRST_ANSWER_S):
-            await trio.to_thread.run_sync(mount_state if is_hard else os.stat, point, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(os.getxattr, point, STATE_XATTR, abandon_on_cancel=True)
     except (trio.TooSlowError, OSError) as error:
         raise UnavailableError(f"{point} is mounted but does not answer: {error}") from error
     await trio.to_thread.run_sync(device.tune, point)

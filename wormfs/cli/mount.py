@@ -150,7 +150,7 @@ def run_mount(arguments: argparse.Namespace) -> int:
         become_mount(point, _process_options(arguments))
     log_file = arguments.log_file.absolute() if arguments.log_file else default_log_file(point)
     process = start_mount(point, _process_options(arguments), log_file)
-    if reason := mounts.waiting_reason(point):
+    if reason := mounts.mount_state(point).waits_for:
         print(f"wormfs: programs wait in {point} until its cluster answers. {reason}", file=sys.stderr)
     text = f"mounted {point} (process {process}, log {log_file})"
     return report(arguments, {"mountpoint": str(point), "pid": process, "log_file": str(log_file)}, text)

@@ -14,7 +14,7 @@ from wormfs.core.features import Feature, check_enabled
 from wormfs.rpc import methods
 from wormfs.rpc.v1.shares_pb2 import FindShareRequest
 from wormfs.settings.client import load_client_config
-from wormfs.system.mounts import kernel_mounts, read_record, share_root_of, with_share
+from wormfs.system.mounts import kernel_mounts, mount_state, read_record, with_share
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ def _present_share(target: Target, point: Path, name: str) -> str:
     """
     if not name or Feature.FORMER_NAMES not in master_map(target).features:
         return name
-    request = FindShareRequest(root=share_root_of(point), name=name)
+    request = FindShareRequest(root=mount_state(point).share_root, name=name)
     return call_master(target, methods.CLUSTER_FIND_SHARE, request).name
 
 

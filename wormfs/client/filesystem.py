@@ -175,7 +175,7 @@ class FileSystem:
         """Connect, then keep the session and the cluster map fresh until cancelled."""
         if prepare is not None:
             await prepare(self)
-        if not (self.peers.map.nodes or self.session.link.may_start_alone):
+        if not (self.peers.map.nodes or self.session.link.awaits_first_session):
             await self.peers.refresh()
         await self._nursery.start(self.session.link.run)
         self._nursery.start_soon(self.inodes.reports.run)

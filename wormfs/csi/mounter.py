@@ -38,8 +38,8 @@ from wormfs.system.mounts import (
     clear_dead_mount,
     find_kernel_mount,
     kernel_mounts,
+    mount_state,
     read_record,
-    waiting_reason,
 )
 
 log = logging.getLogger(__name__)
@@ -81,7 +81,7 @@ class Mounter(Service):
                     *mount_arguments(request.volume_capability),
                 ]
                 self._run(log_file, "mount", str(point), *self._options, *options)
-                if reason := waiting_reason(point):  # the kubelet would hang in it, and show no cause
+                if reason := mount_state(point).waits_for:  # the kubelet would hang in it, and show no cause
                     self._run(log_file, "umount", str(point))
                     raise UnavailableError(reason)
             elif mounted.share != volume:

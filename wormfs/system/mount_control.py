@@ -39,11 +39,11 @@ from wormfs.system.mounts import (
     control_path,
     find_kernel_mount,
     holder_elsewhere,
+    mount_state,
     read_record,
     record_of_process,
     remove_record,
     unmount,
-    waiting_reason,
     write_back_pages,
 )
 
@@ -224,7 +224,7 @@ def upgrade(point: Path) -> dict[str, float]:
 
 def flush(point: Path) -> None:
     """Make the dirty data of a mount durable. Raises DataLossError."""
-    if waiting_reason(point):  # it has none, and opening it would wait
+    if mount_state(point).waits_for:  # it has none, and opening it would wait
         return
     try:
         write_back_pages(point)

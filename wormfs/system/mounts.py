@@ -76,36 +76,27 @@ def mount_source(address: str, share: str | None) -> str:
 
 
 def mount_state(point: Path) -> MountState:
-    """Ask a mount, which answers also in an outage. Raises UnavailableError if it is dead."""
-    try:
-        told = json.loads(os.getxattr(point, STATE_XATTR))
-    except OSError as error:
-        raise UnavailableError(
-            f"the mount {point} does not answer ({error.strerror}): mount it again"
-        ) from None
+    """Ask a mount, which answers also in an outage. Empty if it is dead, another user's, or of 0.6.0."""
+    with contextlib.suppress(OSError):
+        return _ask_state(point)
+    return MountState()
+
+
+def _ask_state(point: Path) -> MountState:
+    told = json.loads(os.getxattr(point, STATE_XATTR))
     return MountState(told["share"], told["waits_for"], told["share_root"])
 
 
-def waiting_reason(point: Path) -> str:
-    """Why a hard mount of this user has not reached its cluster yet. Empty for any other mount."""
-    record = read_record(point)
-    with contextlib.suppress(UnavailableError):  # it is dead, or of release 0.6.0
-        return mount_state(point).waits_for if record is not None and record.is_hard else ""
-    return ""
-
-
-def share_root_of(point: Path) -> int:
-    """As in MountState. 0 if the mount does not tell: it is dead, another user's, or of release 0.6.0."""
-    with contextlib.suppress(UnavailableError):
-        return mount_state(point).share_root
-    return 0
-
-
 def with_share(mount: KernelMount) -> KernelMount:
-    """The mount with its real `share`. Raises UnavailableError while the mount does not know it."""
+    """The mount with its real `share`. Raises UnavailableError if it is dead, or does not know that yet."""
     if not mount.hides_share:
         return mount
-    state = mount_state(mount.point)
+    try:
+        state = _ask_state(mount.point)
+    except OSError as error:
+        raise UnavailableError(
+            f"the mount {mount.point} does not answer ({error.strerror}): mount it again"
+        ) from None
     if state.waits_for:
         raise UnavailableError(f"the mount {mount.point} still waits for its cluster. {state.waits_for}")
     return dataclasses.replace(mount, share=state.share, hides_share=False)

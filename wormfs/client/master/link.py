@@ -146,8 +146,8 @@ class SessionLink:
         return self.connection is not None
 
     @property
-    def may_start_alone(self) -> bool:
-        """Whether the link runs even if no master answers. Not if it has a session to resume."""
+    def awaits_first_session(self) -> bool:
+        """Whether this is a hard mount that has had no session yet. It runs even if no master answers."""
         return self._options.hard and not self.session_id
 
     @property
@@ -285,7 +285,7 @@ class SessionLink:
 
     async def _search_master(self) -> StreamConnection:
         """A new session waits for an election, as a command does. Open and hard ones search again."""
-        left_s = 0.0 if self.attempts or self.may_start_alone else self._options.deadline_s / 2
+        left_s = 0.0 if self.attempts or self.awaits_first_session else self._options.deadline_s / 2
         return await self._peers.reach_master(election_s=election_within(left_s, self._options.connect_s))
 
     def _introduction(self) -> metadata_pb2.OpenSessionRequest:
@@ -413,7 +413,7 @@ class SessionLink:
         try:
             await self.relink(trio.current_time() + self._options.deadline_s)
         except UnavailableError:
-            if not self.may_start_alone:
+            if not self.awaits_first_session:
                 raise
         task_status.started()
         async with trio.open_nursery() as nursery:

@@ -191,7 +191,7 @@ class ClientSession:
 
     async def sync(self, inode: int = 0) -> None:
         """Wait until everything that the master answered is durable, and all stripes of this file."""
-        if not self.session_id:  # a hard mount that has never reached its cluster
+        if self.link.awaits_first_session:
             return
         self.delegated.burst.end()
         if self.delegated.has_files:  # else the master would have to ask for their packs

@@ -65,11 +65,6 @@ class ShareRoot:
         self.share = self.name or self.share  # also if the machine may use more, later
 
     @property
-    def is_known(self) -> bool:
-        """Whether a master has said what the root is. A hard mount may run before that."""
-        return bool(self._inode)
-
-    @property
     def name(self) -> str:
         """The name of the share; empty: the cluster's root."""
         return self.mounted.name if self.mounted is not None else ""
