@@ -46,7 +46,7 @@ class KeptSettings:
 
     @property
     def has_no_servers(self) -> bool:
-        """Whether the last process had not reached its cluster yet."""
+        """Whether the last process still waited for its first session."""
         return bool(self._kept) and not self.servers.nodes
 
     def choose(self, load: Callable[[], ClientConfig]) -> ClientConfig:

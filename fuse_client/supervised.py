@@ -13,6 +13,7 @@ import os
 import socket
 import struct
 from contextlib import suppress
+from typing import NoReturn
 
 import trio
 
@@ -30,6 +31,7 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.client.journal.records import Journal, JournalKind, JournalRecord
 from wormfs.client.restoring import RestoreResult, restore
 from wormfs.core.errors import DataLossError, DeadlineError, NotSupportedError, UnavailableError, WormError
+from wormfs.rpc.v1.cluster_pb2 import ClusterMap
 from wormfs.system import linux
 from wormfs.system.mount_channel import LEAVE_S, Channel, Message, Word, is_connected, resend_requests
 from wormfs.system.mounts import KernelMount
@@ -226,8 +228,9 @@ class Supervised:
     async def keep_settings(self, filesystem: FileSystem) -> None:
         """Keep the settings and the current servers for the next process, until cancelled."""
         while True:
+            has_session = not filesystem.session.link.awaits_first_session
             with suppress(OSError):  # no memory: the next round tries again
-                self.settings.keep(filesystem.peers.map)
+                self.settings.keep(filesystem.peers.map if has_session else ClusterMap())
             await trio.sleep(_SERVERS_LOOK_S)
 
     async def run(self, filesystem: FileSystem) -> None:
@@ -248,23 +251,28 @@ class Supervised:
     async def _leave(self, filesystem: FileSystem) -> None:
         """End the process at a moment when the journal has all dirty data. Raises WormError."""
         assert self._restored is not None  # the supervisor has the device
-        writes, session = self._restored.writes, filesystem.session
+        writes, link = self._restored.writes, filesystem.session.link
+        if link.awaits_first_session:  # it has no dirty data, and no session to hand over
+            self._exit()
         writes.keeps_all = True
         try:
             with trio.move_on_after(LEAVE_S):
-                while writes.unkept.slots or not (session.link.is_connected and session.lease_left_s() > 0):
+                while writes.unkept.slots or not (link.is_connected and link.lease_left_s() > 0):
                     await _flush_one(filesystem, list(writes.unkept.slots))
                 if native.requests.has_overflowed():
                     raise NotSupportedError(_FULL)
-                if not session.link.outlives_process:
+                if not link.outlives_process:
                     raise NotSupportedError(
                         "the master runs an older program; upgrade WormFS on the nodes first"
                     )
-                self.channel.send(Message(Word.LEFT))
-                os._exit(0)
+                self._exit()
             raise DeadlineError(f"the cluster took no dirty data within {LEAVE_S:.0f} s; see `wormfs status`")
         finally:
             writes.keeps_all = False
+
+    def _exit(self) -> NoReturn:
+        self.channel.send(Message(Word.LEFT))
+        os._exit(0)
 
 
 async def _flush_one(filesystem: FileSystem, inodes: list[int]) -> None:

@@ -412,8 +412,10 @@ class SessionLink:
         """Open the session, then keep its lease alive until cancelled."""
         try:
             await self.relink(trio.current_time() + self._options.deadline_s)
-        except UnavailableError:
-            if not self.awaits_first_session:
+        except WormError as error:
+            # A refusal prevents a mount. After a takeover the mount is there, and its callers get the error.
+            is_mounted = self._first_attempt > 0
+            if not (self.awaits_first_session and (is_mounted or isinstance(error, UnavailableError))):
                 raise
         task_status.started()
         async with trio.open_nursery() as nursery:
