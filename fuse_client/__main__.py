@@ -52,29 +52,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     supervised = _supervised(parsed, sys.argv[1:] if arguments is None else arguments)
     ready = _Readiness(parsed.ready_fd, supervised)
     try:
-        config = _configure(parsed, supervised)
-        options, flags = config.options, {*parsed.flag}
-        if not options.access_times:
-            flags.add("noatime")  # so that /proc/mounts shows it
-        if parsed.syncfs and not parsed.take_over:
-            flags.add(BLOCK_FLAG)
-        changes_atimes = not parsed.read_only and "noatime" not in flags
-        hard = options.hard if parsed.hard is None else parsed.hard
-        known = supervised.settings.addresses if supervised else ()
-        trio.run(_show_identity, dataclasses.replace(config, cluster=(*known, *config.cluster)), hard)
-        options = dataclasses.replace(options, access_times=changes_atimes, hard=hard)
-        settings = MountSettings(
-            point,
-            config.cluster,
-            options,
-            parsed.read_only,
-            parsed.share or config.share,
-            tuple(flags),
-            tuple(identity_folders(config)),
-            config.metrics,
-        )
+        settings = _settings(parsed, supervised)
         record = own_record(
-            point, ",".join(config.cluster), parsed.log_file, supervised=supervised is not None
+            point, ",".join(settings.cluster), parsed.log_file, supervised=supervised is not None
         )
     except WormError as error:
         return ready.failed(error)
@@ -113,10 +93,28 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return 0
 
 
-def _configure(parsed: argparse.Namespace, supervised: Supervised | None) -> ClientConfig:
-    """Load the settings. Raises WormError."""
+def _settings(parsed: argparse.Namespace, supervised: Supervised | None) -> MountSettings:
+    """Load the settings and the machine's identity. Raises WormError."""
     load = partial(load_client_config, cluster=parsed.cluster, config=parsed.config, metrics=parsed.metrics)
-    return supervised.settings.choose(load) if supervised else load()
+    config = supervised.settings.choose(load) if supervised else load()
+    is_hard, known = config.is_hard(parsed.hard), supervised.settings.addresses if supervised else ()
+    trio.run(_show_identity, dataclasses.replace(config, cluster=(*known, *config.cluster)), is_hard)
+    flags = {*parsed.flag}
+    if not config.options.access_times:
+        flags.add("noatime")  # so that /proc/mounts shows it
+    if parsed.syncfs and not parsed.take_over:
+        flags.add(BLOCK_FLAG)
+    changes_atimes = not parsed.read_only and "noatime" not in flags
+    return MountSettings(
+        Path(parsed.mountpoint),
+        config.cluster,
+        dataclasses.replace(config.options, access_times=changes_atimes, hard=is_hard),
+        parsed.read_only,
+        parsed.share or config.share,
+        tuple(flags),
+        tuple(identity_folders(config)),
+        config.metrics,
+    )
 
 
 async def _show_identity(config: ClientConfig, is_hard: bool) -> None:

@@ -114,6 +114,10 @@ class ClientConfig:
     metrics: MetricsConfig = section(MetricsConfig)  # noqa: RUF009
     options: ClientOptions = section(ClientOptions)  # noqa: RUF009
 
+    def is_hard(self, flag: bool | None) -> bool:
+        """Whether a mount is hard. `flag`: True for `--hard`, False for `--soft`, None without either."""
+        return self.options.hard if flag is None else flag
+
 
 def user_file(environment: Mapping[str, str]) -> Path:
     """Where the user's own client.yaml lies: in XDG_CONFIG_HOME, else ~/.config."""
