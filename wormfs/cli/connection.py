@@ -14,7 +14,7 @@ from wormfs.client.calls import (
 from wormfs.client.renewal import show_identity
 from wormfs.core.errors import NotSupportedError, ProtocolError
 from wormfs.fs.nearby import find_again
-from wormfs.settings.client import load_client_config
+from wormfs.settings.client import ClientConfig, load_client_config
 from wormfs.system.retry import retry
 
 _PAUSE_S = 0.5
@@ -39,6 +39,11 @@ def target_of(arguments: argparse.Namespace, wait_s: float = 0.0) -> Target:
     config = load_client_config(
         cluster=arguments.cluster, config=arguments.config, find=lambda read: find_again(read, wait_s)
     )
+    return configured_target(config, wait_s)
+
+
+def configured_target(config: ClientConfig, wait_s: float) -> Target:
+    """As `target_of`, with a configuration that is loaded already."""
     trio.run(partial(retry, partial(show_identity, config), pause_s=_PAUSE_S, limit_s=wait_s))
     return Target(tuple(config.cluster), config.options.deadline_s)
 

@@ -5,7 +5,7 @@ import json
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -13,7 +13,7 @@ from pathlib import Path
 
 import trio
 
-from wormfs.cli.connection import add_cluster_options, target_of
+from wormfs.cli.connection import add_cluster_options, configured_target
 from wormfs.cli.export_source import flags_for_exports
 from wormfs.cli.habits import report
 from wormfs.cli.output import print_json
@@ -166,25 +166,35 @@ def run_umount(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _is_hard(arguments: argparse.Namespace, config: ClientConfig) -> bool:
-    """Callers of `join_cluster` from release 0.6.0 may pass neither flag."""
-    return getattr(arguments, "hard", False) or (
-        config.options.hard and not getattr(arguments, "soft", False)
-    )
+def _hard_flag(arguments: argparse.Namespace) -> bool | None:
+    """As ClientConfig.is_hard takes it. Callers of `join_cluster` from 0.6.0 may pass neither flag."""
+    return True if getattr(arguments, "hard", False) else False if getattr(arguments, "soft", False) else None
+
+
+def _search(
+    arguments: argparse.Namespace, config: ClientConfig, find: Callable[[float], tuple[str, ...]]
+) -> tuple[str, ...]:
+    """Servers on the local network. A hard mount does not wait for them if it knows where they were."""
+    last = found_last(config) if config.is_hard(_hard_flag(arguments)) else ()
+    if not last:
+        return find(arguments.wait)
+    with suppress(UnavailableError):
+        return find(0)
+    return last
 
 
 def _addresses(arguments: argparse.Namespace, until_s: float) -> Sequence[str]:
     """Those of the cluster. Only a soft mount waits for it here. Raises WormError."""
-    load = partial(load_client_config, cluster=arguments.cluster, config=arguments.config)
-    config = load(find=found_last)
-    if _is_hard(arguments, config):
-        with suppress(UnavailableError):
-            config = load(find=lambda read: find_again(read, 0))
-        return config.cluster
-    target = target_of(arguments, arguments.wait)
-    if arguments.wait > 0:
-        wait_for_master(target, max(0.0, until_s - time.monotonic()))
-    return target.addresses
+    config = load_client_config(
+        cluster=arguments.cluster,
+        config=arguments.config,
+        find=lambda read: _search(arguments, read, partial(find_again, read)),
+    )
+    if not config.is_hard(_hard_flag(arguments)):
+        target = configured_target(config, arguments.wait)
+        if arguments.wait > 0:
+            wait_for_master(target, max(0.0, until_s - time.monotonic()))
+    return config.cluster
 
 
 def _warn_of_hidden_files(point: Path) -> None:
@@ -203,8 +213,8 @@ def _process_options(arguments: argparse.Namespace) -> list[str]:
         made.append("--read-only")
     if arguments.no_supervisor:
         made.append("--no-supervisor")
-    if arguments.hard or arguments.soft:
-        made.append("--hard" if arguments.hard else "--no-hard")
+    if (is_hard := _hard_flag(arguments)) is not None:
+        made.append("--hard" if is_hard else "--no-hard")
     if arguments.syncfs:
         made.append("--syncfs")
     if arguments.share:
@@ -228,14 +238,15 @@ def join_cluster(arguments: argparse.Namespace) -> None:
     until_s = time.monotonic() + arguments.wait
     nearby: list[str] = []
 
-    def find(_: ClientConfig) -> tuple[str, ...]:
-        nearby.extend(find_by_token(token, arguments.wait))
+    def find(read: ClientConfig) -> tuple[str, ...]:
+        nearby.extend(_search(arguments, read, partial(find_by_token, token)))
         return tuple(nearby)
 
     config = load_client_config(cluster=arguments.cluster, config=arguments.config, find=find)
-    folder, is_hard = identity_folders(config)[0], _is_hard(arguments, config)
+    folder, is_hard = identity_folders(config)[0], config.is_hard(_hard_flag(arguments))
     # A container has --join at each start, and its hard mount must not depend on the cluster then.
     is_optional = is_hard and has_identity(folder)
+    tolerated = (NotPermittedError, UnavailableError) if is_optional else (NotPermittedError,)
 
     async def work() -> TlsCredentials:
         attempt = partial(join, Joiner(token, Kind.CLIENT), config.cluster, folder)
@@ -246,8 +257,8 @@ def join_cluster(arguments: argparse.Namespace) -> None:
         found = trio.run(work)
         if nearby:
             note_found(folder, nearby)
-    except (NotPermittedError, UnavailableError) as error:
-        if not (has_identity(folder) if isinstance(error, NotPermittedError) else is_optional):
+    except tolerated as error:
+        if not has_identity(folder):
             raise
         print(f"wormfs: this machine keeps the identity that it has: {error.message}", file=sys.stderr)
         return

@@ -1,10 +1,13 @@
 """What `wormfs mount --join` leaves for later commands."""
 
+from argparse import Namespace
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from wormfs.cli import mount
+from wormfs.core.errors import UnavailableError
 from wormfs.settings.client import load_client_config
 
 
@@ -25,3 +28,22 @@ def test_later_mounts_are_as_hard_as_the_first(tmp_path, monkeypatch, is_hard) -
     monkeypatch.setattr(mount, "SYSTEM_FILE", tmp_path / "system.yaml")
     mount.remember(("10.0.0.1:7400",), file := tmp_path / "client.yaml", is_hard=is_hard)
     assert load_client_config(config=file, environment={}).options.hard == is_hard
+
+
+def test_a_hard_mount_that_has_joined_without_addresses_needs_no_server_to_start(
+    tmp_path, monkeypatch, capsys
+) -> None:
+    """A container has --join at each start."""
+    (config := tmp_path / "client.yaml").write_text(f"identity: {tmp_path}\n")
+    search = Mock(side_effect=UnavailableError("no server answers"))
+    monkeypatch.setattr(mount, "find_by_token", search)
+    monkeypatch.setattr(mount, "join", AsyncMock(side_effect=UnavailableError("no server answers")))
+    monkeypatch.setattr(mount, "parse_token", str)
+    monkeypatch.setattr(mount, "has_identity", lambda _: True)
+    monkeypatch.setattr(mount, "found_last", lambda _: ("10.0.0.1:7400",))
+    given = {"join": "token", "wait": 60, "cluster": None, "config": config}
+    mount.join_cluster(Namespace(**given, hard=True))
+    search.assert_called_once_with("token", 0)
+    assert "keeps the identity" in capsys.readouterr().err
+    with pytest.raises(UnavailableError):
+        mount.join_cluster(Namespace(**given))
