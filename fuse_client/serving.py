@@ -28,7 +28,7 @@ from fuse_client.inode_handlers import HoleHandlers, InodeHandlers
 from fuse_client.insight import Insight
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
-from fuse_client.late_cluster import HardOperations, help_first_session
+from fuse_client.late_cluster import HardOperations, make_read_only, wait_for_first_session
 from fuse_client.lock_handlers import LockHandlers
 from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers
@@ -39,7 +39,7 @@ from fuse_client.supervised import Supervised
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.client.options import ClientOptions
-from wormfs.client.renewal import keep_renewed
+from wormfs.client.renewal import remember_servers, renew_when_due
 from wormfs.client.tls_migration import follow_closing
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
@@ -109,7 +109,8 @@ async def serve_mount(
             root=root,
             prepare=partial(supervised.prepare, tables, kernel) if supervised else None,
         ) as filesystem:
-            if successor is None and not filesystem.session.link.awaits_first_session:
+            is_late = filesystem.session.link.awaits_first_session
+            if successor is None and not is_late:
                 with trio.move_on_after(settings.options.connect_s if settings.options.hard else math.inf):
                     await filesystem.getattr(ROOT_INODE)  # a refusal is best reported before the mount
             scope.deadline = math.inf
@@ -119,7 +120,7 @@ async def serve_mount(
             signalled = trio.Event()  # a signal handler may set it, so no task waits for it
             try:
                 handlers = _raw_handlers(filesystem, tables, kernel, operations, settings.options)
-                maintenance = partial(_maintenance, filesystem, settings, supervised)
+                maintenance = partial(_maintenance, filesystem, settings, supervised, is_late)
                 serve = partial(_serve, is_hard=settings.options.hard, on_signal=signalled.set)
                 await serve(settings.point, kernel, on_ready, handlers, maintenance, supervised)
                 failure: Exception | None = None
@@ -194,18 +195,28 @@ def _raw_handlers(
 
 
 async def _maintenance(
-    filesystem: FileSystem, settings: MountSettings, supervised: Supervised | None
+    filesystem: FileSystem,
+    settings: MountSettings,
+    supervised: Supervised | None,
+    is_late: bool,
+    mount: KernelMount | None,
 ) -> None:
-    """Until cancelled: get an identity when the cluster is about to be closed, renew it, serve metrics."""
+    """Until cancelled: get an identity when the cluster is about to be closed, renew it, serve metrics.
+
+    `is_late`: it was mounted before its first session.
+    """
     peers = filesystem.peers
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(renew_when_due, peers.addresses)
         nursery.start_soon(follow_closing, peers, settings.identity_folders)
         nursery.start_soon(Insight(filesystem, settings.point, settings.metrics, settings, supervised).run)
         if supervised is not None:
             nursery.start_soon(supervised.keep_settings, filesystem)
             nursery.start_soon(supervised.run, filesystem)
-        await help_first_session(filesystem, settings.options.connect_s)
-        nursery.start_soon(keep_renewed, peers.addresses)
+        await wait_for_first_session(filesystem, settings.options.connect_s)
+        await remember_servers(peers.addresses())
+        if is_late and mount is not None and filesystem.session.root.read_only:
+            await make_read_only(mount, settings.options.connect_s)
 
 
 async def _write_back(filesystem: FileSystem) -> None:
@@ -221,7 +232,7 @@ async def _serve(
     kernel: MountKernelCache,
     on_ready: Callable[[], None],
     raw_handlers: Sequence[object] = (),
-    meanwhile: Callable[[], Awaitable[object]] = trio.sleep_forever,
+    meanwhile: Callable[[KernelMount | None], Awaitable[object]] | None = None,
     supervised: Supervised | None = None,
     *,
     is_hard: bool = False,
@@ -240,7 +251,8 @@ async def _serve(
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
                 nursery.start_soon(_announce, point, kernel, on_ready)
-            nursery.start_soon(meanwhile)
+            if meanwhile is not None:
+                nursery.start_soon(meanwhile, mount)
             raw_requests.install(raw_handlers, nursery)
             if is_hard:
                 nursery.start_soon(watch_callers, find_fuse_descriptor(), nursery.cancel_scope)

@@ -126,12 +126,23 @@ def test_it_outlives_its_process_while_it_waits(down: Cluster) -> None:
     assert result(program) == (0, "open")
 
 
+def test_it_is_upgraded_while_it_waits(down: Cluster) -> None:
+    point = down.mount("upgraded", "--hard")
+    program, first = start("cat $0open/note", point), mount_pid(point)
+    run_well("mount", "--upgrade", point)
+    assert mount_pid(point) != first
+    down.start(1)
+    assert result(program) == (0, "open")
+
+
 def test_a_refusal_reaches_the_callers(down: Cluster) -> None:
     point = down.mount("typo", "--hard", "--share", "typo")
     down.start(1)
-    with pytest.raises(OSError, match=str(point)) as caught:
-        (point / "new").touch()
-    assert caught.value.errno == errno.ENOENT
+    for _ in ("before an upgrade", "after it"):
+        with pytest.raises(OSError, match=str(point)) as caught:
+            (point / "new").touch()
+        assert caught.value.errno == errno.ENOENT
+        run_well("mount", "--upgrade", point)
     down.unmount(point)
     assert os.listdir(point) == []
     done = run("mount", point, "--hard", "--share", "typo", "--config", down.config)
@@ -143,7 +154,7 @@ def test_it_learns_its_share_late_and_a_join_is_not_needed_again(down: Cluster, 
     token = run_well("token", "create", "--share", "open", "--read-only", "--config", down.config).split()[0]
     config = tmp_path / "client.yaml"
     config.write_text(f"identity: {tmp_path}/identity\n")
-    options = ("--hard", "--config", str(config), "--join", token, "--wait", "10m")
+    options = ("--hard", "--config", str(config), "--join", token, "--wait", "10m", "--flag", "noexec")
     down.unmount(down.mount("viewer", *options))
     down.stop(1, kill=True)
     point = down.mount("viewer", *options)
@@ -152,6 +163,9 @@ def test_it_learns_its_share_late_and_a_join_is_not_needed_again(down: Cluster, 
     with pytest.raises(OSError, match="Read-only file system"):
         (point / "note").open("a")
     assert without_mount(f"{point}/note", in_share=True).share == "open"
+    wait_until(lambda: os.statvfs(point).f_flag & os.ST_RDONLY, "the kernel knows that it is read-only")
+    assert not os.access(point / "note", os.W_OK)
+    assert os.statvfs(point).f_flag & os.ST_NOEXEC
 
 
 def test_a_volume_is_not_staged_without_its_cluster(down: Cluster, tmp_path: Path, monkeypatch) -> None:

@@ -59,12 +59,13 @@ def test_an_expired_certificate_of_another_authority_is_refused(node: ClosedNode
     assert "no CA of this cluster has issued the certificate: join with a token" in done.stderr
 
 
+@pytest.mark.parametrize(("days", "check_s"), [(40, 0.01), (200, 3600)], ids=["due", "expired"])
 async def test_a_running_process_renews_its_certificate(
-    node: ClosedNode, monkeypatch: pytest.MonkeyPatch
+    node: ClosedNode, monkeypatch: pytest.MonkeyPatch, days: int, check_s: float
 ) -> None:
-    mount = node.machine(Kind.CLIENT, "mount", made=datetime.timedelta(days=40), valid=100 * DAY)
+    mount = node.machine(Kind.CLIENT, f"mount-{days}", made=days * DAY, valid=100 * DAY)
     before = mount.certificate
-    monkeypatch.setattr(renewal, "CHECK_S", 0.01)
+    monkeypatch.setattr(renewal, "CHECK_S", check_s)
     use(mount)
     try:
         async with trio.open_nursery() as nursery:

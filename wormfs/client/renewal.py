@@ -160,23 +160,34 @@ async def show_identity(config: ClientConfig) -> None:
         await renew_if_due(credentials, config.cluster)
 
 
-async def _note_servers(addresses: Sequence[str]) -> None:
-    """For this machine's next start. A node keeps the list beside its identity itself."""
+async def remember_servers(addresses: Sequence[str]) -> None:
+    """Note them for this machine's next start. A node keeps the list beside its identity itself."""
     if (credentials := own()) is not None and credentials.identity.kind is Kind.CLIENT:
         with suppress(OSError):  # a read-only folder
             await trio.to_thread.run_sync(note_servers, credentials.folder, addresses)
 
 
 async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
+    """As `renew_when_due`, for a process that has reached its servers. It remembers them first."""
+    await remember_servers(addresses())
+    await renew_when_due(addresses)
+
+
+def _pause_s() -> float:
+    """Short while the certificate is not valid, because the process can do nothing until it is renewed."""
+    credentials, now = own(), datetime.datetime.now(datetime.UTC)
+    return CHECK_S if credentials is None or is_valid_at(credentials.certificate, now) else TIMEOUT_S
+
+
+async def renew_when_due(addresses: Callable[[], Sequence[str]]) -> NoReturn:
     """Renew the certificate of this process's identity whenever it is due, until cancelled.
 
     `addresses`: of nodes. It is also due when the cluster trusts other CAs than this machine.
     """
     failing = RepeatFilter()
     asked_for: Sequence[bytes] = ()
-    await _note_servers(addresses())
     while True:
-        await trio.sleep(CHECK_S * (0.5 + random.random()))
+        await trio.sleep(_pause_s() * (0.5 + random.random()))
         credentials = own()
         if credentials is None:
             continue
@@ -185,7 +196,7 @@ async def keep_renewed(addresses: Callable[[], Sequence[str]]) -> NoReturn:
             if is_due(credentials.certificate, datetime.datetime.now(datetime.UTC)):
                 await renew(credentials, addresses())  # first: the certificate of the CA may have expired
             told = await ask_trusted(addresses()[:_ASKED], credentials.trusted_pem)
-            await _note_servers(addresses())  # only while they answer: an admin may have named new ones
+            await remember_servers(addresses())  # only while they answer: an admin may have named new ones
             trusted = first_certificates(b"".join(told.certificates))
             if trusted not in (asked_for, credentials.trusted()):
                 await renew(credentials, addresses())

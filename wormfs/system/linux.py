@@ -6,6 +6,7 @@ A Python has only what the headers had where it was built, and conda-forge build
 import ctypes
 import errno
 import os
+from contextlib import ExitStack
 from pathlib import Path
 
 P_PIDFD = 3
@@ -16,9 +17,10 @@ _RWF_NOWAIT = 8  # linux/fs.h
 _SYNC_FILE_RANGE_WRITE, _SYNC_FILE_RANGE_WRITE_AND_WAIT = 2, 7  # linux/fs.h
 _MFD_CLOEXEC = 1  # linux/memfd.h
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on every architecture but Alpha and MIPS
-_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
+_OPEN_TREE, _MOVE_MOUNT, _FSCONFIG, _FSPICK, _MOUNT_SETATTR = 428, 429, 431, 433, 442
 _AT_FDCWD, _AT_EMPTY_PATH = -100, 0x1000  # linux/fcntl.h
 _OPEN_TREE_CLONE, _MOVE_MOUNT_F_EMPTY_PATH, _MOUNT_ATTR_RDONLY = 1, 4, 1  # linux/mount.h
+_FSPICK_CLOEXEC, _FSPICK_EMPTY_PATH, _FSCONFIG_SET_FLAG, _FSCONFIG_CMD_RECONFIGURE = 1, 8, 0, 7
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -70,6 +72,22 @@ def bind_mount(source: Path, target: Path, *, read_only: bool) -> None:
         _system_call(_MOVE_MOUNT, tree, b"", _AT_FDCWD, bytes(target), _MOVE_MOUNT_F_EMPTY_PATH)
     finally:
         os.close(tree)
+
+
+def set_read_only(point: Path, device: str) -> None:
+    """Make the file system at a mount point read-only, with all its bind mounts (Linux 5.2). Raises OSError.
+
+    `device`: its MAJOR:MINOR. If the mount point has another file system by now, that stays as it is.
+    """
+    with ExitStack() as stack:
+        stack.callback(os.close, top := os.open(point, os.O_PATH))
+        if os.fstat(top).st_dev != os.makedev(*map(int, device.split(":"))):
+            raise OSError(errno.ENODEV, "another file system is mounted there")
+        stack.callback(
+            os.close, picked := _system_call(_FSPICK, top, b"", _FSPICK_CLOEXEC | _FSPICK_EMPTY_PATH)
+        )
+        _system_call(_FSCONFIG, picked, _FSCONFIG_SET_FLAG, b"ro", 0, 0)
+        _system_call(_FSCONFIG, picked, _FSCONFIG_CMD_RECONFIGURE, 0, 0, 0)
 
 
 def _system_call(*arguments: int | bytes) -> int:
