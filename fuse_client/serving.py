@@ -250,7 +250,7 @@ async def _serve(
                 kernel.note_max_background(device.max_background(point))
                 nursery.start_soon(_announce_takeover, on_ready)
             else:
-                nursery.start_soon(_announce, point, kernel, on_ready)
+                nursery.start_soon(_announce, point, kernel, on_ready, is_hard)
             if meanwhile is not None:
                 nursery.start_soon(meanwhile, mount)
             raw_requests.install(raw_handlers, nursery)
@@ -272,12 +272,16 @@ async def _serve(
         pyfuse3.close(unmount=False)  # requests without a reply get an error now
 
 
-async def _announce(point: Path, kernel: MountKernelCache, on_ready: Callable[[], None]) -> None:
+async def _announce(
+    point: Path, kernel: MountKernelCache, on_ready: Callable[[], None], is_hard: bool
+) -> None:
     """When the kernel has sent its first request, set its limits, and report that the mount is usable."""
     kernel.attach(KernelNotifier(find_fuse_descriptor()))
+    # stat also gives the kernel the root's attributes, but in a hard mount it may wait for the cluster.
+    ask = partial(os.getxattr, point, STATE_XATTR) if is_hard else partial(os.stat, point)
     try:
         with trio.fail_after(_FIRST_ANSWER_S):
-            await trio.to_thread.run_sync(os.getxattr, point, STATE_XATTR, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(ask, abandon_on_cancel=True)
     except (trio.TooSlowError, OSError) as error:
         raise UnavailableError(f"{point} is mounted but does not answer: {error}") from error
     await trio.to_thread.run_sync(device.tune, point)

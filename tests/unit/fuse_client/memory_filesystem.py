@@ -11,7 +11,6 @@ from typing import cast
 from wormfs.client.caches.access_times import AccessTimes
 from wormfs.client.filesystem import DirPage, Entry, FileSystem
 from wormfs.client.master.session import ClientSession
-from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import ExistsError, NotEmptyError, NotFoundError, NoXattrError, WormError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
@@ -49,7 +48,6 @@ class MemoryFileSystem:
         self.failure: Exception | None = None
         self.access_times = AccessTimes(cast(ClientSession, None), kept=False)
         self.locks = None  # lock handlers are created, but never called
-        self.session = SimpleNamespace(root=ShareRoot(), link=SimpleNamespace(awaits_first_session=False))
         self.inodes = SimpleNamespace(states={})
         self.pages = SimpleNamespace(opened=lambda handle: handle.keep_cache, may_fill=lambda _: True)
         self._inodes: dict[int, _Inode] = {}
