@@ -109,12 +109,12 @@ async def serve_mount(
             root=root,
             prepare=partial(supervised.prepare, tables, kernel) if supervised else None,
         ) as filesystem:
-            is_late = filesystem.session.link.awaits_first_session
+            is_late = settings.options.hard and filesystem.session.link.awaits_first_session
             if successor is None and not is_late:
                 with trio.move_on_after(settings.options.connect_s if settings.options.hard else math.inf):
                     await filesystem.getattr(ROOT_INODE)  # a refusal is best reported before the mount
             scope.deadline = math.inf
-            operations = _attach(filesystem, root, tables, kernel, settings, successor)
+            operations = _attach(filesystem, root, tables, kernel, settings, successor, is_late)
             if successor is not None:
                 await successor.resume(filesystem)
             signalled = trio.Event()  # a signal handler may set it, so no task waits for it
@@ -151,16 +151,17 @@ def _attach(
     kernel: MountKernelCache,
     settings: MountSettings,
     successor: Supervised | None,
+    is_late: bool,
 ) -> MountOperations:
     """Mount, or take the device of the mount's last process."""
     sizes = FileSizes(filesystem, tables, kernel)
     kind = HardOperations if settings.options.hard else MountOperations
     operations = kind(filesystem, tables, sizes, FirstPages(filesystem, kernel.store), settings.flags)
-    chosen = None if filesystem.session.link.awaits_first_session else root.name
+    share = settings.share or (None if is_late else root.name)  # as it was asked for, if renamed
     device.attach(
         operations,
         Path(f"/dev/fd/{successor.device}") if successor else settings.point,
-        source=mount_source(settings.cluster[0], settings.share or chosen),  # as asked for, also if renamed
+        source=mount_source(settings.cluster[0], share),
         read_only=settings.read_only or root.read_only,
         flags=settings.flags,
     )
