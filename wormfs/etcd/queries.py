@@ -3,6 +3,7 @@
 import http.client
 import json
 import re
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 import trio
@@ -12,6 +13,7 @@ from wormfs.etcd.tls import TlsFiles
 from wormfs.rpc.v1 import etcd_pb2
 
 _ANSWER_BYTES = 1 << 20
+_FAILURES = OSError, http.client.HTTPException, ValueError, ConfigError
 _OTHER_MEMBER = 1  # the metrics do not say which one leads
 
 
@@ -54,6 +56,21 @@ async def members(peer_address: str, tls: TlsFiles | None, *, timeout_s: float) 
         for each in answer
         if isinstance(each, dict)
     ]
+
+
+async def is_running(peer_address: str, tls: TlsFiles | None, *, timeout_s: float) -> bool:
+    """Whether a member answers at this peer address, as it does even without a quorum.
+
+    With TLS the handshake is its answer, because it takes requests there only from other members.
+    """
+    if tls is not None:
+        with trio.move_on_after(timeout_s), suppress(*_FAILURES):
+            await trio.to_thread.run_sync(
+                lambda: _connect(peer_address, tls, timeout_s).close(), abandon_on_cancel=True
+            )
+            return True
+    may_be_plain = tls is None or tls.plain_too
+    return may_be_plain and await members(peer_address, None, timeout_s=timeout_s) is not None
 
 
 async def quota_bytes(address: str, tls: TlsFiles | None, *, timeout_s: float) -> int:
@@ -114,17 +131,20 @@ def _get_sync(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -
 
 
 def _get_once(address: str, path: str, tls: TlsFiles | None, timeout_s: float) -> bytes | None:
+    try:
+        with closing(_connect(address, tls, timeout_s)) as connection:
+            connection.request("GET", path, headers={"Connection": "close"})
+            return connection.getresponse().read(_ANSWER_BYTES)
+    except _FAILURES:
+        return None
+
+
+def _connect(address: str, tls: TlsFiles | None, timeout_s: float) -> http.client.HTTPConnection:
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
+    context = None if tls is None else tls.context()
     connection = http.client.HTTPConnection(host, int(port), timeout=timeout_s)
-    try:
-        connection.connect()
-        if tls is not None:
-            name = tls.server_name or host
-            connection.sock = tls.context().wrap_socket(connection.sock, server_hostname=name)
-        connection.request("GET", path, headers={"Connection": "close"})
-        return connection.getresponse().read(_ANSWER_BYTES)
-    except (OSError, http.client.HTTPException, ValueError, ConfigError):
-        return None
-    finally:
-        connection.close()
+    connection.connect()
+    if tls is not None and context is not None:  # a failed handshake closes the socket
+        connection.sock = context.wrap_socket(connection.sock, server_hostname=tls.server_name or host)
+    return connection

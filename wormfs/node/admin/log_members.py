@@ -76,8 +76,7 @@ class LogMembers:
     async def _note_if_running(self, endpoint: str, running: set[str]) -> None:
         """A member that has started without a quorum answers only at its address for peers."""
         with suppress(WormError):
-            tls = files_of(self.metadata)
-            if await queries.members(peer_address(endpoint), tls, timeout_s=_ANSWER_S) is not None:
+            if await queries.is_running(peer_address(endpoint), files_of(self.metadata), timeout_s=_ANSWER_S):
                 running.add(endpoint)
 
     async def _look(self) -> pb.LogMembersReply:
