@@ -264,18 +264,32 @@ async def test_a_promoted_site_sends_no_secret_that_opens_more_than_the_shares_t
 
 
 async def test_a_promoted_site_can_keep_its_new_secrets_until_the_first_one_is_trusted(it):
-    before = it.a.add("anna", ONE)
-    it.a.add("bert", ONE)
+    it.a.add("anna", ONE), it.a.add("bert", ONE)
+    carl = it.a.add("carl", ONE)
     await it.round()
     await it.promote(ONE)
     it.b.site.update(ONE, with_users=False)
     narrow_key(it.b), it.b.set_password("anna"), it.b.remove("bert")
     wanted = it.b.has("anna")
     await it.fail_back(it.a, ONE)
-    assert it.a.has("anna") == before
+    assert [it.a.has(name) for name in ("anna", "bert", "carl")] == [{ONE}, None, carl]
     it.b.site.update(ONE, with_users=True)
     await it.round()
     assert (it.have("anna"), it.have("bert")) == ((wanted, wanted), (None, None))
+
+
+@revocations
+async def test_a_revocation_arrives_from_a_promoted_site_that_sends_no_users(it, revoke):
+    before = it.a.add("anna", ONE)
+    await it.round()
+    await it.promote(ONE)
+    it.b.site.update(ONE, with_users=False)
+    revoke(it.b)
+    revoked = before - (it.b.has("anna") or set())
+    await it.fail_back(it.a, ONE)
+    await it.switch(ONE)
+    assert revoked
+    assert not any(revoked & (each or set()) for each in it.have("anna"))
 
 
 async def test_after_a_promotion_no_answer_of_the_other_site_makes_it_send_a_secret(it):

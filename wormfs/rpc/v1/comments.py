@@ -1696,7 +1696,7 @@ COMMENTS = {
     'ShareSettings.users': 'by name',
     'ShareSettings.has_users': '`users` is meant, even if it is empty',
     'ShareSettings.known': 'absent from release 0.6.0',
-    'ShareSettings.withholds_secrets': 'the source was promoted, and sends no passwords or keys until its admin agrees',
+    'ShareSettings.withholds_secrets': '`users` has no passwords or keys, as after a promotion',
     'LinkOffer': 'A source begins a round. The target makes the share if it has none for this mirror.',
     'LinkOffer.mirror': 'its id',
     'LinkOffer.share': 'the name at the source',

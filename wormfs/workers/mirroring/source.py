@@ -85,7 +85,9 @@ class MirrorSource:
             settings=self._settings.collect(share, is_fresh=mirror.role != MirrorRole.SOURCE),
             gives_way=site.progress[share].may_give_way,
         )
-        if offer.settings.has_users:  # what the target gets can then be revoked, also after a power cut
+        if offer.settings.HasField(
+            "known"
+        ):  # what the target gets can then be revoked, also after a power cut
             await site.settle()
         await self._machine.log.confirm()  # a master that was deposed must not speak for the cluster
         await connection.send(pb.LinkMessage(offer=offer))

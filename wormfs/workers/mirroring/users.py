@@ -51,27 +51,34 @@ _CLOCKS_NS = 86400 * 10**9
 
 
 def offer_users(site: Site, share: int, settings: pb.ShareSettings, *, with_users: bool) -> None:
-    """Add a source's users to its offer, if they go along. Raises NoKeyError, InvalidError."""
+    """Add a source's users to its offer. Raises NoKeyError, InvalidError.
+
+    Without `with_users` these are only the copies of the other site's users, without their secrets, so that
+    what is revoked here still ends there.
+    """
     users = SiteUsers(site, share)
     known, offered = users.load(), KnownUsers()
+    names = [name for name, each in known.present.items() if with_users or each.is_copy]
     if with_users:
         new = [each for each in users.granted() if each not in known.present and users.may_send_secrets(each)]
-        room = max(USERS_MAX + 1 - len(known.present), 0)  # with one too many, the target names its limit
-        for now in filter(None, map(users.now, [*known.present, *new[:room]])):
-            before = known.present.get(now.name) or now._replace(prints=frozenset())
-            known.present[now.name] = before.offering(now.prints)
-            offered.present[now.name] = now._replace(unconfirmed=users.received(now.name) - now.prints)
+        names += new[: max(USERS_MAX + 1 - len(names), 0)]  # with one too many, the target names its limit
+    for now in filter(None, map(users.now, names)):
+        before = known.present.get(now.name) or now._replace(prints=frozenset())
+        known.present[now.name] = before.offering(now.prints)
+        offered.present[now.name] = now._replace(unconfirmed=users.received(now.name) - now.prints)
+    for name, user in known.removed.items():
+        if with_users or user.is_copy:
+            offered.removed[name] = KnownUser(name, user.is_copy, users.removed_ns(name))
+    if with_users or offered.present or offered.removed:
         granted = site.machine.read(lambda state: list(users_of(site, state, share)))
         settings.users.extend(each for each in granted if each.name in offered.present)
-        for name, user in known.removed.items():
-            offered.removed[name] = KnownUser(name, user.is_copy, users.removed_ns(name))
         name_share(settings.users, site.share(share))
-        if site.mirror(share).role != MirrorRole.FREEZING and users.stored().withholds_secrets:
-            settings.withholds_secrets = True
-            for each in settings.users:
-                each.password_hash = ""
-                del each.keys[:]
-        settings.has_users = True
+        is_switching = site.mirror(share).role == MirrorRole.FREEZING
+        settings.withholds_secrets = not with_users or (users.stored().withholds_secrets and not is_switching)
+        for each in settings.users if settings.withholds_secrets else ():
+            each.password_hash = ""
+            del each.keys[:]
+        settings.has_users = with_users
         settings.known.CopyFrom(offered.message())
     users.store(known)
 
@@ -97,8 +104,8 @@ def withheld_warning(name: str, sent: pb.ShareSettings, answer: pb.LinkAnswer) -
     ):
         return ""
     return (
-        "since the promotion, the other site gets no new passwords or keys: "
-        f"when you trust it again, run `wormfs mirror set {name} --users`"
+        "the other site lacks passwords or keys that stay here: "
+        f"if you trust it, run `wormfs mirror set {name} --users`"
     )
 
 
