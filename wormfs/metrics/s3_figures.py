@@ -21,6 +21,7 @@ from wormfs.rpc.v1.types_pb2 import Empty
 from wormfs.settings.node import NodeConfig
 
 PORT_REMEDY = "free the port, or change s3.listen"
+ADDRESS_REMEDY = "S3 starts when this machine has the address; if that is wrong, change s3.listen"
 KEYS_MAX = 500
 """So many pairs of key and bucket have counters of their own; those that were idle longest make way."""
 _REPORTED_S = 2.0
@@ -98,7 +99,7 @@ class S3Figures:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._recent_exits, self._recent_requests, self._recent_failures = _Recent(), _Recent(), _Recent()
-        self.port_problem = ""
+        self.port_problem, self.port_remedy = "", PORT_REMEDY
         self._process_count = 0
         self._has_started = False
         self._exit_count = 0
@@ -165,7 +166,7 @@ class S3Figures:
             has_started=self._has_started,
         )
         if self.port_problem:
-            report.problem, report.remedy = self.port_problem, PORT_REMEDY
+            report.problem, report.remedy = self.port_problem, self.port_remedy
         elif trouble := self._trouble():
             report.problem = f"{trouble} in the last {_RECENT_S // 60} minutes"
             report.remedy = "the node's log has the cause"

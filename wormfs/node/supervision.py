@@ -20,9 +20,9 @@ import trio
 
 from wormfs.core.errors import ConfigError
 from wormfs.core.repeats import RepeatFilter
-from wormfs.metrics.s3_figures import PORT_REMEDY, S3Figures
+from wormfs.metrics.s3_figures import ADDRESS_REMEDY, PORT_REMEDY, S3Figures
 from wormfs.node.listening import listen_when_possible
-from wormfs.rpc.sockets import Listener, listen
+from wormfs.rpc.sockets import AddressError, Listener, listen
 from wormfs.settings.node import NodeConfig
 from wormfs.system.retry import retry
 from wormfs.system.worker import NodeWorker
@@ -113,8 +113,10 @@ async def _wait_for_port(address: str, figures: S3Figures) -> None:
 
     def failed(error: ConfigError) -> None:
         figures.port_problem = f"S3 is not served: {error.message}"
+        is_late = isinstance(error, AddressError) and not error.is_taken
+        figures.port_remedy = ADDRESS_REMEDY if is_late else PORT_REMEDY
         if failing.is_news(error.message):
-            log.error("%s; %s", figures.port_problem, PORT_REMEDY)
+            log.error("%s; %s", figures.port_problem, figures.port_remedy)
 
     probe = await retry(lambda: listen(address), on=ConfigError, pause_s=_PORT_PAUSE_S, failed=failed)
     probe.close()

@@ -5,9 +5,11 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
+from tests.support.waiting import until
 from wormfs.cli.top import ClusterRates, next_rates
 from wormfs.metrics.page import MetricsPage
 from wormfs.metrics.s3_figures import KEYS_MAX, S3Figures
+from wormfs.node.supervision import _wait_for_port
 from wormfs.s3.meter import RequestMeter
 from wormfs.settings.node import NodeConfig
 from wormfs.settings.s3 import S3Config
@@ -88,3 +90,11 @@ async def test_only_repeated_and_recent_trouble_is_a_problem(autojump_clock, cou
     assert figures.report().problem == problem
     await trio.sleep(300)
     assert figures.report().problem == ""
+
+
+async def test_a_late_address_is_not_called_a_taken_port(caplog):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_wait_for_port, "192.0.2.1:7480", S3Figures(CONFIG))
+        await until(lambda: "S3 is not served" in caplog.text, "it is logged")
+        nursery.cancel_scope.cancel()
+    assert "S3 starts when this machine has the address" in caplog.text
