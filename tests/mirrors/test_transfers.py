@@ -39,6 +39,9 @@ def test_half_a_transfer_shows_in_no_snapshot_and_leaves_nothing_after_a_promoti
     sites.wan.mend(for_bytes=3 * MIB)
     wait_until(lambda: not sites.wan.is_up, "half of the transfer")
     sites.b.wormfs("snapshot create", "second")
+    refused = run("snapshot", "restore", "second", "/private", "--cluster", sites.b.addresses)
+    assert "the share private is the target of a mirror: promote it first" in refused.stderr
+    assert "before-restore" not in sites.b.wormfs("snapshot list")
     sites.b.wormfs("mirror promote", "private")
     sites.wan.mend()
     assert describe(there) == describe(there / ".snapshots/second") == shown

@@ -177,6 +177,13 @@ async def diff_file(cluster: Cluster, principal: Principal, request: pb.DiffFile
     return cluster.machine.read(partial(file_differences, request=request))
 
 
+def _check_no_target(cluster: Cluster, share: int) -> None:
+    state = cluster.machine.keeper.identity
+    if share in state.mirrors.read_only:
+        name = state.shares.all[share].name
+        raise ReadOnlyError(f"the share {name} is the target of a mirror: promote it first, or clone")
+
+
 @stream_operation(m.SNAPSHOTS_RESTORE, _CHANGES_ALL)
 async def restore(
     cluster: Cluster, principal: Principal, request: pb.RestoreRequest
@@ -185,14 +192,12 @@ async def restore(
     _check_root(principal)
     await cluster.master.admit_to_names()
     machine, share = cluster.machine, share_number(cluster.machine, principal, request.share)
-    if share in machine.keeper.identity.mirrors.read_only:
-        raise ReadOnlyError(
-            f"the share {request.share} is the target of a mirror: promote it first, or clone"
-        )
+    _check_no_target(cluster, share)
     snapshot = _named(cluster, request.name, share)
     wanted = _row_at(cluster, snapshot, request.path, share)
     if wanted is None:
         raise NotFoundError(f"{_shown(request.path)}: the snapshot {request.name} has no such path")
+    _check_no_target(cluster, wanted.share)
     top = machine.read(lambda state: path_of(state, state.shares.all[share].inode)) if share else b""
     copy, owner = _copy_to(cluster, top + _clean(request.path), is_restore=True), _own(cluster, share)
     name = _free_name(cluster, "before-restore", owner)
