@@ -1,6 +1,7 @@
 """How a mount ends when reading its device fails: what was written is written back all the same."""
 
 import errno
+import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -28,6 +29,14 @@ class ClusterFileSystem(MemoryFileSystem):
         if self.refused:
             raise UnavailableError("the master is away")
         await super().sync()
+
+
+@pytest.fixture(autouse=True)
+def restored_sigterm():
+    """A mount that ends ignores SIGTERM. The programs of later tests would inherit that."""
+    handler = signal.getsignal(signal.SIGTERM)
+    yield
+    signal.signal(signal.SIGTERM, handler)
 
 
 @pytest.fixture
