@@ -358,6 +358,19 @@ def test_an_exit_handler_uploads_a_tree(program, other, top, tmp_path):
     assert [other.read_bytes(f"{top}/tree/{each}") for each in range(20)] == [b"x" * n for n in range(20)]
 
 
+def test_an_exit_handler_writes_through_asyncio(program, other, top):
+    program("""
+        import asyncio, atexit, concurrent.futures.thread
+
+        async def write():
+            async with wormfs.connect_async() as fs:
+                await fs.write_bytes(f"{top}/f", b"data")
+
+        atexit.register(lambda: asyncio.run(write()))
+    """)
+    assert other.read_bytes(f"{top}/f") == b"data"
+
+
 def test_a_connection_after_the_exit_handlers_is_refused(program):
     printed = program("""
         class Late:

@@ -1,7 +1,9 @@
 """Serves programs that use asyncio: the connection runs in a trio loop, in a thread of its own."""
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from typing import Any
@@ -18,8 +20,7 @@ async def in_thread(
     opener: Callable[[], AbstractAsyncContextManager[AsyncFileSystem]],
 ) -> AsyncIterator[AsyncFileSystem]:
     """Enter a connection's context in another thread. A cancelled task waits until it is left."""
-    in_executor = partial(asyncio.get_running_loop().run_in_executor, None)
-    connecting = in_executor(EventLoopThread, opener)
+    connecting = _start_thread(partial(EventLoopThread, opener))
     try:
         thread: _Thread = await asyncio.shield(connecting)
         thread.value.owner.bridge = partial(_call, thread)
@@ -27,11 +28,26 @@ async def in_thread(
     finally:
         await _outlast(connecting)
         if connecting.exception() is None and not (thread := connecting.result()).value.owner.is_parent:
-            closing = in_executor(thread.close)
+            closing = _start_thread(thread.close)
             try:
                 await asyncio.shield(closing)
             finally:
                 await _outlast(closing)
+
+
+def _start_thread(function: Callable[[], Any]) -> asyncio.Future[Any]:
+    """As `run_in_executor`, which refuses all work in an `atexit` handler."""
+    done: Future[Any] = Future()
+    done.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            done.set_result(function())
+        except BaseException as error:
+            done.set_exception(error)
+
+    threading.Thread(target=run, name="wormfs-asyncio").start()
+    return asyncio.wrap_future(done)
 
 
 async def _call(thread: _Thread, function: Callable[[], Awaitable[Any]]) -> Any:
