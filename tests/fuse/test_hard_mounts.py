@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from tests.support.clusters.harness import SLOWDOWN, Cluster, mount_pid, run, wait_until
+from tests.support.clusters.harness import SLOWDOWN, WORMFS, Cluster, mount_pid, run, wait_until
 from wormfs.cli import mount_helper
 from wormfs.csi import statvfs
 from wormfs.system.mount_channel import TAKEOVER_S
@@ -101,6 +101,23 @@ def test_calls_wait_can_be_killed_and_lose_nothing(one: Cluster, monkeypatch: py
         one.start(1)
         assert [name for name, program in started.items() if program.wait(60 * SLOWDOWN)] == []
     assert [name for name in calls if (soft / name / "f").read_bytes() != CONTENT] == []
+
+
+def test_a_flush_that_waits_for_the_cluster_ends_on_sigterm(one: Cluster) -> None:
+    point = mount(one, "hard", hard=True)
+    with Programs() as programs:
+        programs.start(point / "f", WRITES, "")
+        one.stop(1, kill=True)
+        flushing = subprocess.Popen([WORMFS, "mount", "--flush", point])
+        programs.callback(flushing.kill)
+        waits = Path(f"/proc/{flushing.pid}/task").glob
+        wait_until(
+            lambda: any("request_wait_answer" in each.read_text() for each in waits("*/wchan")), "it waits"
+        )
+        flushing.terminate()
+        assert flushing.wait(30 * SLOWDOWN) in (-signal.SIGTERM, 128 + signal.SIGTERM)
+        one.start(1)
+        assert (point / "f").read_bytes() == CONTENT
 
 
 @pytest.mark.unsampled

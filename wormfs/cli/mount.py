@@ -6,7 +6,6 @@ import os
 import sys
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -308,27 +307,38 @@ def run_upkeep(arguments: argparse.Namespace) -> int:
             raise InvalidError(
                 f"--{name.replace('_', '-')} is for a new mount: a running one keeps its options"
             )
-    points = _points(arguments.mountpoint)
-    rows: list[dict[str, object]] = []
+    work, done = (upgrade, "upgraded") if arguments.upgrade else (flush, "flushed")
+    limiter = trio.CapacityLimiter(1 if arguments.upgrade else _FLUSHES_AT_ONCE)
+    rows: dict[Path, dict[str, object]] = {
+        each: {"mountpoint": str(each)} for each in _points(arguments.mountpoint)
+    }
     code = 0
-    with ThreadPoolExecutor(1 if arguments.upgrade else _FLUSHES_AT_ONCE) as pool:
-        work, done = (upgrade, "upgraded") if arguments.upgrade else (flush, "flushed")
-        for point, future in [(point, pool.submit(work, point)) for point in points]:
-            try:
-                figures = future.result() or {}
-            except WormError as error:
-                print(f"wormfs: {point} is not {done}: {error.message}", file=sys.stderr)
-                rows.append({"mountpoint": str(point), "error": error.message})
-                code = error.exit_code
-                continue
-            rows.append({"mountpoint": str(point), **figures})
-            if arguments.upgrade and (record := mounts.read_record(point)) and record.lacks:
-                print(f"wormfs: {point}: {record.lacks}", file=sys.stderr)
-            if not arguments.json:
-                details = " (process {pid}, pause {pause_s:.2f} s)".format(**figures) if figures else ""
-                print(f"{done} {point}{details}")
+
+    async def tend(point: Path) -> None:
+        nonlocal code
+        try:  # a hard mount may never answer, and a signal must still end the command
+            figures = (
+                await trio.to_thread.run_sync(work, point, limiter=limiter, abandon_on_cancel=True) or {}
+            )
+        except WormError as error:
+            print(f"wormfs: {point} is not {done}: {error.message}", file=sys.stderr)
+            rows[point]["error"], code = error.message, error.exit_code
+            return
+        rows[point] |= figures
+        if arguments.upgrade and (record := mounts.read_record(point)) and record.lacks:
+            print(f"wormfs: {point}: {record.lacks}", file=sys.stderr)
+        if not arguments.json:
+            details = " (process {pid}, pause {pause_s:.2f} s)".format(**figures) if figures else ""
+            print(f"{done} {point}{details}")
+
+    async def tend_all() -> None:
+        async with trio.open_nursery() as nursery:
+            for point in rows:
+                nursery.start_soon(tend, point)
+
+    trio.run(tend_all)
     if arguments.json:
-        print_json({"mounts": rows})
+        print_json({"mounts": list(rows.values())})
     return code
 
 
