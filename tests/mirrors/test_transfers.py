@@ -52,6 +52,17 @@ def test_half_a_transfer_shows_in_no_snapshot_and_leaves_nothing_after_a_promoti
     sites.b.fsck()
 
 
+def test_add_warns_if_only_a_directory_above_the_share_keeps_users_out(sites):
+    (sites.at_a / "hr").mkdir(mode=0o700)
+    said = {}
+    for name, mode in ("pay", 0o755), ("closed", 0o700):
+        (sites.at_a / "hr" / name).mkdir(mode=mode)
+        sites.a.wormfs("share create", f"/hr/{name}")
+        done = run("mirror", "add", name, "--to", sites.token, "--cluster", sites.a.addresses)
+        said[name] = done.returncode, "/hr keeps users out of the share" in done.stderr
+    assert said == {"pay": (0, True), "closed": (0, False)}
+
+
 def test_a_sparse_file_and_any_name_pass_through_mirrors_copies_and_streams(sites):
     here, there = sites.share("sparse")
     (here / ".wormfs-superseded").mkdir()

@@ -311,6 +311,8 @@ def _add(arguments: argparse.Namespace) -> int:
             with suppress(WormError):
                 call_master(target, m.MIRRORS_REMOVE_MIRROR, pb.MirrorRequest(share=share))
         raise type(error)(f"no mirror was added: {error.message}") from error
+    for warning in after.warnings:
+        print(f"wormfs: warning: {escaped(warning)}", file=sys.stderr)
     lines = [
         f"{each.share}: {escaped(text)}" for each in added for text in (each.problem, each.warning) if text
     ]

@@ -48,6 +48,7 @@ from wormfs.rpc.v1 import mirrors_pb2 as pb
 from wormfs.rpc.v1 import types_pb2
 from wormfs.rpc.v1.mirror_link_pb2 import MirrorToken
 from wormfs.workers.mirroring import roles, tokens
+from wormfs.workers.mirroring.closed_parents import wider_at_peer
 from wormfs.workers.mirroring.keeper import MirrorKeeper, begun_with
 from wormfs.workers.mirroring.known_users import stored_settings
 from wormfs.workers.mirroring.pace import URGENT_S, is_behind
@@ -255,7 +256,10 @@ async def add(cluster: Cluster, principal: Principal, request: pb.AddMirrorReque
     )
     for share in added:
         keeper.hurry(share)
-    return await _changed(keeper, principal)
+    warnings = machine.read(lambda state: [wider_at_peer(state, share) for share in added])
+    reply = await _changed(keeper, principal)
+    reply.warnings.extend(filter(None, warnings))
+    return reply
 
 
 async def _changed(keeper: MirrorKeeper, principal: Principal) -> pb.ListMirrorsReply:

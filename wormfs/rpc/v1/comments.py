@@ -886,6 +886,7 @@ COMMENTS = {
     'ListMirrorsReply.peers': 'by id',
     'ListMirrorsReply.past_step_s': 'between two of `past_lags_s`',
     'ListMirrorsReply.removed': 'by share: removed mirrors that still keep their last common state',
+    'ListMirrorsReply.warnings': 'only from AddMirror: rights that do not go along',
     'FailBackReply': 'A source has become a target.',
     'FailBackReply.snapshot': "the name of the share's snapshot that keeps what it held",
     'FailBackReply.is_locked': 'the snapshot has inherited locks that the other site may lack',

@@ -164,16 +164,18 @@ class PeerStatus(_message.Message):
     def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., listen: _Optional[str] = ..., is_connected: _Optional[bool] = ..., problem: _Optional[str] = ..., all_shares: _Optional[bool] = ..., until_ns: _Optional[int] = ..., left_out: _Optional[int] = ...) -> None: ...
 
 class ListMirrorsReply(_message.Message):
-    __slots__ = ("mirrors", "peers", "past_step_s", "removed")
+    __slots__ = ("mirrors", "peers", "past_step_s", "removed", "warnings")
     MIRRORS_FIELD_NUMBER: _ClassVar[int]
     PEERS_FIELD_NUMBER: _ClassVar[int]
     PAST_STEP_S_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     mirrors: _containers.RepeatedCompositeFieldContainer[MirrorStatus]
     peers: _containers.RepeatedCompositeFieldContainer[PeerStatus]
     past_step_s: float
     removed: _containers.RepeatedCompositeFieldContainer[MirrorStatus]
-    def __init__(self, mirrors: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., past_step_s: _Optional[float] = ..., removed: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ...) -> None: ...
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, mirrors: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., past_step_s: _Optional[float] = ..., removed: _Optional[_Iterable[_Union[MirrorStatus, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class FailBackReply(_message.Message):
     __slots__ = ("snapshot", "is_locked")
