@@ -103,7 +103,13 @@ def opened(reply: pb.StatusReply) -> None:
 @pytest.mark.parametrize(
     ("happened", "health", "text", "remedy"),
     [
-        (offline_node, "degraded", "node-3 is offline, with 2 disks", "start its wormfs-node, on 10.0.0.3"),
+        (
+            offline_node,
+            "degraded",
+            "node-3 is offline, with 2 disks",
+            "start its wormfs-node, on 10.0.0.3; "
+            "if it runs, `systemctl status wormfs-node` there says what it waits for",
+        ),
         (
             offline_host,
             "degraded",

@@ -185,6 +185,18 @@ def _dead_member(reply: pb.StatusReply, node: pb.NodeInfo) -> str:
     return next((address for address in dead if address.rpartition(":")[0] == host_of(node)), "")
 
 
+def _how_to_start(reply: pb.StatusReply, node: pb.NodeInfo) -> str:
+    """The remedy for an offline node. One whose etcd member answers may only be waiting for its disks."""
+    if node.owner:
+        return f"ask {'its owner' if node.owner == node.name else node.owner} to start its wormfs-node"
+    remedy = f"start its wormfs-node, on {host_of(node)}"
+    is_alone = [host_of(each) for each in reply.map.nodes].count(host_of(node)) == 1
+    running = [each.address.rpartition(":")[0] for each in reply.log_members.members if each.answers]
+    if is_alone and host_of(node) in running:
+        remedy += "; if it runs, `systemctl status wormfs-node` there says what it waits for"
+    return remedy
+
+
 def _away(reply: pb.StatusReply) -> Iterator[Problem]:
     """Problems of offline nodes and disks. Lost disks that no stripe needs any more are no problem."""
     empty = set(reply.repair.empty_disks)
@@ -200,10 +212,7 @@ def _away(reply: pb.StatusReply) -> Iterator[Problem]:
         if not node.online and (node.number in needed or member):
             disks = [disk.number for disk in reply.map.disks if disk.node == node.number]
             text = f"{node.name} is offline, with {counted(len(disks), 'disk')}"
-            remedy = f"start its wormfs-node, on {host_of(node)}"
-            if node.owner:
-                owner = "its owner" if node.owner == node.name else node.owner
-                remedy = f"ask {owner} to start its wormfs-node"
+            remedy = _how_to_start(reply, node)
             if host_of(node) in joining:
                 remedy = f"it starts after its etcd member; if this lasts, see its log on {host_of(node)}"
             if host_of(node) in lossy:
