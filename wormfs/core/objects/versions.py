@@ -144,6 +144,12 @@ def decide_set_aside(view: StateView, at: At, *, top: int, parent: int, name: by
     record = unpack_record(view.inodes.xattr(row.inode, RECORD_XATTR))
     if not record.has_object_lock or record.change == row.change:  # or S3 has written this very inode
         raise _sealed()
+    holder = view.inodes.get(view.names.get(top, SUPERSEDED_NAME) or 0)
+    if holder is not None and (not holder.is_dir or holder.uid or holder.mode & 0o077):
+        raise RetainedError(
+            f"a locked version must go to {SUPERSEDED_NAME.decode()}, but a user has that name: "
+            "rename it, or make it a directory that only root may enter"
+        )
     return decide_supersede(view, at, top=top, parent=parent, name=name)
 
 

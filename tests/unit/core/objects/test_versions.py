@@ -1,13 +1,18 @@
 """Versions, conditions, uploads and lifecycle rules."""
 
 import random
+import stat
+from contextlib import nullcontext
 
 import pytest
 
 from tests.unit.core.objects.bucket import Bucket
 from wormfs.core.errors import ConditionError, RetainedError, S3Error
+from wormfs.core.events import XattrSet
+from wormfs.core.namespace.own_names import SUPERSEDED_NAME
 from wormfs.core.objects.lifecycle import DAY_NS, Expiry, parse_lifecycle
 from wormfs.core.objects.listing import ListingKind, Query, list_page
+from wormfs.core.objects.records import RECORD_XATTR
 from wormfs.core.objects.versions import decide_set_aside
 from wormfs.core.retention.rules import decide_set_hold
 from wormfs.metadata.operations import objects
@@ -106,6 +111,20 @@ def test_a_version_that_s3_has_locked_here_cannot_be_set_aside():
     bucket.put("a")
     with pytest.raises(RetainedError):
         decide_set_aside(bucket.state, bucket.next(), top=bucket.root, parent=bucket.root, name=b"a")
+
+
+@pytest.mark.parametrize("mode", [0o700, 0o750, 0o777])
+def test_a_received_version_is_set_aside_only_where_no_user_can_read_it(mode):
+    bucket = Bucket("Enabled")
+    bucket.run(objects.CONFIGURE_BUCKET, object_lock={"mode": 2, "period_s": 100})
+    bucket.put("a")
+    record = bucket.state.inodes.xattr(bucket.state.names.get(bucket.root, b"a"), RECORD_XATTR)
+    bucket.apply(XattrSet(bucket.node(b"received"), RECORD_XATTR, record))
+    holder = bucket.node(SUPERSEDED_NAME, stat.S_IFDIR | mode)
+    with pytest.raises(RetainedError, match="only root may enter") if mode != 0o700 else nullcontext():
+        place = {"top": bucket.root, "parent": bucket.root, "name": b"received"}
+        bucket.apply(*decide_set_aside(bucket.state, bucket.next(), **place).events)
+    assert len(bucket.state.names.page(holder, b"", 10)) == (mode == 0o700)
 
 
 def rules(text):
