@@ -26,7 +26,8 @@ options of -o:
   soft: in an outage calls fail after a time
   wait=SECONDS: how long a soft mount waits for a cluster that is not up yet ({WAIT_S});
     with more than 80, also raise x-systemd.mount-timeout
-  config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT, syncfs, no-supervisor: as for `wormfs mount`
+  share=NAME, config=FILE, log-file=FILE, log-level=LEVEL, metrics=HOST:PORT, syncfs, no-supervisor:
+    as for `wormfs mount`
 a line of /etc/fstab:
   10.0.0.1:7400,10.0.0.2:7400 /mnt/wormfs wormfs hard,_netdev,nofail,x-systemd.before=remote-fs.target 0 0"""
 
@@ -77,7 +78,7 @@ def _mount_command(parsed: argparse.Namespace) -> list[str]:
             command += generic
         elif name in ("syncfs", "no-supervisor"):
             command.append(f"--{name}")
-        elif name in ("config", "log-file", "log-level", "metrics") and value:
+        elif name in ("share", "config", "log-file", "log-level", "metrics") and value:
             command += [f"--{name}", value]
         elif name == "wait" and value:
             wait = value

@@ -39,6 +39,11 @@ def test_the_cluster_may_be_that_of_client_yaml(commands: list[list[str]]) -> No
     assert commands == [["mount", "/mnt", "--wait", "60"]]
 
 
+def test_a_line_may_choose_a_share(commands: list[list[str]]) -> None:
+    assert mount_helper.mount(["wormfs", "/mnt", "-o", "share=photos"]) == 0
+    assert commands == [["mount", "/mnt", "--share", "photos", "--wait", "60"]]
+
+
 def test_a_mistyped_option_is_refused(commands: list[list[str]], capsys: pytest.CaptureFixture[str]) -> None:
     assert mount_helper.mount(["wormfs", "/mnt", "-o", "nosiud"]) == 1
     assert capsys.readouterr().err == "mount.wormfs: unknown option nosiud\n"
