@@ -2,7 +2,7 @@
 
 import pytest
 
-from wormfs.client.master.search import explain_no_master
+from wormfs.client.master.search import explain_no_master, with_diagnoses
 from wormfs.core.errors import NoQuorumError
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
@@ -54,6 +54,16 @@ def test_nobody_is_told_to_start_a_node_that_runs() -> None:
         "No master is known yet: 10.0.0.1:7400 (it has not joined). Start the cluster's other servers, if "
         "they are down."
     )
+
+
+def test_a_node_that_runs_is_not_to_be_started_whichever_node_answers_last() -> None:
+    first = members("--+")
+    first.members[0].is_diagnosed, first.members[0].problem = True, "its disk is full"
+    for last, earlier in (members("--+"), first), (first, members("--+")):
+        assert explain_no_master(None, with_diagnoses(last, earlier), {}).message == (
+            "No master: 1 of 3 etcd members answers, 2 are needed. Start 10.0.0.2. "
+            "10.0.0.1:2379: its disk is full."
+        )
 
 
 def test_a_master_that_is_silent_is_named() -> None:

@@ -171,7 +171,7 @@ class MasterSearch:
             request = cluster_pb2.GetLogMembersRequest()
             reply = await connection.call(CLUSTER_GET_LOG_MEMBERS, request, timeout_s=self._limit_s)
             if reply.message.members:
-                self._log_members = reply.message
+                self._log_members = with_diagnoses(reply.message, self._log_members)
                 if not _lacking(reply.message):
                     scope = self._asking.cancel_scope
                     scope.deadline = max(scope.deadline, self._until_s + self._election_s)
@@ -285,6 +285,17 @@ def shown(tried: Mapping[str, str]) -> str:
     named = ", ".join(f"{address} ({why})" for address, why in list(tried.items())[:_SHOWN_MAX])
     more = f" and {len(tried) - _SHOWN_MAX} more" if len(tried) > _SHOWN_MAX else ""
     return f"{named or 'no address was given'}{more}"
+
+
+def with_diagnoses(
+    members: cluster_pb2.LogMembersReply, earlier: cluster_pb2.LogMembersReply
+) -> cluster_pb2.LogMembersReply:
+    """Add another node's diagnoses to `members`: without a quorum, each node knows only of its own member."""
+    diagnosed = {each.address: each for each in earlier.members if each.is_diagnosed}
+    for member in members.members:
+        if not member.answers and not member.is_diagnosed and member.address in diagnosed:
+            member.is_diagnosed, member.problem = True, diagnosed[member.address].problem
+    return members
 
 
 def _lacking(members: cluster_pb2.LogMembersReply) -> int:
