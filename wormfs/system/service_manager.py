@@ -74,6 +74,18 @@ def reported_wait(purpose: str, log: logging.Logger) -> Iterator[Callable[[str],
             _notify(str(_status))
 
 
+@contextlib.contextmanager
+def reported_problem(problem: str) -> Iterator[None]:
+    """Make this the service's status until the block ends."""
+    _status.waits[key := object()] = problem
+    _notify(str(_status))
+    try:
+        yield
+    finally:
+        del _status.waits[key]
+        _notify(str(_status))
+
+
 def tell_stopping() -> None:
     """Report that the service has begun to stop."""
     _notify("STOPPING=1")

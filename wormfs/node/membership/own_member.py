@@ -1,7 +1,7 @@
 """This server's etcd member, while the cluster's members and addresses change."""
 
 import logging
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import trio
@@ -19,6 +19,7 @@ from wormfs.node.trust.first_servers import enrolls_alone
 from wormfs.security.credentials import own
 from wormfs.settings.membership import MetadataAt, own_endpoint
 from wormfs.settings.node import NodeConfig
+from wormfs.system.service_manager import reported_problem
 
 _PAUSE_S = 2.0
 _SHORT_WAIT_S = 1.0
@@ -80,7 +81,9 @@ class OwnMember:
             if self.member.was_removed:
                 with suppress(DiskError):
                     return await self._give_up()
-            await trio.sleep(_PAUSE_S)
+            problem = self._state.problem
+            with reported_problem(f"its etcd member cannot run: {problem}") if problem else nullcontext():
+                await trio.sleep(_PAUSE_S)
             self._state.problem = ""
         return status.started()
 
