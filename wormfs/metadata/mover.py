@@ -124,7 +124,9 @@ class MetadataMover:
         if self._sharing_copy() and len(log.used_disks()) == log.copies_wanted:
             taken = {self.drives[disk] for disk in log.used_disks() if disk in self.drives}
             spares = self._spares.with_space(3 * budget.size.used_bytes + budget.reserve_bytes)
-            apart = (disk for disk in spares if self.drives.get(disk) not in taken)
+            apart = (
+                disk for disk in spares if self.drives.get(disk) not in taken and self._spares.may_try(disk)
+            )
             if joining := next(([disk] for disk in apart if log.begin_join(disk)), None):
                 await self._keeper.checkpointer.store(joining)
         if (disk := self._sharing_copy()) and len(log.copy_disks()) > log.copies_wanted:

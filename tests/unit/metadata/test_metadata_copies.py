@@ -231,3 +231,17 @@ async def test_the_last_spare_disk_is_tried_more_and_more_rarely_until_it_works(
         assert (machine.keeper.copy_disks(), len(begun)) == ([a], 5)
         await care_for(machine, 20)
         assert machine.keeper.copy_disks() == [a, thin]
+
+
+async def test_the_only_other_drive_is_tried_more_and_more_rarely_until_it_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    a, b, thin = folders(tmp_path, "abc")
+    with closing(formed([a, b, thin], 2, 1 << 20)) as machine:
+        machine.keeper.mover.drives = {a: 1, b: 1}
+        with monkeypatch.context() as patched:
+            begun = refuse_syncs(patched, thin)
+            await care_for(machine, 20)
+        assert (machine.keeper.copy_disks(), len(begun)) == ([a, b], 5)
+        await care_for(machine, 40)
+        assert machine.keeper.copy_disks() == [a, thin]

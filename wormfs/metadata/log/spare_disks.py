@@ -69,7 +69,7 @@ class SpareDisks:
         # A full disk would fail at the checkpoint, round after round.
         spares = self.with_space(state_bytes + self._log.segment_bytes // 16)
         joining: list[Path] = []
-        spares = list(filter(self._may_try, spares))
+        spares = list(filter(self.may_try, spares))
         spares.sort(key=lambda disk: (self._failure_rank(disk), self._space_bytes(disk) < ample_bytes))
         while spares and (lacking := self._log.copies_wanted - len(self._log.used_disks())) > 0:
             best, spares = spares[:lacking], spares[lacking:]
@@ -81,8 +81,11 @@ class SpareDisks:
         failed = list(self._log.copies.retries)
         return failed.index(disk) + 1 if disk in failed else 0
 
-    def _may_try(self, disk: Path) -> bool:
-        """Each try stores a checkpoint on all copies. Without any copy, the node must try all the same."""
+    def may_try(self, disk: Path) -> bool:
+        """Whether to begin a copy there now. Each try stores a checkpoint, so failures cause pauses.
+
+        Without any copy, the node must try all the same.
+        """
         backoff = self._log.copies.retries.get(disk)
         return backoff is None or not self._log.copy_disks() or backoff.allows()
 
