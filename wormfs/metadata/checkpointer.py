@@ -14,6 +14,7 @@ from wormfs.core.errors import (
 )
 from wormfs.metadata.database import is_checked_at_start
 from wormfs.metadata.log.checkpoints import Taken, take
+from wormfs.metadata.log.disk_guard import DiskHangError
 from wormfs.metadata.log.disks import checksums_mark
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.port import EventLog
@@ -68,10 +69,12 @@ class Checkpointer:
         joining = self.begin_joins()
         if joining:
             self._keeper.commit()
+            database = state_files.state_path(self._keeper.disk)
+            disks = [self._keeper.disk, *self._log.used_disks()]
             try:
-                taken = take(state_files.state_path(self._keeper.disk), self._folders(), self._log_end)
-            except DiskError as error:  # a node starts on full disks, too; a care round tries again
-                self._log.drop(joining, error.message)
+                taken = self._log.guard.call_on(disks, take, database, self._folders(), self._log_end)
+            except (DiskError, DiskHangError) as error:  # the node starts anyway; a care round tries again
+                self._log.drop(joining, str(error))
             else:
                 self._stored(taken, joining)
 

@@ -173,7 +173,8 @@ class StateKeeper:
         with suppress(OSError):  # gone already: the next round sees it
             found = state_files.state_path(disk).stat()
             self._identity = (found.st_dev, found.st_ino)
-            checksums_mark(disk).touch()  # first: without it, a start trusts only the old state
+            # First: without the mark, a start trusts only the old state.
+            self._guard.call(disk, checksums_mark(disk).touch)
         if left != disk:
             guarded.remove(self._guard, left)
             if self.space.is_spilled:

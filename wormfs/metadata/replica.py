@@ -29,6 +29,7 @@ from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.checkpoints import read_header
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.etcd import PAGE_BATCHES, EtcdLog
 from wormfs.metadata.log.etcd_keys import DamagedBatchError, EtcdKeys, read_batch
@@ -83,10 +84,13 @@ class Replica:
         segment_bytes: int = SEGMENT_BYTES,
         places: NodeFolders = NO_PLACES,
         has_peers: bool = False,
+        standby: Sequence[Path] = (),
+        guard: DiskGuard | None = None,
     ) -> "Replica":
         """Recover the replica on these disk folders and on `places.fast`, or begin an empty one.
 
         `has_peers`: give up what is damaged beyond repair here; `catch_up` then gets it from others.
+        `standby`, `guard`: see EmbeddedLog.open. Only a replica that wants one copy gives up its last.
         Raises DataLossError, WrongClusterError, UnavailableError (no disk can be written).
         """
         folders = pointers.replica_folders(places.fast, disks)
@@ -94,14 +98,22 @@ class Replica:
             shutil.rmtree(disk / "metadata" / "copy", ignore_errors=True)  # of a verification cut short
         wanted = [each.copies for each in pointers.read_all(disks)]
         copies = min(REPLICA_COPIES, max(wanted, default=len(disks)))
-        log = EmbeddedLog.open(folders, copies=copies, segment_bytes=segment_bytes, has_peers=has_peers)
+        log = EmbeddedLog.open(
+            folders,
+            copies=copies,
+            segment_bytes=segment_bytes,
+            has_peers=has_peers,
+            standby=standby if copies == 1 else (),
+            guard=guard,
+        )
         try:
             keeper = StateKeeper(log, disks, places, has_peers=has_peers)
         except BaseException:
             log.close()
             raise
         keeper.spare_disks.keeps_other_copies = True
-        keeper.checkpointer.replicate_now()
+        with suppress(UnavailableError):  # the state's disk hangs: a care round rebuilds it on another
+            keeper.checkpointer.replicate_now()
         return cls(log, keeper, disks)
 
     @property

@@ -142,7 +142,7 @@ class MasterRole:
         self.nodes.touch()
         self._registered = disks
         for disk, given in zip(disks, reply.disks, strict=True):
-            take_number(disk, machine.cluster.id, reply.node, given)
+            take_number(disk, machine.cluster.id, reply.node, given, machine.keeper.log.guard)
             disk.take_features(self.nodes.map().features)
 
     async def run(

@@ -18,6 +18,7 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import ConfigError, DataLossError, WrongClusterError
 from wormfs.discovery.search import note_found
 from wormfs.metadata import upkeep
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.pointers import is_replica, mark_led_alone, refuse_outdated
 from wormfs.metadata.log.recovery import RepairNeedsSpaceError
 from wormfs.metadata.machine.machine import Machine
@@ -269,9 +270,12 @@ class _Node:
                 "the cluster's metadata has moved to etcd, but this server's record of that is lost or "
                 "old: run `wormfs join TOKEN` here"
             )
+        guard = DiskGuard()
         try:
-            refuse_outdated(places.fast, paths, FORGET)
-            machine = Machine.open(paths, copies=policy.m + 1, create=owner is None, places=places)
+            refuse_outdated(places.fast, paths, FORGET, guard)
+            machine = Machine.open(
+                paths, copies=policy.m + 1, create=owner is None, places=places, guard=guard
+            )
         except DataLossError as error:
             if owner is None or is_of_newer_program(error) or isinstance(error, RepairNeedsSpaceError):
                 raise
@@ -300,7 +304,8 @@ class _Node:
                 f"{owner.path} is a disk of cluster {owner.cluster_id}, "
                 f"the metadata here is of cluster {machine.cluster.id}"
             )
-        mark_led_alone(paths, machine.keeper.log.log_id, machine.epoch)
+        log_id = machine.keeper.log.log_id
+        guard.each(paths, [partial(mark_led_alone, [path], log_id, machine.epoch) for path in paths])
         return machine
 
 

@@ -47,17 +47,23 @@ log = logging.getLogger(__name__)
 def open_replica(parts: NodeParts) -> Replica:
     """Recover the node's replica. Blocks, and raises as Replica.open."""
     disks, places = [disk.path for disk in parts.disks], places_of(parts.config, parts.fast_disks)
-    if parts.membership.state.now.is_seeding:  # no other server has the metadata yet
-        pointers.refuse_outdated(places.fast, disks, FORGET)
+    guard = DiskGuard()
+    if is_seeding := parts.membership.state.now.is_seeding:  # no other server has the metadata yet
+        pointers.refuse_outdated(places.fast, disks, FORGET, guard)
     try:
-        return Replica.open(disks, places=places, has_peers=True)
+        return Replica.open(
+            disks, places=places, has_peers=True, standby=() if is_seeding else disks, guard=guard
+        )
     except (DataLossError, UnavailableError, OSError) as error:
-        if not places.fast or isinstance(error, NewerProgramError) or descriptors.is_shortage(error):
+        answering = [disk for disk in disks if is_seeding or not guard.hangs(disk)]
+        has_alternative = bool(places.fast) or answering != disks
+        if not has_alternative or isinstance(error, NewerProgramError) or descriptors.is_shortage(error):
             raise
+        guard = guard.renewed()
         for folder in places.fast:
             parts.fast_disks.fail(folder, str(error))
-            evacuate(folder, disks, DiskGuard())
-    return Replica.open(disks, places=replace(places, fast=()), has_peers=True)
+            evacuate(folder, answering, guard)
+    return Replica.open(answering, places=replace(places, fast=()), has_peers=True, guard=guard)
 
 
 class OwnReplica:

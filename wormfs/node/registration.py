@@ -5,6 +5,7 @@ import os
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -27,8 +28,10 @@ from wormfs.core.features import Feature
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.types import ChunkKey
 from wormfs.master.node_service import GOODBYE_WAIT_S, STOPPED
+from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError
 from wormfs.metrics.workers import failing_workers
 from wormfs.node.admin.operations import forwarded, is_operation, permission_of
+from wormfs.node.chunks.disk_calls import ANSWER_S, NO_ANSWER
 from wormfs.node.config_copy import ConfigCopy
 from wormfs.node.master_contact import MasterContact
 from wormfs.node.space import shortages
@@ -50,6 +53,7 @@ from wormfs.system import damage
 from wormfs.system.hardware import BootTimes, own_container
 from wormfs.system.machine import kernel_id
 from wormfs.system.retry import retry
+from wormfs.system.threads import in_own_thread
 from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
@@ -296,7 +300,11 @@ class NodeRegistration:
         self.cluster_id = reply.cluster_id
         self._own.number = reply.node
         for disk, given in zip(disks, reply.disks, strict=True):
-            await trio.to_thread.run_sync(take_number, disk, reply.cluster_id, reply.node, given)
+            with trio.move_on_after(ANSWER_S) as patience:
+                take = partial(take_number, disk, reply.cluster_id, reply.node, given)
+                await in_own_thread(take, abandon_on_cancel=True)
+            if patience.cancelled_caught:
+                disk.fail(NO_ANSWER, may_return=True)
         self._registered = disks
         await self._fetch_map()
         await self._fetch_access()
@@ -388,19 +396,24 @@ def must_register(disks: list[Disk], registered: list[Disk]) -> bool:
     return disks != registered or any(disk.online and disk.refusal is None for disk in disks)
 
 
-def take_number(disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo) -> None:
+def take_number(
+    disk: Disk, cluster_id: str, node: int, given: pb.DiskInfo, guard: DiskGuard | None = None
+) -> None:
     """Record the master's answer about a disk. A disk that the master has forgotten goes offline.
 
     So does a disk that cannot be written; a full one comes back when it has space. The other disks are
-    served. A disk whose numbers stay is not touched: it may hang.
+    served. A disk whose numbers stay is not touched: it may hang. `guard`: gives up one that does.
     """
     try:
         disk.check_cluster(cluster_id)
         if disk.number and not given.number:
             disk.fail(given.problem)
         elif disk.online and (disk.cluster_id, disk.node, disk.number) != (cluster_id, node, given.number):
-            disk.assign(cluster_id=cluster_id, node=node, number=given.number)
+            assign = partial(disk.assign, cluster_id=cluster_id, node=node, number=given.number)
+            guard.call(disk.path, assign) if guard else assign()
         if disk.number or not disk.online:  # else it came back just now, and has to be numbered
             disk.refusal = "" if given.number and given.node in (0, node) else given.problem
+    except DiskHangError:
+        disk.fail("it does not answer", may_return=True)
     except WormError as error:
         disk.fail(error.message, may_return=isinstance(error, NoSpaceError))

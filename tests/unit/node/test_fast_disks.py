@@ -24,6 +24,7 @@ from wormfs.core.state import Decision
 from wormfs.core.types import Policy
 from wormfs.metadata import upkeep
 from wormfs.metadata.log import pointers
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.space import NodeFolders
@@ -175,7 +176,7 @@ class Server:
             stack.callback(self.planner.close)
             await self.planner.open()
             places, copies = places_of(self.config, self.planner), self.config.policy.m + 1
-            pointers.refuse_outdated(places.fast, disks, "forget them")
+            pointers.refuse_outdated(places.fast, disks, "forget them", DiskGuard())
             machine = Machine.open(disks, copies=copies, create=create, segment_bytes=SEGMENT, places=places)
             stack.callback(machine.close)
             if not machine.cluster.id:

@@ -38,12 +38,12 @@ logger = logging.getLogger(__name__)
 class LogCopies:
     """The metadata disks, joined and joining, with their open segments."""
 
-    def __init__(self, log_id: str, segment_bytes: int) -> None:
+    def __init__(self, log_id: str, segment_bytes: int, guard: DiskGuard) -> None:
         self.log_id = log_id
         self.segment_bytes = segment_bytes
         self.all: list[LogCopy] = []
         self.syncing: trio.Event | None = None  # set when the running sync ends
-        self.guard = DiskGuard()
+        self.guard = guard
         self._threads = SyncThreads()
         self._generation = 0
         self._witnesses: Sequence[Path] = ()
@@ -59,11 +59,12 @@ class LogCopies:
 
     def create(self, disks: Sequence[Path], count: int) -> None:
         """Begin a log on the first `count` of these disks that take it. Raises UnavailableError."""
+        self.guard.set_candidates(disks)
         for disk in disks:
             if len(self.all) == count:
                 break
             try:
-                self.all.append(self._new_copy(disk, first_sequence=1))
+                self.all.append(self.guard.call(disk, self._new_copy, disk, 1))
             except OSError as error:
                 logger.warning("disk %s takes no metadata: %s", disk, error)
         for copy in self.all:
@@ -77,8 +78,8 @@ class LogCopies:
         for copy_id, disk in recovered.copies.items():
             copy = LogCopy(copy_id, disk, self.log_id)
             try:
-                copy.prepare(wipe=False)
-                copy.open_segment(recovered.last_sequence + 1, self.segment_bytes)
+                self.guard.call(disk, partial(copy.prepare, wipe=False))
+                self.guard.call(disk, copy.open_segment, recovered.last_sequence + 1, self.segment_bytes)
             except OSError as error:
                 logger.warning("metadata copy on %s dropped: %s", disk, error)
                 continue

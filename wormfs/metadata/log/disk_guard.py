@@ -13,7 +13,7 @@ import logging
 import os
 import tempfile
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -179,6 +179,17 @@ class DiskGuard:
     def set_copies(self, devices: Mapping[Path, int]) -> None:
         """The disks with a current copy of the log, and their devices."""
         self._devices, self._is_spread = devices, len(set(devices.values())) > 1
+
+    def set_candidates(self, disks: Iterable[Path]) -> None:
+        """As `set_copies`, while the log is being opened: the disks that it could go on with."""
+        self.set_copies({disk: self._device(disk) for disk in disks})
+
+    def renewed(self) -> "DiskGuard":
+        """Close this guard, and return one for another log on the same disks, which knows those that hang."""
+        self.close()
+        guard = DiskGuard()
+        guard._left = self._left[:]
+        return guard
 
     def close(self) -> None:
         """End the idle threads."""

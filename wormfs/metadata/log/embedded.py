@@ -18,6 +18,7 @@ from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import increments
 from wormfs.metadata.log.checkpoints import CheckpointInfo
 from wormfs.metadata.log.copies import LogCopies
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.increments import Increment
 from wormfs.metadata.log.port import LogRecord
 from wormfs.metadata.log.recovery import recover
@@ -55,23 +56,27 @@ class EmbeddedLog:
         create: bool = True,
         segment_bytes: int = SEGMENT_BYTES,
         has_peers: bool = False,
+        standby: Sequence[Path] = (),
+        guard: DiskGuard | None = None,
     ) -> "EmbeddedLog":
         """Recover the log on these disk folders, or make a new one on the first `copies` of them.
 
-        `has_peers`: see `recover`.
+        `has_peers`, `standby`: see `recover`. `guard`: one that has been used on these disks already.
         Raises DataLossError (none found and not `create`, or damaged), WrongClusterError,
         UnavailableError (no disk can be written).
         """
         usable = [disk for disk in disks if disk.is_dir()]
-        recovered = recover(usable, has_peers=has_peers)
+        guard = guard or DiskGuard()
+        recovered = recover(usable, guard, has_peers=has_peers, standby=standby)
         if recovered is None:
             if not create:
                 raise DataLossError(f"no metadata under {', '.join(map(str, disks))}: are disks missing?")
-            log = cls(LogCopies(uuid.uuid4().hex, segment_bytes), copies)
+            log = cls(LogCopies(uuid.uuid4().hex, segment_bytes, guard), copies)
             log.copies.create(usable, copies)
             return log
-        log = cls(LogCopies(recovered.copy_list.log_id, segment_bytes), copies)
+        log = cls(LogCopies(recovered.copy_list.log_id, segment_bytes, guard), copies)
         log.copies.resume(recovered)
+        log.copies.set_standby([disk for disk in standby if disk not in log.used_disks()])
         log.checkpoint, log.increments = recovered.checkpoint, recovered.increments
         log.last_sequence = log.durable_sequence = recovered.last_sequence
         disk = log.copy_disks()[0]

@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError
 from wormfs.core.errors import DataLossError, DiskError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import read_header
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.recovery import recover
 from wormfs.metadata.log.segment import scan
 from wormfs.rpc.v1.event_pb2 import LogEntry
@@ -145,7 +146,7 @@ def forget_sequences(disks: Iterable[Path]) -> None:
                 write(disk, replace(pointer, sequence=0))
 
 
-def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str) -> None:
+def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str, guard: DiskGuard) -> None:
     """Raise DiskError if the copies that are here were dropped, or end before a durable entry.
 
     Call it before the log is opened: that would give the old copies a newer generation. Raises as `recover`.
@@ -169,7 +170,7 @@ def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str) ->
     if len(here) == len(copy_list.copies) and {*here.values()} & {*disks}:
         return  # spares most starts a second reading of the log
     durable = promised(disks, copy_list.log_id)
-    recovered = recover(folders) if durable else None
+    recovered = recover(folders, guard) if durable else None
     if recovered is not None and recovered.last_sequence < durable:
         refuse(f"it ends at entry {recovered.last_sequence}, and there were {durable}")
 

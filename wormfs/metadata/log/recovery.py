@@ -7,6 +7,9 @@ behind the end is a torn tail, and is cut off.
 
 A large checkpoint and the increments (increments.py) are not read if all copies are there: metadata/upkeep.py
 looks for damage in them.
+
+A copy whose disk hangs is dropped, as at run time (disk_guard.py). A call that was given up goes on when its
+disk answers again, so each guarded call either only reads, or writes only to the disk that it is guarded for.
 """
 
 import logging
@@ -15,6 +18,7 @@ import shutil
 import sqlite3
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -32,6 +36,7 @@ from wormfs.metadata.log.checkpoints import (
     take,
     verify,
 )
+from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError, touch
 from wormfs.metadata.log.disks import CopyList, checkpoint_path, checksums_mark, state_path
 from wormfs.metadata.log.increments import Increment
 from wormfs.metadata.log.segment import MergedSegment, merge, whole_through
@@ -70,7 +75,9 @@ def has_space_for_repair(disks: Sequence[Path]) -> bool:
     return False
 
 
-def checkpoint_from_state(disks: Sequence[Path], log_id: str, log_end: int, *, has_peers: bool) -> bool:
+def checkpoint_from_state(
+    disks: Sequence[Path], log_id: str, log_end: int, guard: DiskGuard, *, has_peers: bool
+) -> bool:
     """Store the state as a checkpoint, if it has entries that the log has lost. True if it was stored.
 
     The copy reads each page against its checksum, so a damaged state is never stored.
@@ -83,8 +90,7 @@ def checkpoint_from_state(disks: Sequence[Path], log_id: str, log_end: int, *, h
         return False
     is_ahead = False
     try:
-        page_checksums.prepare(states[0])
-        head = _read_head(states[0])
+        head = guard.call(disk := states[0].parents[2], _read_head, disk)
         is_ahead = head.get("log_id") == log_id and int(head.get("applied", 0)) > log_end
         if not is_ahead:
             return False
@@ -105,7 +111,9 @@ def checkpoint_from_state(disks: Sequence[Path], log_id: str, log_end: int, *, h
     return True
 
 
-def _read_head(state: Path) -> dict[str, int | str]:
+def _read_head(disk: Path) -> dict[str, int | str]:
+    touch(disk)  # SQLite would wait for a frozen disk under a lock that all its connections need
+    page_checksums.prepare(state := state_path(disk))
     query = "SELECT key, value FROM head"
     with suppress(sqlite3.OperationalError), closing(connect(state)) as connection:
         return dict(connection.execute(query).fetchall())
@@ -151,54 +159,71 @@ class _Survey(NamedTuple):
     beyond: int  # the highest entry behind a gap; 0: none
 
 
-def recover(disks: list[Path], *, has_peers: bool = False) -> RecoveredLog | None:
+def recover(
+    disks: list[Path], guard: DiskGuard, *, has_peers: bool = False, standby: Sequence[Path] = ()
+) -> RecoveredLog | None:
     """Find and mend the log on these disk folders; None when there is none.
 
     `has_peers`: cut a log at damage that cannot be mended here: etcd and other replicas have the rest.
+    `standby`: give up even the last copy if it hangs while one of these disks answers.
     Raises DataLossError (nothing is deleted then), UnavailableError, WrongClusterError.
     """
     here, copy_list = files.current_copies(disks)
     if copy_list is None:
         return None
-    for disk in here.values():
-        files.recover_swap(disk)
+    while here:
+        guard.set_candidates([*here.values(), *standby])
+        with suppress(DiskHangError):
+            recovered = _recover(here, copy_list, guard, has_peers=has_peers)
+            guard.set_candidates([*recovered.copies.values(), *standby])
+            return recovered
+        here = {copy: disk for copy, disk in here.items() if not guard.hangs(disk)}
+    raise UnavailableError("no disk with the metadata log answers")
+
+
+def _recover(
+    here: dict[str, Path], copy_list: CopyList, guard: DiskGuard, *, has_peers: bool
+) -> RecoveredLog:
+    """Raises as `recover`, and DiskHangError if a copy cannot be read."""
+    disks = list(here.values())
+    read = partial(guard.call_on, disks)
+    guard.each(disks, [partial(files.recover_swap, disk) for disk in disks])
     # On a full disk the state may have to go. Before that, all that it is rebuilt from must have been read.
-    may_skip = all(map(files.has_space_to_start, here.values()))
-    large = _large_checkpoint(here) if may_skip else {}
-    bases = large or _checkpoints(here)
+    may_skip = all(map(files.has_space_to_start, disks))
+    large = read(_large_checkpoint, here) if may_skip else {}
+    bases = large or read(_checkpoints, here)
     newest = max(bases.values(), key=lambda info: info.sequence, default=None)
     base = newest.sequence if newest is not None else 0
     log_id = bytes.fromhex(copy_list.log_id)
-    listed = [each for each in increments.read_lists(here.values(), copy_list.log_id) if each.last > base]
-    unread = {each.first: each for each in listed if may_skip and increments.is_present(each, here.values())}
-    stored = [sequence for disk in here.values() for sequence in files.checkpoints(disk)]
-    survey = _survey(here, log_id, base, unread, promised=max([0, *stored, *(each.last for each in listed)]))
+    listed = [each for each in read(increments.read_lists, disks, copy_list.log_id) if each.last > base]
+    unread = {each.first: each for each in listed if may_skip and read(increments.is_present, each, disks)}
+    stored = [sequence for disk in disks for sequence in files.checkpoints(disk)]
+    promised = max([0, *stored, *(each.last for each in listed)])
+    survey = _survey(here, log_id, base, unread, guard, promised=promised)
     segments, last = survey.segments, survey.last
     if last < survey.promised:
-        damage.note(next(iter(here.values())), f"no copy of the metadata log has entry {last + 1} whole")
-    if checkpoint_from_state(list(here.values()), copy_list.log_id, last, has_peers=has_peers):
-        return recover(disks, has_peers=has_peers)
-    _check_end(list(here.values()), survey, has_peers=has_peers)
+        damage.note(disks[0], f"no copy of the metadata log has entry {last + 1} whole")
+    if checkpoint_from_state(disks, copy_list.log_id, last, guard, has_peers=has_peers):
+        return _recover(here, copy_list, guard, has_peers=has_peers)
+    _check_end(disks, survey, has_peers=has_peers)
     if last < survey.promised:
         unread = {first: each for first, each in unread.items() if first in segments}
-        increments.write_lists(here.values(), copy_list.log_id, unread.values())
-    sound: dict[str, Path] = {}
-    failures = []
-    for copy, disk in here.items():
-        try:
-            _mend_checkpoint(disk, newest, here, bases)
-            _mend_segments(disk, [first for first in segments if first not in unread], here, log_id)
-            _remove_others(disk, segments, base)
-            if not large and not unread:
-                files.make_space_to_start(disk)
-        except OSError as error:
-            logger.warning("metadata copy on %s dropped: %s", disk, error)
-            failures.append(error)
-        else:
-            sound[copy] = disk
+        increments.write_lists(disks, copy_list.log_id, unread.values())
+
+    def mend(disk: Path) -> None:
+        _mend_checkpoint(disk, newest, here, bases)
+        _mend_segments(disk, [first for first in segments if first not in unread], here, log_id)
+        _remove_others(disk, segments, base)
+        if not large and not unread:
+            files.make_space_to_start(disk)
+
+    failed = guard.each(disks, [partial(mend, disk) for disk in disks])
+    for disk, error in failed.items():
+        logger.warning("metadata copy on %s dropped: %s", disk, error)
+    sound = {copy: disk for copy, disk in here.items() if disk not in failed}
     if not sound:
-        require_space(list(here.values()), failures)
-        raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, here.values()))}")
+        require_space(disks, list(failed.values()))
+        raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, disks))}")
     return RecoveredLog(copy_list, sound, newest, last, list(unread.values()))
 
 
@@ -270,13 +295,20 @@ def _copies(here: dict[str, Path], first: int) -> list[bytes]:
 
 
 def _survey(
-    here: dict[str, Path], log_id: bytes, base: int, unread: dict[int, Increment], *, promised: int
+    here: dict[str, Path],
+    log_id: bytes,
+    base: int,
+    unread: dict[int, Increment],
+    guard: DiskGuard,
+    *,
+    promised: int,
 ) -> _Survey:
     """Find the segments needed behind `base`, and the end of the log.
 
     Reads one segment at a time, and deletes nothing. `promised`: this entry is known to have been durable.
     """
-    firsts = sorted({first for disk in here.values() for first in files.segments(disk)})
+    disks = list(here.values())
+    firsts = sorted({first for disk in disks for first in guard.call(disk, files.segments, disk)})
     needed = [first for at, first in enumerate(firsts) if at + 1 == len(firsts) or firsts[at + 1] > base + 1]
     last = base
     beyond = 0
@@ -285,7 +317,7 @@ def _survey(
         if first in unread:
             merged = MergedSegment(b"", unread[first].last, durable_sequence=unread[first].last, beyond=0)
         else:
-            merged = merge(_copies(here, first), first, log_id)
+            merged = merge(guard.call_on(disks, _copies, here, first), first, log_id)
         if merged.last_sequence < base and first <= base:  # the checkpoint bridges the gap
             first, merged = base + 1, _split(here, first, base + 1, log_id)  # noqa: PLW2901
         promised = max(promised, merged.durable_sequence)

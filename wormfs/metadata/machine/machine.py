@@ -23,6 +23,7 @@ from wormfs.core.objects.file_changes import with_true_records
 from wormfs.core.state import At, Decision, Touch
 from wormfs.metadata.database import connect
 from wormfs.metadata.keeper import StateKeeper
+from wormfs.metadata.log.disk_guard import DiskGuard
 from wormfs.metadata.log.embedded import SEGMENT_BYTES, EmbeddedLog
 from wormfs.metadata.log.port import EventLog
 from wormfs.metadata.machine.cluster import ClusterRegistry
@@ -120,15 +121,19 @@ class Machine:
         create: bool = True,
         segment_bytes: int = SEGMENT_BYTES,
         places: NodeFolders = NO_PLACES,
+        guard: DiskGuard | None = None,
     ) -> "Machine":
         """Recover log and state from the `metadata` folders of these disk folders, or begin new ones.
 
         `copies`: disks that hold log and checkpoints (m + 1). `clock`: nanoseconds since 1970 UTC.
         `create=False`: raise DataLossError instead of beginning anew, for a node that had metadata.
+        `guard`: see EmbeddedLog.open.
         Raises DataLossError, WrongClusterError, UnavailableError (no disk can be written).
         """
         folders = [*places.fast, *directories]
-        log = EmbeddedLog.open(folders, copies=copies, create=create, segment_bytes=segment_bytes)
+        log = EmbeddedLog.open(
+            folders, copies=copies, create=create, segment_bytes=segment_bytes, guard=guard
+        )
         try:
             log.copies.set_witnesses(directories)
             keeper = StateKeeper(log, directories, places)

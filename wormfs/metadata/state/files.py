@@ -12,15 +12,17 @@ import shutil
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from itertools import chain, filterfalse, islice
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from wormfs.core.errors import DataLossError, UnavailableError
 from wormfs.metadata.database import connect, copy_compact, corruption, is_checked_at_start, is_damage
 from wormfs.metadata.inline_checks import InlineDamageError
 from wormfs.metadata.log import disks as files
 from wormfs.metadata.log.checkpoints import extract, verify
+from wormfs.metadata.log.disk_guard import DiskHangError, touch
 from wormfs.metadata.log.disks import staged_path as staged_path  # noqa: PLC0414
 from wormfs.metadata.log.disks import state_path as state_path  # noqa: PLC0414
 from wormfs.metadata.log.embedded import EmbeddedLog
@@ -37,6 +39,7 @@ STAGING_PASSES = 3
 """Each pass applies what came during the one before, so little is left for the event loop."""
 STAGED_LAG_MAX = 500
 """So many entries that a copy lacks are left to the event loop."""
+Opened = TypeVar("Opened", bound=SqliteState | None)
 logger = logging.getLogger(__name__)
 
 
@@ -87,6 +90,12 @@ def replay(state: SqliteState, log: EmbeddedLog, count: int | None = None) -> No
             state.restart_write_ahead_log()  # or the replay needs the space of the state twice
             batch_bytes = 0
     state.commit()
+    read_once(state)
+
+
+def read_once(state: SqliteState) -> None:
+    """The first read after a commit writes to a mapped file. Do it in the thread that may wait for that."""
+    state.connection.execute("PRAGMA schema_version").fetchall()
 
 
 def open_state(
@@ -97,18 +106,34 @@ def open_state(
     `spill`: folders for it if no metadata disk takes it. State files on other disks are removed. Raises
     as `rebuild`.
     """
-    for disk in disks:
-        shutil.rmtree(staged_path(disk).parent, ignore_errors=True)
-    copies = log.copy_disks()
+    log.guard.each(disks, [partial(shutil.rmtree, staged_path(d).parent, ignore_errors=True) for d in disks])
     opened: tuple[SqliteState, Path] | None = None
-    for disk in copies:
-        state = None if opened else _reopen(log, disk)
-        if state is not None:
-            opened = (state, disk)
+    for disk in log.copy_disks():
+        with suppress(DiskHangError):
+            if not opened and (state := _guarded(log, disk, partial(_reopen, log, disk))):
+                opened = (state, disk)
     if opened is None:
-        opened = rebuild(log, chain(copies, spill), old=old)
-    discard(disk for disk in disks if disk != opened[1])
+        opened = rebuild(log, chain(log.copy_disks(), spill), old=old)
+    others = [disk for disk in disks if disk != opened[1]]
+    log.guard.each(others, [partial(discard, [disk]) for disk in others])
     return opened
+
+
+def _guarded(log: EmbeddedLog, disk: Path, open_one: Callable[[], Opened]) -> Opened:
+    """Open a state on a disk that may hang. Then the disk loses its copy, and DiskHangError is raised."""
+    made: list[Opened] = []
+
+    def in_helper() -> None:
+        touch(disk)  # SQLite would wait for a frozen disk under a lock that all its connections need
+        made.append(open_one())
+
+    try:
+        log.guard.call(disk, in_helper)
+    except DiskHangError:
+        log.guard.later(disk, lambda: [state.close() for state in made if state is not None])
+        log.drop([disk], "it does not answer")
+        raise
+    return made[0]
 
 
 def _reopen(log: EmbeddedLog, disk: Path) -> SqliteState | None:
@@ -197,7 +222,7 @@ def rebuild(
     problem = "no disk"
     for disk in disks:
         try:
-            state = _rebuild_on(log, disk, source)
+            state = _guarded(log, disk, partial(_rebuild_on, log, disk, source))
         except InlineDamageError as error:  # another disk would not help
             raise DataLossError(f"the metadata checkpoint is damaged: {error}") from error
         except (OSError, sqlite3.Error) as error:

@@ -15,7 +15,7 @@ import trio
 
 from wormfs.metadata import page_checksums
 from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError, touch
-from wormfs.metadata.state.files import discard
+from wormfs.metadata.state.files import discard, read_once
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.metadata.warming import ColdPage, cache_bytes, misses
 
@@ -40,7 +40,7 @@ def write(guard: DiskGuard, disk: Path, state: SqliteState, change: Callable[[],
     def in_helper() -> None:
         _touch_if_guarded(guard, disk)
         change()
-        _read_once(state)
+        read_once(state)
 
     guard.call(disk, in_helper if guard.others(disk) else change)
 
@@ -60,7 +60,7 @@ async def commit_apart(
             state.commit_flushed()
         if then is not None:
             then()
-        _read_once(state)
+        read_once(state)
 
     await state.background.run(partial(guard.call, disk), change)
 
@@ -69,11 +69,6 @@ def _touch_if_guarded(guard: DiskGuard, disk: Path) -> None:
     """SQLite also writes to a mapped file. A page fault on a frozen disk can hold up the whole process."""
     if guard.others(disk):
         touch(disk)
-
-
-def _read_once(state: SqliteState) -> None:
-    """The first read after a commit writes to that file, too."""
-    state.connection.execute("PRAGMA schema_version").fetchall()
 
 
 def close(guard: DiskGuard, disk: Path, state: SqliteState) -> bool:

@@ -80,6 +80,7 @@ class NodeDisks:
         self._looks = DiskCalls[InspectedDisk]()
         self._fast_looks = DiskCalls[CopyList | None]()
         self._opens = DiskCalls(Disk.close)
+        self._checks = DiskCalls[None]()
         self._store: Callable[[], ChunkStore | None] = lambda: None
         self.disks: list[Disk] = []
         self.fast = FastDisks(config, self.disks)
@@ -270,6 +271,14 @@ class NodeDisks:
         worker = NodeWorker("new-disks", "opens disks that are mounted late", log, level=logging.WARNING)
         await worker.run(look, pause_s, at_once=True)
 
+    def _check_unserved(self) -> None:
+        """The store checks only its own disks. A new one may have hung, or been full, before it got there."""
+        if (store := self._store()) is not None:
+            away = {
+                disk.path: disk for disk in self.disks if not (disk.online or disk.is_dead or store.has(disk))
+            }
+            self._checks.each(away, lambda path: away[path].check(probe=False))
+
     def serve(self, disk: Disk) -> bool:
         """Give a disk to the store once the master has accepted it. True if both have happened."""
         store = self._store()
@@ -365,6 +374,7 @@ class NodeDisks:
             self._looks.abandon(replaced)
             self._opens.abandon(replaced)
             self._open_late()
+            self._check_unserved()
 
     def _open_late(self) -> None:
         used = {disk.path for disk in self.disks}
