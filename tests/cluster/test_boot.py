@@ -5,8 +5,9 @@ import socket
 import struct
 import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,10 @@ import yaml
 from tests.cluster.test_boot_disks import log_of
 from tests.cluster.test_fast_disks import get, put, status
 from tests.monitoring.watched import fetch, free_address, prepared, settings_of
+from tests.s3 import sdk
+from tests.s3.clusters import s3_cluster
 from tests.storm import disks as storm_disks
+from tests.support.clusters import admin_site
 from tests.support.clusters.harness import WORMFS, run, run_command, run_well, spawn, wait_until
 from wormfs.dev.layout import DevFolder, DevSize
 from wormfs.dev.processes import spawn_node
@@ -40,6 +44,8 @@ class LoneNode:
 
     @contextmanager
     def running(self, *prefix):
+        self._told = []
+        (self.folder / "notify").unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as self._manager:
             self._manager.bind(notify := f"{self.folder}/notify")
             self._manager.setblocking(False)
@@ -130,6 +136,46 @@ def test_a_node_writes_nothing_beneath_a_home_that_is_mounted_late(short_folder)
     assert not list((folder / "home").iterdir())
 
 
+@contextmanager
+def mounted_at(point, source):
+    storm_disks.tool("mount", "--bind", source, point)
+    try:
+        yield
+    finally:
+        storm_disks.tool("umount", point)
+
+
+@pytest.mark.parametrize("late", ["home", pytest.param("home/security", marks=pytest.mark.unsampled)])
+def test_a_late_home_that_fstab_does_not_name_is_no_error_of_the_configuration(short_folder, late):
+    node = LoneNode(folder := short_folder(), security={"enforce": True})
+    (point := folder / late).mkdir(parents=True)
+    (folder / "volume").mkdir()
+
+    def serve():
+        with mounted_at(point, folder / "volume"), node.running():
+            node.wait_status("serves cluster")
+
+    def on_disk():
+        return {path: path.stat().st_mtime_ns for path in (folder / "disk").rglob("*")}
+
+    serve()
+    before, done = on_disk(), run_command(node.command)
+    assert (done.returncode, f"{point} is not mounted" in done.stderr) == (1, True), done.stderr
+    assert (on_disk(), list(point.iterdir())) == (before, [])
+    serve()
+    assert run_command([*node.command, "--forget-missing-disks"]).returncode == 0
+    done = run_command(node.command)
+    assert (done.returncode, "--new-ca" in done.stderr) == (2, True), done.stderr
+
+
+def test_an_etcd_program_that_is_not_there_yet_is_no_error_of_the_configuration(short_folder):
+    folder, member = short_folder(), free_address()
+    etcd = {"engine": "etcd", "endpoints": [member], "member": member, "managed": True}
+    node = LoneNode(folder, metadata=etcd | {"folder": f"{folder}/etcd", "binary": f"{folder}/late/etcd"})
+    done = run_command(node.command)
+    assert (done.returncode, "metadata.binary" in done.stderr.splitlines()[-1]) == (1, True), done.stderr
+
+
 @pytest.mark.parametrize(
     ("arguments", "code", "text"),
     [
@@ -169,12 +215,26 @@ def test_the_first_server_that_is_back_names_the_others(short_folder):
         assert not [each for each in said if f"Start {own}" in each or f"of {own}" in each]
 
 
+def run_while_node_2_starts(three, tmp_path, *calls):
+    """Node 3 is down, and node 2 reaches the master through a link that is made late. Returns the results."""
+    three.stop(2)
+    three.stop(3)
+    wait_until(lambda: run("put", "--cluster", three.local(1), tmp_path / "big", "/no").returncode, "refused")
+    settings_of(three, 2, join=[f"unix:{three.folder}/link"])
+    start_only(three, 2)
+    wait_until(lambda: "waiting to join" in log_of(three, 2).rpartition("stopped")[2], "the node listens")
+    with ThreadPoolExecutor() as pool:
+        running = [pool.submit(each) for each in calls]
+        wait(running, 5)  # they would have failed by now
+        (three.folder / "link").symlink_to(three.folder / "node-1/sock")
+        return [each.result() for each in running]
+
+
 @pytest.mark.parametrize(
     "way", ["commands", pytest.param("soft mount", marks=[pytest.mark.fuse, pytest.mark.unsampled])]
 )
 def test_reads_and_writes_wait_for_a_node_that_is_starting(short_folder, tmp_path, way):
-    """The node reaches the master through a link that is made late."""
-    with prepared(short_folder(), DevSize(3, 1, 2, 1, "embedded")) as three, ThreadPoolExecutor() as pool:
+    with prepared(short_folder(), DevSize(3, 1, 2, 1, "embedded")) as three:
         three.up()
         (tmp_path / "big").write_bytes(content := os.urandom(3_000_000))
         three.wormfs("put", tmp_path / "big", "/big")
@@ -185,20 +245,37 @@ def test_reads_and_writes_wait_for_a_node_that_is_starting(short_folder, tmp_pat
             point = three.mount()
             read = ["cp", point / "big", tmp_path / "got"]
             write = ["dd", f"if={tmp_path}/big", f"of={point}/again", "bs=1M", "conv=fsync", "status=none"]
-        three.stop(2)
-        three.stop(3)
-        wait_until(
-            lambda: run("put", "--cluster", three.local(1), tmp_path / "big", "/no").returncode, "refused"
+        done = run_while_node_2_starts(
+            three, tmp_path, partial(run_command, read), partial(run_command, write)
         )
-        settings_of(three, 2, join=[f"unix:{three.folder}/link"])
-        start_only(three, 2)
-        wait_until(lambda: "waiting to join" in log_of(three, 2).rpartition("stopped")[2], "the node listens")
-        reading, writing = pool.submit(run_command, read), pool.submit(run_command, write)
-        with suppress(TimeoutError):
-            reading.result(5)  # they would have failed by now
-        (three.folder / "link").symlink_to(three.folder / "node-1/sock")
-        assert (reading.result().stderr, writing.result().stderr) == ("", "")
+        assert [each.stderr for each in done] == ["", ""]
         assert (tmp_path / "got").read_bytes() == content == get(three, tmp_path, "again")
+
+
+@pytest.mark.unsampled
+def test_s3_and_rest_wait_for_a_node_that_is_starting(short_folder, tmp_path):
+    with (
+        s3_cluster(short_folder() / "c", nodes=3, engine="embedded", admin=True) as s3,
+        closing(sdk.connect(s3)) as boto,
+        admin_site.Site(s3.cluster) as site,
+    ):
+        (tmp_path / "big").write_bytes(content := os.urandom(3_000_000))
+        boto.create_bucket(Bucket="photos")
+        boto.put_object(Bucket="photos", Key="big", Body=content)
+        s3.cluster.wormfs("put", tmp_path / "big", "/big")
+        by_s3, by_rest, _, stored, _ = run_while_node_2_starts(
+            s3.cluster,
+            tmp_path,
+            partial(sdk.get, boto, "photos", "big"),
+            lambda: admin_site.get(site.admin, "/big").content,
+            lambda: boto.put_object(Bucket="photos", Key="again", Body=content),
+            lambda: admin_site.put(site.admin, "/again", content),
+            lambda: boto.copy_object(Bucket="photos", Key="copy", CopySource="photos/big"),
+        )
+        admin_site.ok(stored)
+        assert by_s3 == by_rest == content == get(s3.cluster, tmp_path, "again")
+        for key in ("again", "copy"):
+            assert sdk.get(boto, "photos", key) == content
 
 
 @pytest.mark.unsampled

@@ -73,6 +73,7 @@ def s3_cluster(
     folder: Path,
     *,
     nodes: int = 1,
+    engine: str = "",
     policy: tuple[int, int] = (2, 1),
     is_open: bool = False,
     admin: bool = False,
@@ -80,9 +81,9 @@ def s3_cluster(
     proxies: tuple[str, ...] = (),
     **s3: object,
 ) -> Iterator[S3Cluster]:
-    """One node has the embedded engine, more have etcd. `s3`: settings, such as `tls=True`."""
+    """By default one node has the embedded engine, more have etcd. `s3`: settings, such as `tls=True`."""
     layout, cluster = DevFolder(folder), Cluster(folder)
-    disks, engine = -(-sum(policy) // nodes), "embedded" if nodes == 1 else "etcd"
+    disks, engine = -(-sum(policy) // nodes), engine or ("embedded" if nodes == 1 else "etcd")
     layout.make(DevSize(nodes, disks, *policy, engine, is_open, admin, s3_nodes=nodes))
     for node in layout.nodes():
         config = yaml.safe_load(node.config.read_text())

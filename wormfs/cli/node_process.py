@@ -87,6 +87,7 @@ def _start(config: NodeConfig, load: Callable[[], NodeConfig]) -> None:
         # The owner of `home` decides as which user the node runs.
         if not trio.run(_until_signal, partial(wait_mounted, config.home, config.security_folder)):
             return
+        listed = DiskList(config, load)  # first: it notes whether `home` is mounted
         become_node_user(config, take_folders=True)
         raise_mmap_threshold()
         collect_rarely()
@@ -94,7 +95,7 @@ def _start(config: NodeConfig, load: Callable[[], NodeConfig]) -> None:
             log.warning("%s; the node ignores that", problem)
         _make_socket_folder(config)
         with as_node([f"unix:{config.unix_socket.absolute()}"] if config.unix_socket else []):
-            trio.run(_until_signal, partial(_serve, config, DiskList(config, load)))
+            trio.run(_until_signal, partial(_serve, config, listed))
 
 
 def _loader(parsed: argparse.Namespace, flags: Mapping[str, str]) -> Callable[[], NodeConfig]:

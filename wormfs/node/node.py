@@ -91,10 +91,11 @@ async def _run_once(config: NodeConfig, hosting: NodeHosting, listed: DiskList |
     config = membership.state.config
     given, config = config, await with_found_cluster(config)
     disks = NodeDisks(config, listed)
-    trail = open_trail(config)
+    trail: Trail = NO_TRAIL
     try:
         open_disks = partial(disks.open, is_seeding=membership.state.now.is_seeding)
         await with_member_running(membership.state, open_disks)
+        trail = open_trail(config)  # only now: the disks may have told that `home` is not mounted
         cluster_id = next((disk.cluster_id for disk in disks.disks if disk.cluster_id), "")
         await join_with_token(config, cluster_id)
         credentials = own_credentials(config, cluster_id, datetime.datetime.now(datetime.UTC))

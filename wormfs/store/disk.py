@@ -596,6 +596,8 @@ def _refuse_foreign_files(path: Path) -> None:
         layout.CATALOG_NAME,
         layout.HEALTH_NAME,
         new_name(layout.HEALTH_NAME),
+        layout.HOME_MOUNTS_NAME,
+        new_name(layout.HOME_MOUNTS_NAME),
         layout.TEMPORARY_NAME,
         "metadata",
         new_name(layout.IDENTITY_NAME),

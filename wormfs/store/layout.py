@@ -26,6 +26,7 @@ IDENTITY_NAME: Final = "wormfs-disk.json"
 CHUNKS_NAME: Final = "chunks"
 CATALOG_NAME: Final = "catalog"
 HEALTH_NAME: Final = "wormfs-health.json"
+HOME_MOUNTS_NAME: Final = "wormfs-home-mounts"
 TEMPORARY_NAME: Final = "tmp"
 FOLDER_COUNT: Final = 1000
 STRIPES_IN_FOLDER: Final = 256

@@ -38,9 +38,14 @@ log = logging.getLogger(__name__)
 def find_binary(configured: Path | None) -> Path:
     """The configured program, else etcd on PATH, else the one beside Python's. Raises ConfigError."""
     if configured is not None:
+        refusal = ConfigError(f"metadata.binary: {configured} is no program that can be run")
+        try:
+            configured.stat()
+        except OSError as error:  # the cause tells whether it may still appear
+            raise refusal from error
         found = shutil.which(configured.absolute())
         if found is None:
-            raise ConfigError(f"metadata.binary: {configured} is no program that can be run")
+            raise refusal
         return Path(found)
     found = shutil.which("etcd") or shutil.which(Path(sys.executable).parent / "etcd")
     if found is None:

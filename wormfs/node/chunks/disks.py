@@ -22,7 +22,7 @@ from wormfs.core.errors import DiskError, InvalidError, WormError
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disks import CopyList
 from wormfs.node.chunks.disk_calls import ANSWER_S, NO_ANSWER, DiskCalls
-from wormfs.node.chunks.home import Home, KnownDisk
+from wormfs.node.chunks.home import RECORDS_NAME, Home, KnownDisk
 from wormfs.node.chunks.inspection import FORGET, InspectedDisk, inspect, lacks_newest, one_cluster
 from wormfs.node.chunks.moved_disks import from_other_nodes, set_aside
 from wormfs.node.fast_disks import folders
@@ -30,6 +30,7 @@ from wormfs.node.fast_disks.planner import FastDisks
 from wormfs.settings.node import NodeConfig
 from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.disk import Disk, DiskIdentity, check_unused, forget_cluster, read_identity
+from wormfs.store.late_mounts import HomeMounts, forget_home_mounts
 from wormfs.system.retry import retry
 from wormfs.system.service_manager import reported_wait
 from wormfs.system.worker import NodeWorker, item
@@ -57,6 +58,8 @@ class DiskList:
         self.paths = config.disks
         self.classes, self.drives = config.disk_classes, config.disk_drives
         self.reload = reload or (lambda: config)
+        self.home_mounts = HomeMounts([config.home and config.home / RECORDS_NAME, config.security_folder])
+        """As at the start of the process, which took its user and its role from `home` as it was then."""
 
     def applied(self, config: NodeConfig) -> NodeConfig:
         """The configuration with the disks as they are now, for a node that starts again in this process."""
@@ -116,6 +119,13 @@ class NodeDisks:
         cluster_id = one_cluster(found, self._known.values())
         if not found:
             raise DiskError(_summary(problems))
+        if point := self.listed.home_mounts.missing(
+            one for each in found.values() for one in each.home_mounts
+        ):
+            raise DiskError(
+                f"{point} is not mounted, and it had this node's identity or records: mount it, or, if it is "
+                f"lost for good, {FORGET}"
+            )
         named = folders.remembered(self._config, [each.pointer for each in found.values() if each.pointer])
         fast = [call.result() for call in self._fast_looks.each(named, folders.probe).values()]
         identities = {path: each.identity for path, each in found.items()}
@@ -197,6 +207,7 @@ class NodeDisks:
             named = replace(self._config, disk_classes=self.listed.classes, disk_drives=self.listed.drives)
             disk.named_class, disk.named_drive = named.class_of(path), named.drive_of(path)
             self._settle(disk, is_moved=path in moved)
+            self.listed.home_mounts.record(path)
             return disk
 
         for path, call in self._opens.each(paths, open_one).items():
@@ -396,6 +407,8 @@ class NodeDisks:
         A new disk that was begun at such a path may then join any cluster.
         """
         pointers.forget_sequences(self._paths)
+        for path in self._paths:
+            forget_home_mounts(path)
         missing = []
         for path, known in self._known.items():
             try:

@@ -19,6 +19,8 @@ from wormfs.store.mounting import is_mount_point
 from wormfs.system import spares
 from wormfs.system.durable import write_file
 
+RECORDS_NAME = "disks"
+"""The folder in `home` with the records."""
 log = logging.getLogger(__name__)
 
 
@@ -98,7 +100,7 @@ class Home:
         if self._folder is None:
             return None
         digest = hashlib.sha256(os.fsencode(path.absolute())).hexdigest()[:16]
-        return self._folder / "disks" / f"{digest}.json"
+        return self._folder / RECORDS_NAME / f"{digest}.json"
 
 
 def _is_in_place(disk: Disk) -> bool:

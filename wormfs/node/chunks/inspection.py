@@ -12,6 +12,7 @@ from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disks import CopyList, read_copy_list
 from wormfs.node.chunks.home import KnownDisk
 from wormfs.store.disk import DiskIdentity, read_identity
+from wormfs.store.late_mounts import read_home_mounts
 from wormfs.store.mounting import is_mount_point, refuse_unmounted
 
 FORGET = "run `wormfs-node --config FILE --forget-missing-disks`"
@@ -23,6 +24,7 @@ class InspectedDisk(NamedTuple):
     identity: DiskIdentity | None  # None: it is a new disk
     copy: CopyList | None
     pointer: pointers.Pointer | None
+    home_mounts: list[Path]
 
     @property
     def uuid(self) -> str:
@@ -50,7 +52,7 @@ def inspect(path: Path, known: KnownDisk | None, *, only_mounted: bool) -> Inspe
             f"{path}: a disk of cluster {known.cluster_id} was here, and there is none now: "
             f"bring it back, or, if it is lost or was emptied on purpose, {FORGET}"
         )
-    return InspectedDisk(identity, read_copy_list(path), pointers.read(path))
+    return InspectedDisk(identity, read_copy_list(path), pointers.read(path), read_home_mounts(path))
 
 
 def one_cluster(found: Mapping[Path, InspectedDisk], recorded: Collection[KnownDisk]) -> str:
