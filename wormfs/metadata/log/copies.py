@@ -24,7 +24,7 @@ from wormfs.metadata.log import disks as files
 from wormfs.metadata.log import pointers
 from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError
 from wormfs.metadata.log.disks import LogCopy, SegmentFile
-from wormfs.metadata.log.recovery import RecoveredLog
+from wormfs.metadata.log.recovery import RecoveredLog, require_space
 from wormfs.metadata.log.segment import SEGMENT_HEADER_BYTES
 from wormfs.metadata.log.sync_threads import SyncThreads
 from wormfs.system import descriptors
@@ -58,8 +58,9 @@ class LogCopies:
         self.standby: dict[Path, int] = {}  # see `set_standby`; with their devices
 
     def create(self, disks: Sequence[Path], count: int) -> None:
-        """Begin a log on the first `count` of these disks that take it. Raises UnavailableError."""
+        """Begin a log on the first `count` of these disks that take it. Raises as `resume`."""
         self.guard.set_candidates(disks)
+        failed: _Failed = {}
         for disk in disks:
             if len(self.all) == count:
                 break
@@ -67,27 +68,40 @@ class LogCopies:
                 self.all.append(self.guard.call(disk, self._new_copy, disk, 1))
             except OSError as error:
                 logger.warning("disk %s takes no metadata: %s", disk, error)
+                failed[disk] = error
         for copy in self.all:
             copy.joined = True
-        self._write_copy_lists()
-        self.need_any()
+        self._need_any_to_start(failed | self._write_copy_lists())
 
     def resume(self, recovered: RecoveredLog) -> None:
-        """Go on with the copies that recovery found and mended. Raises UnavailableError."""
+        """Go on with the copies that recovery found and mended.
+
+        Raises RepairNeedsSpaceError, UnavailableError.
+        """
         self._generation = recovered.copy_list.generation
+        failed: _Failed = {}
         for copy_id, disk in recovered.copies.items():
             copy = LogCopy(copy_id, disk, self.log_id)
             try:
                 self.guard.call(disk, partial(copy.prepare, wipe=False))
-                self.guard.call(disk, copy.open_segment, recovered.last_sequence + 1, self.segment_bytes)
+                if kept := recovered.open_segment:
+                    self.guard.call(disk, copy.continue_segment, kept.first_sequence, len(kept.data))
+                else:
+                    self.guard.call(disk, copy.open_segment, recovered.last_sequence + 1, self.segment_bytes)
             except OSError as error:
                 logger.warning("metadata copy on %s dropped: %s", disk, error)
+                failed[disk] = error
                 continue
             self.all.append(copy)
-        self.need_any()
+        self._need_any_to_start(failed)
         self._tell_guard()
         if {copy.id for copy in self.all} != recovered.copy_list.copies.keys():
-            self._write_copy_lists()
+            self._need_any_to_start(self._write_copy_lists())
+
+    def _need_any_to_start(self, failed: _Failed) -> None:
+        if not self.all:
+            require_space(list(failed), failed.values(), "the metadata log")
+        self.need_any()
 
     def _new_copy(self, disk: Path, first_sequence: int) -> LogCopy:
         copy = LogCopy(uuid.uuid4().hex, disk, self.log_id, joined=False)
@@ -161,8 +175,9 @@ class LogCopies:
                 return
         raise UnavailableError("no disk holds the metadata log: bring a metadata disk back")
 
-    def _write_copy_lists(self) -> None:
-        """Write the list of current copies to every metadata disk; drop the disks that fail."""
+    def _write_copy_lists(self) -> _Failed:
+        """Write the list of current copies to every metadata disk; drop and return the disks that fail."""
+        dropped: _Failed = {}
         while True:
             joined = [copy for copy in self.all if copy.joined]
             self._generation += 1
@@ -171,11 +186,13 @@ class LogCopies:
             failed = self._on_each(joined, LogCopy.write_copy_list, self._generation, listed)
             if not failed:
                 break
+            dropped |= failed
             self._forget([copy for copy in joined if copy.disk in failed], plain_reason(_first(failed)))
         if listed:  # else the last copies are still the newest
             if not self._listed <= listed.keys():
                 self._tell_witnesses()
             self._listed = set(listed)
+        return dropped
 
     def _forget(self, dropped: Sequence[LogCopy], reason: str) -> None:
         joined = [copy for copy in self.all if copy.joined]

@@ -340,6 +340,12 @@ class LogCopy:
             self.unsynced.append(self.segment)
         self.segment = SegmentFile(path, fd, device)
 
+    def continue_segment(self, first_sequence: int, used_bytes: int) -> None:
+        """Append to a segment of an earlier run, which has only zeros behind `used_bytes`. Needs no space."""
+        path = segment_path(self.disk, first_sequence)
+        fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+        self.segment = SegmentFile(path, fd, os.fstat(fd).st_dev, used_bytes)
+
     def append(self, data: bytes) -> bool:
         """Write at the end; True if all bytes were written. Only `advance` moves the end."""
         segment = self.segment

@@ -83,6 +83,7 @@ class EmbeddedLog:
         log.log_bytes = sum(
             files.segment_path(disk, first).stat().st_size for first in files.segments(disk)[:-1]
         )
+        log.log_bytes += len(recovered.open_segment.data) if recovered.open_segment else 0
         return log
 
     def close(self) -> None:

@@ -5,6 +5,9 @@ whole; the longest run without a gap wins. The state supplies entries that all c
 remains before an entry that was durable stops the start, unless other nodes have the entries. Anything else
 behind the end is a torn tail, and is cut off.
 
+If a disk is full, the log goes on in the space that its last segment has allocated ahead. Once freed, that
+space might not come back: ext4 first refills its reserve for root, and another program may be waiting for it.
+
 A large checkpoint and the increments (increments.py) are not read if all copies are there: metadata/upkeep.py
 looks for damage in them.
 
@@ -16,7 +19,7 @@ import logging
 import os
 import shutil
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -39,39 +42,43 @@ from wormfs.metadata.log.checkpoints import (
 from wormfs.metadata.log.disk_guard import DiskGuard, DiskHangError, touch
 from wormfs.metadata.log.disks import CopyList, checkpoint_path, checksums_mark, state_path
 from wormfs.metadata.log.increments import Increment
-from wormfs.metadata.log.segment import MergedSegment, merge, whole_through
+from wormfs.metadata.log.segment import MergedSegment, merge, scan, whole_through
 from wormfs.system import damage
 from wormfs.system.durable import NO_SPACE, fsync_folder, write_file
 
 _SPARE_BYTES = 1 << 20
+_BLOCK_BYTES = 4096
+_REPAIR = "the metadata log is damaged, and its repair"
 logger = logging.getLogger(__name__)
 
 
 class RepairNeedsSpaceError(DataLossError):
-    """The log is damaged, and its disks are too full for the repair. The damaged files are kept."""
+    """The disks are too full to repair or to open the log. Its files are kept."""
 
     exit_code = UnavailableError.exit_code
 
 
-def require_space(disks: Sequence[Path], failures: Sequence[OSError]) -> None:
-    """Raise RepairNeedsSpaceError if a lack of space is among the reasons why a repair has failed."""
+def require_space(disks: Sequence[Path], failures: Iterable[OSError], what: str = _REPAIR) -> None:
+    """Raise RepairNeedsSpaceError if a lack of space is among the reasons why `what` has failed."""
     if any(each.errno in NO_SPACE for each in failures):
         wanted = ", ".join(f"{human_bytes(repair_bytes(disk))} on {disk}" for disk in disks)
-        raise RepairNeedsSpaceError(f"the metadata log is damaged, and its repair needs space: free {wanted}")
+        raise RepairNeedsSpaceError(f"{what} needs space: free {wanted}")
 
 
 def repair_bytes(disk: Path) -> int:
-    """The space for a second copy of a disk's log and checkpoint, and for a new segment; 0 without a log."""
+    """The space for a second copy of a disk's log and checkpoint, and for a new segment."""
     with suppress(OSError):
         stored = [*disk.glob("metadata/log/*"), *disk.glob("metadata/snapshots/*")]
-        return sum(path.stat().st_size for path in stored) + (_SPARE_BYTES if stored else 0)
+        return sum(path.stat().st_size for path in stored) + _SPARE_BYTES
     return 0
 
 
 def has_space_for_repair(disks: Sequence[Path]) -> bool:
-    """Whether each of these disks has its `repair_bytes` free."""
+    """Whether each of these disks with a log has its `repair_bytes` free; if none has a log, any of them."""
     with suppress(OSError):
-        return all(shutil.disk_usage(disk).free >= repair_bytes(disk) for disk in disks)
+        fits = {disk: shutil.disk_usage(disk).free >= repair_bytes(disk) for disk in disks}
+        with_log = [disk for disk in disks if files.segments(disk) or files.checkpoints(disk)]
+        return all(fits[disk] for disk in with_log) if with_log else any(fits.values())
     return False
 
 
@@ -142,14 +149,22 @@ def remove_set_aside(disks: Sequence[Path]) -> None:
         shutil.rmtree(disk / "metadata" / "damaged", ignore_errors=True)
 
 
+class OpenSegment(NamedTuple):
+    """The last segment, if it keeps the space that it has allocated ahead."""
+
+    first_sequence: int
+    data: bytes  # header and records
+
+
 class RecoveredLog(NamedTuple):
-    """The log as found and mended: equal on every disk of `copies`, durable, with no open segment."""
+    """The log as found and mended: equal on every disk of `copies`, and durable."""
 
     copy_list: CopyList
     copies: dict[str, Path]  # the sound copies; the others in the list are lost
     checkpoint: CheckpointInfo | None
     last_sequence: int
     increments: list[Increment]
+    open_segment: OpenSegment | None = None  # None: the log goes on in a new one
 
 
 class _Survey(NamedTuple):
@@ -210,10 +225,15 @@ def _recover(
         unread = {first: each for first, each in unread.items() if first in segments}
         increments.write_lists(disks, copy_list.log_id, unread.values())
 
+    kept_open = None if may_skip else read(_open_segment, here, log_id, survey, listed)
+    open_firsts = [kept_open.first_sequence] if kept_open else []
+
     def mend(disk: Path) -> None:
         _mend_checkpoint(disk, newest, here, bases)
-        _mend_segments(disk, [first for first in segments if first not in unread], here, log_id)
-        _remove_others(disk, segments, base)
+        _mend_segments(disk, sorted({*segments} - {*unread, *open_firsts}), here, log_id)
+        if kept_open:
+            _mend_open_segment(disk, kept_open)
+        _remove_others(disk, segments + open_firsts, base)
         if not large and not unread:
             files.make_space_to_start(disk)
 
@@ -222,9 +242,9 @@ def _recover(
         logger.warning("metadata copy on %s dropped: %s", disk, error)
     sound = {copy: disk for copy, disk in here.items() if disk not in failed}
     if not sound:
-        require_space(disks, list(failed.values()))
+        require_space(disks, failed.values())
         raise DataLossError(f"no disk takes the mended metadata log: {', '.join(map(str, disks))}")
-    return RecoveredLog(copy_list, sound, newest, last, list(unread.values()))
+    return RecoveredLog(copy_list, sound, newest, last, list(unread.values()), kept_open)
 
 
 def _check_end(disks: list[Path], survey: _Survey, *, has_peers: bool) -> None:
@@ -381,6 +401,39 @@ def _mend_segments(disk: Path, segments: list[int], here: dict[str, Path], log_i
         with path.open("rb+") as file:
             file.truncate(len(data))
             os.fsync(file.fileno())
+
+
+def _open_segment(
+    here: dict[str, Path], log_id: bytes, survey: _Survey, listed: list[Increment]
+) -> OpenSegment | None:
+    """The segment that was open when the node stopped. None if it must not be appended to."""
+    first = survey.last + 1
+    if not all(files.segment_path(disk, first).exists() for disk in here.values()):
+        if not survey.segments or survey.segments[-1] in {each.first for each in listed}:
+            return None
+        first = survey.segments[-1]
+    merged = merge(_copies(here, first), first, log_id)
+    return OpenSegment(first, merged.data) if merged.last_sequence == survey.last else None
+
+
+def _mend_open_segment(disk: Path, segment: OpenSegment) -> None:
+    """Write what this copy lacks, and zeros over a torn tail. It is done in place, which needs no space."""
+    path = files.segment_path(disk, segment.first_sequence)
+    found = path.read_bytes() if path.exists() else b""
+    wanted = segment.data.ljust(len(found), b"\0")
+    durable = max((record.durable_sequence for record in scan(segment.data)), default=0)
+    if (whole := whole_through(found, segment.first_sequence)) < durable:  # else a crash may have torn it
+        damage.note(path, f"entry {whole + 1} is damaged")
+    if not found:
+        write_file(path, segment.data)
+        return
+    with path.open("rb+") as file:
+        for offset in range(0, len(wanted), _BLOCK_BYTES):
+            if (block := wanted[offset : offset + _BLOCK_BYTES]) != found[offset : offset + _BLOCK_BYTES]:
+                file.seek(offset)
+                file.write(block)
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def _remove_others(disk: Path, segments: list[int], base: int) -> None:
