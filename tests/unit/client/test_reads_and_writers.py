@@ -83,6 +83,27 @@ async def test_a_read_that_is_under_way_at_a_truncation_answers_no_zeros(tmp_pat
         assert found[0] in (b"", OLD)
 
 
+async def test_a_read_that_begins_anew_is_not_cut_to_the_old_size(tmp_path, monkeypatch):
+    new = b"B" * (len(OLD) + 70)
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+        add_disks(made)
+        Stripes().serve(one.fs, two.fs)
+        handle = await written(one.fs)
+
+        async def ensure_and_be_overtaken(*arguments):
+            monkeypatch.undo()
+            await one.fs.maps.ensure(*arguments)
+            theirs = await two.fs.open(handle.inode, os.O_RDWR)
+            await two.fs.write(theirs, 0, new)
+            await two.fs.fsync(theirs)
+
+        await one.fs.release(handle)
+        handle = await one.fs.open(handle.inode, os.O_RDONLY)
+        monkeypatch.setattr(one.fs.maps, "ensure", ensure_and_be_overtaken)
+        found = bytes(await one.fs.read(handle, 0, 1 << 40))
+        assert (len(found), set(found)) == (len(new), set(new))
+
+
 async def replace_stripe(made: Masters, stripes: Stripes, handle: Handle) -> None:
     """Let repair write the file's stripe anew."""
     old = handle.state.stripes[0].stripe_id

@@ -111,7 +111,7 @@ class FileReader:
 
         `ensure_map` fetches the map page of a stripe index. A recall may drop that page during any await, and
         a stripe without its map page would read as a hole. So the bytes are discarded if the map changed
-        meanwhile.
+        meanwhile. The part is cut at the end of the file as that very map has it.
 
         A returned memoryview is valid until the caller's next await. Raises TooFewChunksError (EIO) if too
         few chunks can be read, UnavailableError if the map changes faster than it can be read.
@@ -119,7 +119,11 @@ class FileReader:
         for _ in range(tries):
             await ensure_map(state, part.index)
             version = state.version
-            answer = await self._read_once(state, part, pattern, sequential)
+            left_bytes = state.size_bytes - part.index * state.stripe_size_bytes - part.start_bytes
+            if left_bytes <= 0:
+                return b""
+            within = StripeRange(part.index, part.start_bytes, min(part.length_bytes, left_bytes))
+            answer = await self._read_once(state, within, pattern, sequential)
             if state.version == version:
                 return answer
         return None

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Container
+from functools import partial
 
 import trio
 
@@ -18,7 +19,7 @@ from wormfs.core.errors import (
     TooFewChunksError,
     UnavailableError,
 )
-from wormfs.core.model.stripes import StripeRange, split_range
+from wormfs.core.model.stripes import split_range
 
 RECALLED_WAIT_S = 0.1
 """A new read waits this long at most for a recall to end: the recall may need pages that the read locks."""
@@ -59,8 +60,7 @@ class ReadRequests:
         if state.kernel_pages is None or not state.leases.can_write:  # else a recall waits for this read
             await state.gate.wait_map_recalls(RECALLED_WAIT_S)
         await self._maps.ensure(state, offset_bytes // state.stripe_size_bytes)
-        length_bytes = min(length_bytes, max(0, state.size_bytes - offset_bytes))
-        if length_bytes == 0:
+        if length_bytes == 0 or offset_bytes >= state.size_bytes:
             return b""
         failures: list[float] = []
         while True:
@@ -75,10 +75,12 @@ class ReadRequests:
                 self._session.owner.check_heard()
 
     async def _read_range(self, handle: Handle, offset_bytes: int, length_bytes: int) -> Buffer:
-        """Read a range that the file had a moment ago."""
+        """Read a range that began within the file a moment ago."""
         state = handle.state
-        sequential = handle.pattern.note(offset_bytes, length_bytes)
-        parts = list(split_range(offset_bytes, length_bytes, state.stripe_size_bytes))
+        sequential = handle.pattern.note(
+            offset_bytes, min(length_bytes, max(0, state.size_bytes - offset_bytes))
+        )
+        read = partial(self._read_parts, handle, offset_bytes, length_bytes, sequential=sequential)
         refused = False
         for attempt in range(READ_TRIES):
             if refused:
@@ -86,7 +88,7 @@ class ReadRequests:
                 state.leases.read_ended()  # so that the map is fetched again, with capabilities of now
             entered, known = state.gate.enter_read(state.map_version), self._peers.disk_paths
             try:
-                out = await self._read_parts(state, parts, handle, OPTIMISTIC_TRIES, sequential)
+                out = await read(tries=OPTIMISTIC_TRIES)
                 if out is None:  # writers keep changing the range: hold the lock
                     # Do not count as a reader here: a recall waits for readers, and the lock's holder may
                     # wait for the recall.
@@ -96,7 +98,7 @@ class ReadRequests:
                     finally:
                         entered = state.gate.enter_read(state.map_version)
                     try:
-                        out = await self._read_parts(state, parts, handle, LOCKED_TRIES, sequential)
+                        out = await read(tries=LOCKED_TRIES)
                     finally:
                         state.gate.lock.release()
                 if out is None:
@@ -119,17 +121,22 @@ class ReadRequests:
         raise AssertionError("unreachable")
 
     async def _read_parts(
-        self, state: InodeState, parts: list[StripeRange], handle: Handle, tries: int, sequential: bool
+        self, handle: Handle, offset_bytes: int, length_bytes: int, *, tries: int, sequential: bool
     ) -> Buffer | None:
-        """Return all parts of a read; None if the file changed too often meanwhile."""
-        out = bytearray()
-        for part in parts:
+        """Return the range up to the end of the file; None if the file changed too often meanwhile."""
+        state, out = handle.state, bytearray()
+        for part in split_range(offset_bytes, length_bytes, state.stripe_size_bytes):
             answer = await self._reader.read_part(
                 state, part, handle.pattern, self._maps.ensure, sequential=sequential, tries=tries
             )
-            if answer is None or len(parts) == 1:
+            if answer is None:
+                return None
+            is_last = len(out) + len(answer) >= min(length_bytes, state.size_bytes - offset_bytes)
+            if is_last and not out:
                 return answer
             out += answer
+            if is_last or len(answer) < part.length_bytes:
+                break
         return out
 
     async def _map_moved(self, state: InodeState, entered: int, known: Container[int]) -> bool:
