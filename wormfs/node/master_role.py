@@ -161,7 +161,7 @@ class MasterRole:
             if session.label == parts.gateway_label and not confirmed:
                 machine.sessions.close(session.session_id)  # of this node's earlier process
         # The stripes that the maintenance of an earlier master left unfinished become garbage.
-        machine.sessions.close_labelled(mover.SESSION_LABEL, space_work.SESSION_LABEL)
+        machine.sessions.end_with_mastership(mover.SESSION_LABEL, space_work.SESSION_LABEL)
         if machine.cluster.access.version <= machine.cluster.restored.sequence:
             lacking = changes_after_restore(parts.access.table, machine.cluster.access)
             machine.change(lambda _: Decision(tuple(lacking)))

@@ -420,3 +420,21 @@ def test_nothing_kept_is_no_loss(made: Masters, lost: Lost) -> None:
     make(machine, lost.other, 1, b"mine")
     assert machine.handover.adopt(lost.session, [])
     assert machine.handover.has_kept(lost.session, [])
+
+
+def test_no_reply_waits_in_a_client_behind_an_entry_that_the_next_master_refuses(tmp_path, monkeypatch):
+    with masters(tmp_path) as made:
+        machine, _ = made.lead()
+        machine.cluster.form("11111111-2222-3333-4444-555555555555", "test", Policy(2, 1, 1 << 20))
+        earlier = machine.sessions.open("packing")
+        machine.sessions.end_with_mastership("packing")
+        packer, mount = machine.sessions.open("packing"), machine.sessions.open("mount")
+        makers, append = [], machine.log.append
+
+        def note(sequence, payload, session):
+            makers.append(session)  # after 0, the log of etcd allows no speculative reply
+            append(sequence, payload, session)
+
+        monkeypatch.setattr(machine.log, "append", note)
+        make(machine, packer, 1, b"one"), make(machine, mount, 1, b"two")
+        assert (makers, machine.sessions.has(earlier)) == ([0, mount], False)

@@ -53,6 +53,8 @@ class Sequencer:
         """See Machine.gate_events."""
         self.awaits_kept_entries: Callable[[], bool] = lambda: False
         """See Machine.protect_replay."""
+        self.unreplayed: set[int] = set()
+        """The sessions that the next master ends before it replays entries."""
         self.written_bytes = 0
         """See Machine.written_bytes."""
         self._first_served = (
@@ -107,7 +109,7 @@ class Sequencer:
             for gate in self.gates:
                 gate(decision.events)
         self._count_written(decision.events)  # it reads the state, which may fail: not after the append
-        self._log.append(entry.sequence, pack_entry(entry), session)
+        self._log.append(entry.sequence, pack_entry(entry), 0 if session in self.unreplayed else session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence
         state = self._keeper.state

@@ -40,11 +40,15 @@ class SessionRegistry:
     def __init__(self, keeper: StateKeeper, sequencer: Sequencer) -> None:
         self._read = keeper.read
         self._change = sequencer.change
+        self._unreplayed = sequencer.unreplayed
+        self._own_labels: tuple[str, ...] = ()
 
     def open(self, label: str, identity: str = "") -> int:
         """A new session's id. `identity`: as in Rights; empty: the client's connection has none."""
         session_id = self._read(lambda state: state.sessions.next_id)
         self._change(lambda state: decide_open_session(state, label, identity))
+        if label in self._own_labels:
+            self._unreplayed.add(session_id)
         return session_id
 
     def identify(self, session_id: int, label: str, identity: str) -> None:
@@ -65,6 +69,15 @@ class SessionRegistry:
         `may_return`: its client may live on, so the state keeps its remembered replies.
         """
         self._change(lambda state: decide_close_session(state, session_id, may_return=may_return))
+        self._unreplayed.discard(session_id)
+
+    def end_with_mastership(self, *labels: str) -> None:
+        """Sessions with these labels last for one mastership. Call it at its start: it ends the earlier ones.
+
+        Their entries cannot be replayed, so no speculative reply may follow one that is not committed.
+        """
+        self._own_labels = labels
+        self.close_labelled(*labels)
 
     def close_labelled(self, *labels: str) -> None:
         """End all sessions that have one of these labels."""
