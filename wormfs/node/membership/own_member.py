@@ -127,6 +127,11 @@ class _Once(trio.TaskStatus[None]):
     def __init__(self, status: trio.TaskStatus[None]) -> None:
         self._status = status
 
+    @property
+    def has_started(self) -> bool:
+        """Whether `started` was called."""
+        return self._status is trio.TASK_STATUS_IGNORED
+
     def started(self, value: None = None) -> None:
         """Pass the first call on."""
         status, self._status = self._status, trio.TASK_STATUS_IGNORED
@@ -136,6 +141,8 @@ class _Once(trio.TaskStatus[None]):
 async def _go_on_without(status: _Once) -> None:
     """The member may wait for its program or its folder. The node can use the other members meanwhile."""
     await trio.sleep(2 * START_WAIT_S)
+    if not status.has_started:
+        log.warning("the etcd member has not started: its disk or its program is slow; going on without")
     status.started()
 
 

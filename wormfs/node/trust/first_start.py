@@ -74,9 +74,10 @@ def note_formed(folder: Path) -> None:
     try:
         if not was_formed(folder):
             write_file(folder / FORMED, b"")
+        if (folder / ADMITTED).exists():  # on a frozen file system, even a needless unlink would hang
+            (folder / ADMITTED).unlink(missing_ok=True)
     except OSError as error:
         raise DiskError(f"{folder} cannot be written: {error.strerror}") from None
-    (folder / ADMITTED).unlink(missing_ok=True)
 
 
 def _set_aside(folder: Path, cluster_id: str) -> None:
