@@ -46,15 +46,16 @@ async def repair_when_space(parts: NodeParts) -> None:
             open_replica(parts).close()
         return has_space
 
+    pause_s = _SPACE_CHECK_S
     while True:
         try:
             if await trio.to_thread.run_sync(repair):
                 return
-        except RepairNeedsSpaceError:
-            await trio.sleep(_REPAIR_AGAIN_S)
+        except RepairNeedsSpaceError:  # the disk shows space that it does not have, and each try is costly
+            pause_s = min(2 * pause_s, _REPAIR_AGAIN_S)
         except WormError:
             return  # the replica's role reports it
-        await trio.sleep(_SPACE_CHECK_S)
+        await trio.sleep(pause_s)
 
 
 class StandingRole:
