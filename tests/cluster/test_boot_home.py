@@ -29,6 +29,10 @@ def test_a_node_with_a_frozen_home_serves_its_disks(short_folder, tmp_path):
             security=given["security"] | {"folder": str(home / "security")},
             metadata=given["metadata"] | {"folder": str(home / "etcd")},
         )
+
+        def chunks():
+            return {each for each in home.parent.glob("disk-*/chunks/**/*") if each.is_file()}
+
         cluster.up()
         before = put(cluster, tmp_path, "before")
         cluster.stop(3)
@@ -38,6 +42,7 @@ def test_a_node_with_a_frozen_home_serves_its_disks(short_folder, tmp_path):
             wait_until(lambda: len(online(cluster)) == count, "its disks are served", 90)
             assert "the etcd member has not started" in log_of(cluster, 3)
             assert get(cluster, tmp_path, "before") == before
-            during = put(cluster, tmp_path, "during")
+            had, during = chunks(), put(cluster, tmp_path, "during")
+            assert chunks() > had
         wait_until(lambda: log_of(cluster, 3).count("the etcd member is well") == 2, "the member runs", 60)
         assert get(cluster, tmp_path, "during") == during
