@@ -38,12 +38,12 @@ logger = logging.getLogger(__name__)
 class LogCopies:
     """The metadata disks, joined and joining, with their open segments."""
 
-    def __init__(self, log_id: str, segment_bytes: int, guard: DiskGuard) -> None:
+    def __init__(self, log_id: str, segment_bytes: int, guard: DiskGuard | None = None) -> None:
         self.log_id = log_id
         self.segment_bytes = segment_bytes
         self.all: list[LogCopy] = []
         self.syncing: trio.Event | None = None  # set when the running sync ends
-        self.guard = guard
+        self.guard = guard or DiskGuard()
         self._threads = SyncThreads()
         self._generation = 0
         self._witnesses: Sequence[Path] = ()

@@ -146,7 +146,9 @@ def forget_sequences(disks: Iterable[Path]) -> None:
                 write(disk, replace(pointer, sequence=0))
 
 
-def refuse_outdated(fast: Sequence[Path], disks: Sequence[Path], remedy: str, guard: DiskGuard) -> None:
+def refuse_outdated(
+    fast: Sequence[Path], disks: Sequence[Path], remedy: str, guard: DiskGuard | None = None
+) -> None:
     """Raise DiskError if the copies that are here were dropped, or end before a durable entry.
 
     Call it before the log is opened: that would give the old copies a newer generation. Raises as `recover`.

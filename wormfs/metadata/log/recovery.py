@@ -83,7 +83,7 @@ def has_space_for_repair(disks: Sequence[Path]) -> bool:
 
 
 def checkpoint_from_state(
-    disks: Sequence[Path], log_id: str, log_end: int, guard: DiskGuard, *, has_peers: bool
+    disks: Sequence[Path], log_id: str, log_end: int, guard: DiskGuard | None = None, *, has_peers: bool
 ) -> bool:
     """Store the state as a checkpoint, if it has entries that the log has lost. True if it was stored.
 
@@ -97,7 +97,7 @@ def checkpoint_from_state(
         return False
     is_ahead = False
     try:
-        head = guard.call(disk := states[0].parents[2], _read_head, disk)
+        head = (guard or DiskGuard()).call(disk := states[0].parents[2], _read_head, disk)
         is_ahead = head.get("log_id") == log_id and int(head.get("applied", 0)) > log_end
         if not is_ahead:
             return False
@@ -175,7 +175,11 @@ class _Survey(NamedTuple):
 
 
 def recover(
-    disks: list[Path], guard: DiskGuard, *, has_peers: bool = False, standby: Sequence[Path] = ()
+    disks: list[Path],
+    guard: DiskGuard | None = None,
+    *,
+    has_peers: bool = False,
+    standby: Sequence[Path] = (),
 ) -> RecoveredLog | None:
     """Find and mend the log on these disk folders; None when there is none.
 
@@ -186,6 +190,7 @@ def recover(
     here, copy_list = files.current_copies(disks)
     if copy_list is None:
         return None
+    guard = guard or DiskGuard()
     while here:
         guard.set_candidates([*here.values(), *standby])
         with suppress(DiskHangError):
