@@ -99,7 +99,7 @@ async def test_a_node_renews_an_expired_ca_and_then_doubts_its_date_for_a_week(
 
 
 async def look_at_time(folder: Path, monkeypatch: pytest.MonkeyPatch, now: datetime.datetime) -> float:
-    """Start the node under this clock. Returns for how many days it doubts the date."""
+    """Start the node under this clock. Returns for how many days it deletes nothing by age."""
 
     class Clock(datetime.datetime):
         @classmethod
