@@ -88,13 +88,14 @@ class RepairPasses:
         now = self.progress
         now.waiting = max(0, sum(survey.needs[need] for need in URGENCY) - self._counted)
         now.waiting_bytes = max(0, survey.work_bytes - self._counted_bytes)
-        now.stuck = survey.needs[Need.CHUNKS] + survey.needs[Need.DISKS] + self._failed
+        failed = min(self._failed, now.waiting)  # the others have been repaired or deleted since
+        now.stuck = survey.needs[Need.CHUNKS] + survey.needs[Need.DISKS] + failed
         now.stuck_reason = ""
         if survey.needs[Need.CHUNKS]:
             now.stuck_reason = "fewer than k of their chunks are on disks that are online"
         elif survey.needs[Need.DISKS]:
             now.stuck_reason = "too few disks are online to write to"
-        elif self._failed:
+        elif failed:
             now.stuck_reason = self._failure
 
     async def make_pass(
