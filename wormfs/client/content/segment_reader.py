@@ -70,6 +70,11 @@ class SegmentReader:
         whole = self._whole_in_memory(inode, source)
         return None if whole is None else whole[at : at + length]
 
+    def remember(self, inode: int, stripe: types_pb2.Stripe, data: memoryview) -> None:
+        """Cache a copy of the plain bytes of a stripe or overlay that this client has just stored."""
+        place = bare_place(inode, stripe)
+        self._cache.fill(place[:2], self._cache.begin(*place), bytearray(data))
+
     def _whole_in_memory(self, inode: int, stripe: types_pb2.Stripe) -> memoryview | None:
         if (pack := self._packs.get(stripe.stripe_id)) is not None:
             return pack

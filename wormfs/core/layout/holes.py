@@ -21,6 +21,8 @@ from wormfs.core.state import At, ContentChange, StateView
 
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 1, 2, 16
 """Modes of fallocate(2)."""
+NEEDLESS_SHARE = 16
+"""A new stripe may have its length divided by this in bytes that a patch would not have to store."""
 
 
 def check_allocation(mode: int, offset_bytes: int, length_bytes: int) -> None:
@@ -53,6 +55,11 @@ def holes_between(held: Iterable[tuple[int, int]], end_bytes: int) -> tuple[Span
             holes.append(hole)
         position = max(position, end)
     return tuple(holes)
+
+
+def is_dense(data_bytes: int, length_bytes: int) -> bool:
+    """Whether data that ends at `length_bytes` of a range is worth a stripe, which stores holes as zeros."""
+    return (length_bytes - data_bytes) * NEEDLESS_SHARE <= length_bytes
 
 
 def first_data(held: Iterable[tuple[int, int]], position_bytes: int) -> Span | None:
