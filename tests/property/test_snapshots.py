@@ -17,7 +17,8 @@ from wormfs.core.content import writing
 from wormfs.core.content.cloning import decide_clone
 from wormfs.core.content.copying import decide_copy
 from wormfs.core.errors import DataLossError, WormError
-from wormfs.core.events import NewFormatUsed, NumbersSkipped
+from wormfs.core.events import FeaturesEnabled, NewFormatUsed, NumbersSkipped
+from wormfs.core.features import Feature
 from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.layout.owners import chunk_key
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, NUMBER_MAX, ROOT_INODE
@@ -38,7 +39,7 @@ Dump = dict[bytes, object]
 class Model(FileWorld):
     def __init__(self, seed: int) -> None:
         super().__init__()
-        self.apply(NewFormatUsed())
+        self.apply(NewFormatUsed(), FeaturesEnabled((Feature.DENSE_OVERLAYS,)))
         self.random = Random(seed)
         self.dumps: dict[str, Dump] = {}
         self.first_ids: dict[int, int] = {}  # of stripes that the mover wrote anew
@@ -135,6 +136,7 @@ class Model(FileWorld):
                 number = random.randrange(4)
                 overlay = WrittenStripe(overlay_index(0, number), self.new_stripe(inode), 100, 100)
                 patches = [RangePatches(index, pack([(10, 100, number, 0)]))]
+                commit["replaces_ranges"] = random.random() < 0.3
                 self.do(writing.decide_commit_write, stripes=[overlay], patches=patches, **commit)
             case 4:
                 self.do(changes.decide_set_attr, inode=inode, size_bytes=offset)

@@ -376,9 +376,8 @@ class FileWritten(ContentEvent):
     extents: tuple[InlineRange, ...]
     size_bytes: int
     mtime_ns: int
-    patches: tuple[
-        RangePatches, ...
-    ] = ()  # with these, `stripes` is their overlay, and there are no inline ranges
+    patches: tuple[RangePatches, ...] = ()  # with these, `stripes` is their overlay; no inline ranges
+    replaces_ranges: bool = False  # the patches replace all that their ranges had
 
 
 @dataclass(frozen=True, slots=True)
@@ -407,6 +406,9 @@ class PatchesFolded(ContentEvent):
 
     inode: int
     stripes: tuple[Stripe, ...]
+    patches: tuple[
+        RangePatches, ...
+    ] = ()  # with these, `stripes` is their overlay; they replace their ranges
 
 
 @dataclass(frozen=True, slots=True)

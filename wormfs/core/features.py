@@ -92,6 +92,7 @@ class Feature(StrEnum):
     REMOVED_MIRRORS = "removed-mirrors", (0, 7), Needs.FINALIZE, "removed mirrors that can go on"
     FORMER_NAMES = "former-names", (0, 7), Needs.FINALIZE, "new names for shares"
     PRIVATE_TRANSFERS = "private-transfers", (0, 7), Needs.FINALIZE, "hidden working files of mirrors"
+    DENSE_OVERLAYS = "dense-overlays", (0, 7), Needs.FINALIZE, "rewriting sparse ranges without their holes"
 
 
 ALL_FEATURES = frozenset(Feature)

@@ -73,10 +73,12 @@ def decide_commit_write(
     size_bytes: int = 0,
     mtime_ns: int = 0,
     is_long_save: bool = False,
+    replaces_ranges: bool = False,
 ) -> Decision:
     """Switch a file over to new stripes and inline ranges, or to an overlay, atomically. The size only grows.
 
     `is_long_save`: the inline ranges may exceed INLINE_MAX_BYTES (`is_save` in packs.py).
+    `replaces_ranges`: the patches are all that their ranges hold afterwards.
     """
     row = existing_inode(view, inode)
     check_content(row)
@@ -93,17 +95,17 @@ def decide_commit_write(
     end = check_inline_data(row, laid)
     if view.share_keys.all:
         check_encrypted(view, row, [stripe.encryption for stripe in complete], laid)
-    if not patches:
+    if not (patches or replaces_ranges):
         for stripe in complete:
             end = max(end, stripe.index * row.stripe_size_bytes + stripe.valid_bytes)
-    elif len(complete) == 1 and not laid:
-        end = check_patches(view, row, complete[0], patches)
+    elif patches and len(complete) == 1 and not laid:
+        end = check_patches(view, row, complete[0], patches, replace=replaces_ranges)
     else:
         raise InvalidError.at(inode, "patches come with one overlay, and nothing else")
     if end > size:
         raise InvalidError.at(inode, f"data up to {end} in a file of {size} bytes")
     mtime_ns = written_at(row.mtime_ns, mtime_ns) if mtime_ns else at.time_ns
-    event = FileWritten(inode, complete, laid, size, mtime_ns, patches)
+    event = FileWritten(inode, complete, laid, size, mtime_ns, patches, replaces_ranges)
     change = plan_write(view, row, event, at, limited=not is_long_save)
     events: tuple[Event, ...] = (event,)
     if patches:
@@ -127,10 +129,18 @@ def _complete_stripes(
 
 
 def decide_compact(
-    view: StateView, at: At, *, inode: int, holder: int, stripe: WrittenStripe, change: int
+    view: StateView,
+    at: At,
+    *,
+    inode: int,
+    holder: int,
+    stripe: WrittenStripe,
+    change: int,
+    patches: tuple[RangePatches, ...] = (),
 ) -> Decision:
     """Put a stripe with all bytes of its range in the place of the old stripe, its patches and inline data.
 
+    With `patches`, the stripe is their overlay, and they replace their ranges.
     `change`: of the file when the bytes were read. Raises StaleError if the file has changed since,
     InvalidError if the stripe is not allocated to the session `holder`.
     """
@@ -138,9 +148,16 @@ def decide_compact(
     if row.change != change:
         raise StaleError(f"inode {inode} changed while its patches were compacted")
     check_encrypted(view, row, [stripe.encryption], ())
-    event = PatchesFolded(inode, (complete_stripe(view, row, holder, stripe),))
+    event = PatchesFolded(inode, (complete_stripe(view, row, holder, stripe),), patches)
+    if patches and check_patches(view, row, event.stripes[0], patches, replace=True) > row.size_bytes:
+        raise InvalidError.at(inode, "patches reach past its end")
     planned = plan_compact(view, row, event, at)
-    return Decision((event,), planned.inode, (Touch(inode, (), True, True),), change=planned)
+    return Decision(
+        (NewFormatUsed(), event) if patches else (event,),
+        planned.inode,
+        (Touch(inode, (), True, True),),
+        change=planned,
+    )
 
 
 def decide_truncate(view: StateView, at: At, *, inode: int) -> Decision:

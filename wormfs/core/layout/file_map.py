@@ -163,18 +163,19 @@ def plan_write(
     allocated = before.allocated_bytes
     freed: list[Stripe] = []
     removed: list[Span] = []
-    wiped: set[int] = set()
     compacted: dict[int, bytes] = {}
-    for stripe in () if event.patches else event.stripes:  # an overlay replaces nothing
-        compacted |= view.content.patches(before.inode, stripe.index, stripe.index + 1)
-        replaced = view.content.stripe(before.inode, stripe.index)
+    if event.patches:
+        wiped = [each.index for each in event.patches] if event.replaces_ranges else []
+    else:
+        wiped = [stripe.index for stripe in event.stripes]
+        allocated += sum([stripe.held_bytes for stripe in event.stripes])
+    for index in wiped:
+        compacted |= view.content.patches(before.inode, index, index + 1)
+        replaced = view.content.stripe(before.inode, index)
         if replaced is not None:
             freed.append(replaced)
             allocated -= replaced.held_bytes
-        start = stripe.index * size
-        removed += view.content.inline_spans(before.inode, start, start + size)
-        wiped.add(stripe.index)
-        allocated += stripe.held_bytes
+        removed += view.content.inline_spans(before.inode, index * size, (index + 1) * size)
     edits: dict[int, _RangeEdit] = {}
     for inline_range in event.extents:
         index = inline_range.offset_bytes // size
@@ -200,14 +201,15 @@ def plan_write(
         allocated -= span.length_bytes
     after = before.written(event.size_bytes, allocated, event.mtime_ns, at.sequence)
     change = ContentChange(after, tuple(freed), event.stripes, tuple(removed), tuple(put), scattered)
-    if event.patches:
+    if event.patches and not event.replaces_ranges:
         return add_patches(view, change, event.patches)
-    return replace_patches(view, change, compacted, {}) if compacted else change
+    return replace_patches(view, change, compacted, dict(event.patches))
 
 
 def plan_compact(view: StateView, before: Inode, event: PatchesFolded, at: At) -> ContentChange:
     """Compute the effect of a PatchesFolded. `change` stays: a mount without a lease must keep its bytes."""
-    change = plan_write(view, before, FileWritten(event.inode, event.stripes, (), before.size_bytes, 0), at)
+    written = FileWritten(event.inode, event.stripes, (), before.size_bytes, 0, event.patches, True)
+    change = plan_write(view, before, written, at)
     return change._replace(inode=before._replace(allocated_bytes=change.inode.allocated_bytes))
 
 

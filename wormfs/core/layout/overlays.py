@@ -7,9 +7,10 @@ for it. Invariants:
 - `allocated_bytes` counts the patches, not the overlays.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from wormfs.core.errors import InvalidError, NotSupportedError
+from wormfs.core.features import Feature
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, JOINED_PATCHES_MAX, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.patches import (
     OVERLAY_FIRST_INDEX,
@@ -31,21 +32,27 @@ _JOINED_CUTS_MAX = 4
 """The borders of ranges and of slices cut a joined stripe into few patches. Scattered writes make many."""
 
 
-def check_patches(view: StateView, row: Inode, overlay: Stripe, patches: Sequence[RangePatches]) -> int:
+def check_patches(
+    view: StateView, row: Inode, overlay: Stripe, patches: Sequence[RangePatches], *, replace: bool = False
+) -> int:
     """Check a new overlay and its patches. Returns the file offset where the last patch ends.
 
-    Raises InvalidError; NotSupportedError if the map has no space for them.
+    `replace`: they take the place of all that their ranges have.
+    Raises InvalidError; NotSupportedError if the map has no space for them, or the cluster lacks the feature.
     """
+    if replace and not view.features.has(Feature.DENSE_OVERLAYS):
+        raise NotSupportedError.at(row.inode, "patches replace no range until `wormfs upgrade finalize`")
     page, number = page_of(overlay.index), overlay_number(overlay.index)
     if overlay.index < OVERLAY_FIRST_INDEX or len({each.index for each in patches}) < len(patches):
         raise InvalidError.at(row.inode, "patches need an overlay, and name each stripe once")
-    if not has_space(view, row.inode, [overlay]):
+    replaced = {each.index for each in patches} if replace else set()
+    if not has_space(view, row.inode, [overlay], replaced):
         raise NotSupportedError.at(row.inode, f"page {page} of its map takes no more overlays")
     size, end = row.stripe_size_bytes, 0
     for index, packed in patches:
         if index // FILE_MAP_PAGE_DEFAULT != page or not packed or len(packed) % PATCH_BYTES:
             raise InvalidError.at(row.inode, f"the patches of stripe {index} are cut, or on another page")
-        old = view.content.patches(row.inode, index, index + 1).get(index, b"")
+        old = b"" if replace else view.content.patches(row.inode, index, index + 1).get(index, b"")
         if len(old) + len(packed) > RANGE_PATCHES_MAX * PATCH_BYTES:
             raise NotSupportedError.at(row.inode, f"stripe {index} takes no more patches")
         for start, length, named, at in unpack(packed):
@@ -55,11 +62,20 @@ def check_patches(view: StateView, row: Inode, overlay: Stripe, patches: Sequenc
     return end
 
 
-def has_space(view: StateView, inode: int, overlays: Sequence[Stripe]) -> bool:
-    """Whether a file can take these overlays: no page gets too many, and no other overlay has their place."""
+def has_space(
+    view: StateView, inode: int, overlays: Sequence[Stripe], replaced: Collection[int] = ()
+) -> bool:
+    """Whether a file can take these overlays: no page gets too many, and no other overlay has their place.
+
+    `replaced`: the indexes of ranges that lose their patches at the same time.
+    """
     pages = [page_of(overlay.index) for overlay in overlays]
     for page in set(pages):
         held = view.content.stripe_count(inode, overlay_index(page), overlay_index(page + 1))
+        if replaced and held + pages.count(page) > PAGE_OVERLAYS_MAX:
+            first = page * FILE_MAP_PAGE_DEFAULT
+            ranges = view.content.patches(inode, first, first + FILE_MAP_PAGE_DEFAULT)
+            held = len(overlays_in(b"".join([ranges[index] for index in ranges if index not in replaced])))
         if page >= OVERLAY_PAGES or held + pages.count(page) > PAGE_OVERLAYS_MAX:
             return False
     return all(

@@ -165,6 +165,7 @@ def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, s
         size_bytes=request.size_bytes,
         mtime_ns=request.mtime_ns,
         is_long_save=is_long and is_save(existing_inode(state, request.inode), inline),
+        replaces_ranges=request.replaces_ranges,
     )
 
 
@@ -302,7 +303,13 @@ MOVE_CHUNKS = Operation(
 def _fold_patches(state: "SqliteState", at: At, request: md.FoldPatchesRequest) -> Decision:
     stripe = written_stripe(request.stripe)
     return decide_compact(
-        state, at, inode=request.inode, holder=request.holder, stripe=stripe, change=request.change
+        state,
+        at,
+        inode=request.inode,
+        holder=request.holder,
+        stripe=stripe,
+        change=request.change,
+        patches=patch_records(request.patches),
     )
 
 

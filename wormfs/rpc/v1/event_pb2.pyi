@@ -747,20 +747,22 @@ class StripesAbandoned(_message.Message):
     def __init__(self, stripe_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FileWritten(_message.Message):
-    __slots__ = ("inode", "stripes", "extents", "size_bytes", "mtime_ns", "patches")
+    __slots__ = ("inode", "stripes", "extents", "size_bytes", "mtime_ns", "patches", "replaces_ranges")
     INODE_FIELD_NUMBER: _ClassVar[int]
     STRIPES_FIELD_NUMBER: _ClassVar[int]
     EXTENTS_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     MTIME_NS_FIELD_NUMBER: _ClassVar[int]
     PATCHES_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_RANGES_FIELD_NUMBER: _ClassVar[int]
     inode: int
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     extents: _containers.RepeatedCompositeFieldContainer[_types_pb2.Extent]
     size_bytes: int
     mtime_ns: int
     patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
-    def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ...) -> None: ...
+    replaces_ranges: bool
+    def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., replaces_ranges: _Optional[bool] = ...) -> None: ...
 
 class SnapshotTaken(_message.Message):
     __slots__ = ("number", "name", "period", "share", "note", "like", "is_incomplete")
@@ -939,12 +941,14 @@ class FeaturesEnabled(_message.Message):
     def __init__(self, features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PatchesFolded(_message.Message):
-    __slots__ = ("inode", "stripes")
+    __slots__ = ("inode", "stripes", "patches")
     INODE_FIELD_NUMBER: _ClassVar[int]
     STRIPES_FIELD_NUMBER: _ClassVar[int]
+    PATCHES_FIELD_NUMBER: _ClassVar[int]
     inode: int
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
-    def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ...) -> None: ...
+    patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
+    def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ...) -> None: ...
 
 class FilesPacked(_message.Message):
     __slots__ = ("inodes", "offsets_bytes", "stripes", "share")

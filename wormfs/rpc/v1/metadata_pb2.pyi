@@ -521,7 +521,7 @@ class AllocateStripesReply(_message.Message):
     def __init__(self, stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., compress: _Optional[bool] = ...) -> None: ...
 
 class CommitWriteRequest(_message.Message):
-    __slots__ = ("caller", "sync", "inode", "stripes", "extents", "patches", "size_bytes", "mtime_ns", "times")
+    __slots__ = ("caller", "sync", "inode", "stripes", "extents", "patches", "size_bytes", "mtime_ns", "times", "replaces_ranges")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     SYNC_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
@@ -531,6 +531,7 @@ class CommitWriteRequest(_message.Message):
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     MTIME_NS_FIELD_NUMBER: _ClassVar[int]
     TIMES_FIELD_NUMBER: _ClassVar[int]
+    REPLACES_RANGES_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     sync: bool
     inode: int
@@ -540,7 +541,8 @@ class CommitWriteRequest(_message.Message):
     size_bytes: int
     mtime_ns: int
     times: FileTimes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., sync: _Optional[bool] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., times: _Optional[_Union[FileTimes, _Mapping]] = ...) -> None: ...
+    replaces_ranges: bool
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., sync: _Optional[bool] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., times: _Optional[_Union[FileTimes, _Mapping]] = ..., replaces_ranges: _Optional[bool] = ...) -> None: ...
 
 class FileTimes(_message.Message):
     __slots__ = ("atime_ns", "mtime_ns")
@@ -607,18 +609,20 @@ class ReplaceStripeRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., index: _Optional[int] = ..., old_stripe_id: _Optional[int] = ..., new_stripe_id: _Optional[int] = ...) -> None: ...
 
 class FoldPatchesRequest(_message.Message):
-    __slots__ = ("caller", "inode", "holder", "stripe", "change")
+    __slots__ = ("caller", "inode", "holder", "stripe", "change", "patches")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     STRIPE_FIELD_NUMBER: _ClassVar[int]
     CHANGE_FIELD_NUMBER: _ClassVar[int]
+    PATCHES_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     holder: int
     stripe: _types_pb2.Stripe
     change: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., change: _Optional[int] = ...) -> None: ...
+    patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., change: _Optional[int] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ...) -> None: ...
 
 class PackFilesRequest(_message.Message):
     __slots__ = ("caller", "holder", "share", "stripe", "files")

@@ -8,10 +8,12 @@ from tests.unit.core.content.test_writing import FileWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
 from wormfs.core.content.writing import decide_commit_write, decide_compact
 from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
+from wormfs.core.events import FeaturesEnabled
+from wormfs.core.features import Feature
 from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.limits import RANGE_PATCHES_MAX
 from wormfs.core.model.patches import overlay_index, pack, patches_over, unpack, visible, without
-from wormfs.core.model.records import RangePatches
+from wormfs.core.model.records import InlineRange, RangePatches
 from wormfs.metadata.state.checks import check_namespace
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 
@@ -20,7 +22,7 @@ INDEX = overlay_index(0, NUMBER)
 GOOD = RangePatches(1, pack([(10, 100, NUMBER, 0)]))
 
 
-def commit(world: FileWorld, *patches: RangePatches, index: int = INDEX) -> None:
+def commit(world: FileWorld, *patches: RangePatches, index: int = INDEX, replaces: bool = False) -> None:
     overlay = WrittenStripe(index, world.allocate()[0], 100, 100)
     world.take(
         decide_commit_write(
@@ -31,6 +33,7 @@ def commit(world: FileWorld, *patches: RangePatches, index: int = INDEX) -> None
             stripes=[overlay],
             patches=patches,
             size_bytes=4 * STRIPE_BYTES,
+            replaces_ranges=replaces,
         )
     )
 
@@ -83,6 +86,53 @@ def test_an_overlay_replaces_nothing_and_patches_are_limited() -> None:
     commit(world, GOOD)
     with pytest.raises(NotSupportedError):
         commit(world, GOOD)
+
+
+def patch_in(number: int, index: int = 1) -> RangePatches:
+    return RangePatches(index, pack([(5000, 50, number, 0)]))
+
+
+def layered() -> FileWorld:
+    """Range 1 has a stripe (id 1), patches in two overlays (2, 3) and inline data. Range 0 needs 3."""
+    world = FileWorld()
+    world.apply(FeaturesEnabled((Feature.DENSE_OVERLAYS,)))
+    world.write([WrittenStripe(1, world.allocate()[0], 9000, 9000)], size=2 * STRIPE_BYTES)
+    commit(world, patch_in(2), index=overlay_index(0, 2))
+    commit(world, patch_in(3, 0), patch_in(3), index=overlay_index(0, 3))
+    world.write(inline=[InlineRange(STRIPE_BYTES + 20_000, b"inline")])
+    return world
+
+
+@pytest.mark.parametrize("by_compactor", [False, True])
+def test_a_dense_overlay_replaces_all_layers_of_its_ranges(by_compactor: bool) -> None:
+    world = layered()
+    before = world.row(world.inode)
+    if by_compactor:
+        stripe = WrittenStripe(INDEX, world.allocate()[0], 100, 100)
+        names = {"inode": world.inode, "holder": world.session, "change": before.change}
+        world.take(decide_compact(world.state, world.next(), stripe=stripe, patches=(GOOD,), **names))
+    else:
+        commit(world, GOOD, replaces=True)
+    assert world.state.content.patches(world.inode, 0, 9) == dict([patch_in(3, 0), GOOD])
+    assert (world.stripes(), world.inline_ranges(), world.garbage()) == ([], [], [1, 2])
+    after = world.row(world.inode)
+    assert (after.allocated_bytes, after.change == before.change) == (150, by_compactor)
+
+
+def test_replacing_ranges_needs_the_feature_and_patches() -> None:
+    with pytest.raises(NotSupportedError):
+        commit(FileWorld(), GOOD, replaces=True)
+    with pytest.raises(InvalidError):
+        commit(layered(), index=1, replaces=True)
+
+
+def test_a_full_page_takes_a_dense_overlay_that_frees_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = layered()
+    monkeypatch.setattr("wormfs.core.layout.overlays.PAGE_OVERLAYS_MAX", 2)
+    monkeypatch.setattr("wormfs.core.layout.overlays.RANGE_PATCHES_MAX", 2)
+    with pytest.raises(NotSupportedError):
+        commit(world, GOOD._replace(index=0), replaces=True)
+    commit(world, GOOD, replaces=True)
 
 
 def test_older_programs_can_use_the_state_until_the_first_overlay() -> None:
