@@ -14,7 +14,8 @@ from wormfs.sim.world import simulate
 _FRESH_MAX = 2 * LOCKING_FROM
 
 
-def _seeds(text: str) -> range:
+def seed_range(text: str) -> range:
+    """The seeds of `N` or `A-B`."""
     first, _, last = text.partition("-")
     return range(int(first), int(last or first) + 1)
 
@@ -23,7 +24,7 @@ def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="wormfs.sim", description=__doc__)
     parser.add_argument("--seconds", type=float, default=60.0, help="how long to go on with new seeds")
     parser.add_argument("--seed", type=int, help="replay this one and print what happened")
-    parser.add_argument("--seeds", type=_seeds, metavar="A-B", help="these ones, however long it takes")
+    parser.add_argument("--seeds", type=seed_range, metavar="A-B", help="these ones, however long it takes")
     return parser.parse_args()
 
 

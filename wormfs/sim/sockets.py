@@ -8,7 +8,7 @@ its bytes, or when nothing has passed for long.
 import errno
 import os
 import socket
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -98,6 +98,8 @@ class SimSocket:
         if len(sent) > 1 and self._sockets.random.random() < PARTIAL_SHARE:
             sent = sent[: self._sockets.random.randrange(1, len(sent))]
         other = self.other
+        self._sockets.link_bytes[self.process.name] += len(sent)
+        self._sockets.link_bytes[self.peer_name] += len(sent)
         self._stream.send(lambda: other.take(sent))
         return len(sent)
 
@@ -202,6 +204,7 @@ class SimSockets:
         self.listeners: dict[str, SimListener] = {}
         self.without_power: set[str] = set()  # machines, which answer nothing
         self.hosted: dict[str, str] = {}  # by machine, the identity of its hosted node
+        self.link_bytes = Counter[str]()  # by machine, what it has sent and what was sent to it
         network.lost = self._break
 
     async def dial(self, address: UnixAddress | TcpAddress, *_: object, **__: object) -> SimSocket:
