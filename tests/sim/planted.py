@@ -35,7 +35,6 @@ from wormfs.client.requests.flushing import FlushRequests
 from wormfs.core import events as ev
 from wormfs.core.errors import NotMasterError
 from wormfs.core.layout import holes, overlays, owners
-from wormfs.core.leases.holdings import ReadLeases
 from wormfs.core.leases.lock_table import LockTable
 from wormfs.core.leases.table import LeaseTable
 from wormfs.etcd.types import Compare, compare_absent, compare_value
@@ -157,7 +156,7 @@ def _caches_not_told(table: LeaseTable, number: int, now_s: float, **claims: Any
 
 def _forget_readers(table: LeaseTable, number: int, now_s: float, **claims: Any) -> Any:
     if number in table.sessions:
-        table.sessions[number].reads = ReadLeases()
+        table.sessions[number].reads.clear()
     return RESUME(table, number, now_s, **claims)
 
 

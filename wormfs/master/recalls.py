@@ -200,7 +200,7 @@ class Recalls:
 
     def wake(self) -> None:
         """Wake the requests whose recalls are answered; all of them when the mastership has ended."""
-        if self._answered:
-            ended, pending = self._admission.has_ended, self._leases.recalls
-            for key in [key for key in self._answered if ended or key not in pending]:
+        ended = self._leases.take_ended()
+        for key in list(self._answered) if self._admission.has_ended else ended:
+            if key in self._answered:
                 self._answered.pop(key).set()

@@ -9,6 +9,8 @@ Grants are kept in a few sets by age. So one set update grants all inodes of a l
 them. A set is dropped at the first `age` after its time. So a lease may last a `BUCKETS`-th of `lease_s` and
 one call of `age` longer than `lease_s`, but never shorter.
 
+An index lists the sessions by inode, so a change costs what its readers do, however many sessions there are.
+
 Read leases in snapshots are also listed by their real inodes. If a stripe moves, the master must recall the
 maps of its file in every snapshot. There may be a thousand snapshots, and a mount reads one or two of them.
 
@@ -26,15 +28,61 @@ from wormfs.core.state import Touch
 BUCKETS = 4
 
 
+class SessionsByInode:
+    """The sessions that have something of each inode. Most inodes have one, and need no set."""
+
+    def __init__(self) -> None:
+        self._first: dict[int, int] = {}
+        self._others: dict[int, set[int]] = {}  # only of inodes in `_first`; no set is empty
+
+    def __contains__(self, inode: int) -> bool:
+        return inode in self._first
+
+    def of(self, inode: int) -> tuple[int, ...]:
+        """The sessions of an inode."""
+        return (self._first[inode], *self._others.get(inode, ())) if inode in self._first else ()
+
+    def among(self, inodes: set[int], *, without: int) -> dict[int, set[int]]:
+        """For all sessions but one: those of the inodes that each has, if there are any."""
+        found: dict[int, set[int]] = {}
+        for inode in self._first.keys() & inodes:
+            if self._first[inode] != without or inode in self._others:
+                for session in self.of(inode):
+                    found.setdefault(session, set()).add(inode)
+        return {session: found[session] for session in sorted(found) if session != without}
+
+    def add(self, session: int, inodes: Iterable[int]) -> None:
+        """List a session for these inodes."""
+        first = self._first.setdefault
+        for inode in inodes:
+            if first(inode, session) != session:
+                self._others.setdefault(inode, set()).add(session)
+
+    def discard(self, session: int, inodes: Iterable[int]) -> None:
+        """Do not list a session for these inodes any more."""
+        for inode in inodes:
+            if others := self._others.get(inode):
+                if self._first[inode] == session:
+                    self._first[inode] = others.pop()
+                others.discard(session)
+                if not others:
+                    del self._others[inode]
+            elif self._first.get(inode) == session:
+                del self._first[inode]
+
+
 class ReadLeases:
     """The read leases of one session, with their expiry.
 
     Times are in seconds of the caller's monotonic clock.
     """
 
-    __slots__ = ("_closed", "_closed_s", "_fresh", "_held", "_leaving")
+    __slots__ = ("_closed", "_closed_s", "_fresh", "_held", "_index", "_leaving", "_session")
 
-    def __init__(self) -> None:
+    def __init__(self, session: int, index: SessionsByInode) -> None:
+        """`index` lists the session for exactly the inodes that have a lease here."""
+        self._session = session
+        self._index = index
         self._fresh: set[int] = set()
         self._closed: deque[tuple[float, set[int]]] = deque()  # (all granted before, inodes), oldest first
         self._closed_s = 0.0
@@ -60,7 +108,8 @@ class ReadLeases:
 
     def begin_leaving(self, inodes: set[int]) -> None:
         """The leases that these inodes have now last until `end_leaving`. Those of open inodes stay."""
-        self._leaving = self.among(inodes)
+        before, self._leaving = self._leaving, self.among(inodes)
+        self._unlist(before)
         self._fresh -= inodes
         for _, closed in self._closed:
             closed.difference_update(inodes)
@@ -68,14 +117,26 @@ class ReadLeases:
     def end_leaving(self, kept: Iterable[int] | None) -> None:
         """End these leases, except `kept` (None: all are kept) and those that were granted again since."""
         self._fresh |= self._leaving if kept is None else self._leaving.intersection(kept)
-        self._leaving = set()
+        left, self._leaving = self._leaving, set()
+        self._unlist(left)
 
-    def grant(self, inodes: Iterable[int], opens: Collection[int]) -> None:
+    def _unlist(self, inodes: set[int]) -> None:
+        """These inodes have left one of the sets: take those that are in no other one out of the index."""
+        self._index.discard(self._session, inodes - self.among(inodes))
+
+    def clear(self) -> None:
+        """End all leases."""
+        for inodes in self._sets():
+            self._index.discard(self._session, inodes)
+            inodes.clear()
+
+    def grant(self, inodes: Collection[int], opens: Collection[int]) -> None:
         """Grant read leases now. Those of inodes in `opens` last until the inode is closed."""
         if opens:
-            inodes = tuple(inodes)
             self._held.update(filter(opens.__contains__, inodes))
-        self._fresh.update(inodes)
+        if not self._fresh.issuperset(inodes):
+            self._fresh.update(inodes)
+            self._index.add(self._session, inodes)
 
     def opened(self, inode: int) -> None:
         """If the inode has a read lease, the lease lasts until the inode is closed."""
@@ -95,6 +156,7 @@ class ReadLeases:
         self._leaving.discard(inode)
         for _, inodes in self._closed:
             inodes.discard(inode)
+        self._index.discard(self._session, (inode,))
 
     def age(self, now_s: float, lease_s: float) -> None:
         """Drop leases that have expired. Call this several times in `lease_s`."""
@@ -103,7 +165,7 @@ class ReadLeases:
             self._closed_s = now_s
             self._fresh = set()
         while self._closed and self._closed[0][0] + lease_s <= now_s:
-            self._closed.popleft()
+            self._unlist(self._closed.popleft()[1])
 
 
 class ShownLeases:

@@ -76,6 +76,7 @@ class LockTable:
         self.rights: dict[int, int] = {}  # inode -> session
         self._inodes: dict[int, InodeLocks] = {}
         self._waiters: dict[int, list[Waiter]] = {}  # by inode, oldest first
+        self._waiting: dict[int, dict[LockOwner, list[Waiter]]] = {}  # the same, by session and owner
         self._of: dict[int, set[int]] = {}  # session -> inodes where it has locks or the lock right
         self._expired: set[int] = set()
         self._shared_until_s: dict[int, float] = {}
@@ -128,6 +129,7 @@ class LockTable:
         if waiter.finds_circles and self._closes_circle(waiter):
             return LockVerdict.CIRCLE
         self._waiters.setdefault(inode, []).append(waiter)
+        self._waiting.setdefault(lock.owner.session, {}).setdefault(lock.owner, []).append(waiter)
         return LockVerdict.WAITS
 
     def _in_the_way(self, inode: int, wanted: RangeLock) -> Iterable[RangeLock]:
@@ -160,11 +162,18 @@ class LockTable:
                     return True
                 if held.owner not in seen:
                     seen.add(held.owner)
-                    looked_at += self._waiting(held.owner)
+                    waiting = self._waiting.get(held.owner.session, {}).get(held.owner, ())
+                    looked_at += [each for each in waiting if each.finds_circles]
         return False
 
-    def _waiting(self, owner: LockOwner) -> list[Waiter]:
-        return [each for each in self.all_waiters() if each.lock.owner == owner and each.finds_circles]
+    def _waits_no_more(self, waiter: Waiter) -> None:
+        owner = waiter.lock.owner
+        of_session = self._waiting[owner.session]
+        of_session[owner].remove(waiter)
+        if not of_session[owner]:
+            del of_session[owner]
+        if not of_session:
+            del self._waiting[owner.session]
 
     def waiter(self, session: int, ticket: int, inode: int) -> Waiter | None:
         """The waiting request with this ticket; None when there is none."""
@@ -178,6 +187,7 @@ class LockTable:
         waiters = self._waiters.get(waiter.inode, [])
         if waiter in waiters:
             waiters.remove(waiter)
+            self._waits_no_more(waiter)
             self._grant_waiting(waiter.inode)
 
     def take_granted(self) -> list[Waiter]:
@@ -230,6 +240,7 @@ class LockTable:
                 left.append(waiter)
             else:
                 self._put(waiter.session, inode, waiter.lock)
+                self._waits_no_more(waiter)
                 self._granted.append(waiter)
         if left:
             self._waiters[inode] = left
@@ -332,11 +343,10 @@ class LockTable:
         return True
 
     def _forget_waiters(self, session: int) -> None:
-        for inode, waiters in list(self._waiters.items()):
-            left = [each for each in waiters if each.session != session]
-            if len(left) < len(waiters):
-                self._waiters[inode] = left  # _grant_waiting drops an empty list
-                self._grant_waiting(inode)
+        own = self._waiting.pop(session, {}).values()
+        for inode in dict.fromkeys([each.inode for waiters in own for each in waiters]):
+            self._waiters[inode] = [each for each in self._waiters[inode] if each.session != session]
+            self._grant_waiting(inode)  # drops an empty list
 
     def _drop(self, session: int, inode: int) -> None:
         """Remove a session's locks and lock right of an inode."""

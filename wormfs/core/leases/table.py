@@ -28,10 +28,13 @@ message is newer.
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
+from typing import TypeVar
 
-from wormfs.core.leases.holdings import ExclusiveLeases, ReadLeases, ShownLeases
+from wormfs.core.leases.holdings import ExclusiveLeases, ReadLeases, SessionsByInode, ShownLeases
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.state import Touch
+
+_Key = TypeVar("_Key")
 
 
 def first_recall_of(epoch: int) -> int:
@@ -77,11 +80,13 @@ class SessionLeases:
     number: int
     expires_s: float
     resumed: bool  # false: from before a restart, and no message came since it resumed
-    reads: ReadLeases = field(default_factory=ReadLeases)
-    names: ReadLeases = field(default_factory=ReadLeases)
-    last_give_way: int = 0  # the id of the last recall that asked it to give way
-    wanted: ReadLeases = field(default_factory=ReadLeases)
+    reads: ReadLeases
+    names: ReadLeases
+    wanted: ReadLeases
     """Exclusive leases that were recalled from it lately: other sessions want these inodes."""
+    last_give_way: int = 0  # the id of the last recall that asked it to give way
+    last_exclusive: int = 0  # the id of the last recall of its exclusive leases
+    lock_recalls: dict[int, int] = field(default_factory=dict)  # inode -> unanswered recall of its lock right
     writes: set[int] = field(default_factory=set)
     opens: dict[int, int] = field(default_factory=dict)
     recalls: dict[int, Recall] = field(default_factory=dict)
@@ -105,11 +110,16 @@ class LeaseTable:
         self.keep_s = keep_s
         self.sessions: dict[int, SessionLeases] = {}
         self.writers: dict[int, int] = {}  # inode -> session
+        self.openers = SessionsByInode()
+        self._readers = SessionsByInode()
+        self._name_readers = SessionsByInode()
         self.exclusive = ExclusiveLeases()
         self.shown = ShownLeases()
         self.recalls: dict[int, Recall] = {}
         self.recalls_of: dict[int, set[int]] = {}  # inode -> unanswered recall ids
         self._untold: dict[int, set[int]] = {}  # inode -> unanswered recalls of changes that touched it
+        self._caused: dict[tuple[int, int], set[int]] = {}  # cause -> unanswered recalls
+        self._ended: list[int] = []  # recalls, for `take_ended`
         self.expired_sessions: set[int] = set()  # sessions that must resume before they are served
         self.dormant_sessions: set[int] = set()  # those of them that others need not consider
         self._grace: dict[int, float] = {}  # session from before a restart -> when its caches end
@@ -121,7 +131,7 @@ class LeaseTable:
     def restore(self, sessions: Iterable[int], now_s: float) -> None:
         """Add the sessions that the state has after a restart. Starts the grace period."""
         for number in sessions:
-            self.sessions[number] = SessionLeases(number, now_s + self.lease_s, resumed=False)
+            self.open_session(number, now_s).resumed = False
             self._grace[number] = math.inf  # until it resumes
 
     @property
@@ -143,7 +153,11 @@ class LeaseTable:
 
     def open_session(self, number: int, now_s: float) -> SessionLeases:
         """A new session."""
-        session = self.sessions[number] = SessionLeases(number, now_s + self.lease_s, resumed=True)
+        reads, names = ReadLeases(number, self._readers), ReadLeases(number, self._name_readers)
+        wanted = ReadLeases(number, SessionsByInode())
+        session = self.sessions[number] = SessionLeases(
+            number, now_s + self.lease_s, True, reads, names, wanted
+        )
         return session
 
     def resume(
@@ -193,6 +207,7 @@ class LeaseTable:
         # The client knows best what it holds open: closes may have been lost with the connection.
         before = list(session.opens)
         session.opens.clear()
+        self.openers.discard(number, before)
         for inode in opens:
             self.opened(number, inode)
         for inode in before:
@@ -230,7 +245,10 @@ class LeaseTable:
         self._end_grace(number)
         self.expired_sessions.discard(number)
         self.dormant_sessions.discard(number)
-        return self._end_leases(session) if session is not None else ()
+        if session is None:
+            return ()
+        self.openers.discard(number, session.opens)
+        return self._end_leases(session)
 
     def expire(self, number: int, now_s: float) -> tuple[Recall, ...]:
         """End a session's leases, but keep its open files. Returns its recalls, which are over now."""
@@ -252,7 +270,8 @@ class LeaseTable:
             del self.writers[inode]
         session.writes = set()
         self.exclusive.end(session.number)
-        session.reads, session.names = ReadLeases(), ReadLeases()
+        session.reads.clear()
+        session.names.clear()
         return over
 
     def expired(self, now_s: float) -> list[int]:
@@ -315,6 +334,7 @@ class LeaseTable:
         """Count one more open of `inode` by the session."""
         session = self.sessions[number]
         session.opens[inode] = session.opens.get(inode, 0) + 1
+        self.openers.add(number, (inode,))
         session.reads.opened(inode)
 
     def closed(self, number: int, inodes: Iterable[int]) -> None:
@@ -331,12 +351,13 @@ class LeaseTable:
                 session.opens[inode] = count - 1
             elif count:
                 del session.opens[inode]
+                self.openers.discard(number, (inode,))
                 session.reads.closed(inode)
                 self._drop_write(session, inode)
 
     def is_open(self, inode: int) -> bool:
         """Whether any session holds the inode open."""
-        return any(inode in session.opens for session in self.sessions.values())
+        return inode in self.openers
 
     # Read and write leases
 
@@ -367,11 +388,7 @@ class LeaseTable:
         """Other sessions that hold a read lease or a name lease of `inode`."""
         if number in self.sessions and len(self.sessions) < 2:
             return []
-        return [
-            key
-            for key, other in self.sessions.items()
-            if key != number and (inode in other.reads or inode in other.names)
-        ]
+        return sorted({*self._readers.of(inode), *self._name_readers.of(inode)} - {number})
 
     def can_grant_write(self, number: int, inode: int) -> bool:
         """Whether no other session has any lease of `inode` or owes an answer to a recall of it."""
@@ -398,21 +415,17 @@ class LeaseTable:
         found = (self.recalls_of.keys() & inodes) | (self._untold.keys() & inodes)
         if not insists:
             found |= self.sessions[number].wanted.among(inodes)
-        for key, other in self.sessions.items():
-            if key != number:
-                found |= inodes & other.writes
-                found |= inodes.intersection(self.exclusive.of(key))
+        for holders in (self.writers, self.exclusive.holders):
+            found.update([inode for inode in holders.keys() & inodes if holders[inode] != number])
         return found
 
     def read_by_others(self, number: int, inodes: set[int]) -> dict[int, set[int]]:
         """By other session: those of the inodes that it has a read lease of, if there are any."""
-        others = [each for each in self.sessions.values() if each.number != number]
-        return {each.number: found for each in others if (found := each.reads.among(inodes))}
+        return self._readers.among(inodes, without=number)
 
     def named_by_others(self, number: int, directories: set[int]) -> dict[int, set[int]]:
         """As `read_by_others`, for name leases."""
-        others = [each for each in self.sessions.values() if each.number != number]
-        return {each.number: found for each in others if (found := each.names.among(directories))}
+        return self._name_readers.among(directories, without=number)
 
     def ask_to_give_way(
         self, number: int, inodes: set[int], now_s: float, in_part: Iterable[int] = ()
@@ -422,7 +435,7 @@ class LeaseTable:
         `in_part`: directories among them of which the recall does not list all names.
         """
         session = self.sessions[number]
-        if any(recall.gives_way for recall in session.recalls.values()):
+        if session.last_give_way in session.recalls:
             return None
         named = session.names.among(inodes)
         session.names.grant(session.reads.among(inodes.intersection(in_part)), ())
@@ -442,12 +455,13 @@ class LeaseTable:
 
     def exclusive_recall(self, number: int) -> Recall | None:
         """The session's unanswered recall of exclusive leases. It has one at most."""
-        recalls = self.sessions[number].recalls.values()
-        return next((recall for recall in recalls if recall.exclusive is not None), None)
+        session = self.sessions[number]
+        return session.recalls.get(session.last_exclusive)
 
     def recall_exclusive(self, number: int, inodes: tuple[int, ...], now_s: float) -> Recall:
         """Recall a session's exclusive leases of these inodes; empty: of all."""
         limit_s = now_s + self.recall_limit_s
+        self.sessions[number].last_exclusive = self._next_recall
         return self._add_recall(Recall(self._next_recall, number, 0, limit_s=limit_s, exclusive=inodes))
 
     # Recalls
@@ -505,9 +519,10 @@ class LeaseTable:
 
     def recall_lock_right(self, number: int, inode: int, now_s: float) -> tuple[Recall, bool]:
         """Recall a session's lock right of `inode`; returns the recall, and whether it is new."""
-        for recall in self.sessions[number].recalls.values():
-            if recall.lock_right and recall.inode == inode:
-                return recall, False
+        pending = self.sessions[number].lock_recalls
+        if inode in pending:
+            return self.recalls[pending[inode]], False
+        pending[inode] = self._next_recall
         recall = Recall(
             self._next_recall, number, inode, limit_s=now_s + self.recall_limit_s, lock_right=True
         )
@@ -568,11 +583,17 @@ class LeaseTable:
 
     def owed_for(self, cause: tuple[int, int]) -> set[int]:
         """Unanswered recalls that this (session, operation) caused: a retry waits for them."""
-        return {key for key, recall in self.recalls.items() if recall.cause == cause}
+        return set(self._caused.get(cause, ()))
+
+    def take_ended(self) -> list[int]:
+        """The recalls that were answered or have ended with their session's leases, since the last call."""
+        ended, self._ended = self._ended, []
+        return ended
 
     def _add_recall(self, recall: Recall) -> Recall:
         self._next_recall += 1
         self.recalls[recall.recall_id] = recall
+        self._caused.setdefault(recall.cause, set()).add(recall.recall_id)
         if recall.is_of_caches:
             self.recalls_of.setdefault(recall.inode, set()).add(recall.recall_id)
         for each in recall.changed:
@@ -582,6 +603,8 @@ class LeaseTable:
 
     def _drop_recall(self, recall: Recall) -> None:
         del self.recalls[recall.recall_id]
+        self._ended.append(recall.recall_id)
+        _forget(self._caused, recall.cause, recall.recall_id)
         if recall.is_of_caches:
             _forget(self.recalls_of, recall.inode, recall.recall_id)
         for inode in recall.changed:
@@ -589,6 +612,8 @@ class LeaseTable:
         session = self.sessions.get(recall.session)
         if session is not None:
             session.recalls.pop(recall.recall_id, None)
+            if recall.lock_right:
+                del session.lock_recalls[recall.inode]
 
     def _drop_write(self, session: SessionLeases, inode: int) -> None:
         """End a write lease; what the session caches of the inode stays."""
@@ -598,8 +623,8 @@ class LeaseTable:
             session.reads.grant((inode,), session.opens)
 
 
-def _forget(recalls: dict[int, set[int]], inode: int, recall_id: int) -> None:
-    owed = recalls[inode]
+def _forget(recalls: dict[_Key, set[int]], key: _Key, recall_id: int) -> None:
+    owed = recalls[key]
     owed.discard(recall_id)
     if not owed:
-        del recalls[inode]
+        del recalls[key]

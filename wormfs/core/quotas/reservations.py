@@ -150,8 +150,7 @@ class ReservationTable:
 
     def openers(self, inode: int) -> list[int]:
         """The sessions that have a file open, and are not dormant."""
-        every, dormant = self._leases.sessions.items(), self._leases.dormant_sessions
-        return [number for number, session in every if inode in session.opens and number not in dormant]
+        return [each for each in self._leases.openers.of(inode) if each not in self._leases.dormant_sessions]
 
     # --- reservations ------------------------------------------------------------------------------
 

@@ -1,10 +1,11 @@
 """The lease table: examples, and a random machine with a model of what clients cache."""
 
 import pytest
-from hypothesis import settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from wormfs.core.leases.holdings import ReadLeases, SessionsByInode
 from wormfs.core.leases.table import LeaseTable, first_recall_of
 from wormfs.core.state import Touch
 from wormfs.rpc.v1 import metadata_pb2
@@ -260,6 +261,30 @@ def aged(table: LeaseTable, start_s: float, end_s: float) -> None:
         table.age(start_s + step * 0.25)
 
 
+@given(st.lists(st.tuples(st.integers(0, 8), st.integers(0, 3), st.sets(st.integers(1, 3))), max_size=60))
+def test_the_index_lists_exactly_the_sessions_with_a_lease(steps: list[tuple[int, int, set[int]]]) -> None:
+    index = SessionsByInode()
+    every = [ReadLeases(session, index) for session in range(4)]
+    for now_s, (kind, session, inodes) in enumerate(steps):
+        own, one = every[session], min(inodes, default=1)
+        method, *arguments = [
+            (own.grant, inodes, ()),
+            (own.grant, inodes, {one}),
+            (own.opened, one),
+            (own.closed, one),
+            (own.end, one),
+            (own.begin_leaving, inodes),
+            (own.end_leaving, inodes),
+            (own.age, now_s, 2.0),
+            (own.clear,),
+        ][kind]
+        method(*arguments)
+        held = {key: found for key, each in enumerate(every) if (found := each.among({1, 2, 3}))}
+        assert index.among({1, 2, 3}, without=-1) == held
+        held.pop(session, None)
+        assert index.among({1, 2, 3}, without=session) == held
+
+
 def test_a_read_lease_lapses_a_lease_after_its_last_grant() -> None:
     table = table_of(1, 2)
     table.read(1, range(1000))
@@ -466,6 +491,10 @@ class Leases(RuleBasedStateMachine):
         assert {key for s in table.sessions.values() for key in s.recalls} == set(table.recalls)
         assert {key for owed in table.recalls_of.values() for key in owed} == set(table.recalls)
         assert all(table.recalls_of.values())
+        every = sorted(table.sessions.items())
+        for inode in (1, 2, 3):
+            assert table.other_readers(0, inode) == [key for key, s in every if inode in s.reads]
+            assert sorted(table.openers.of(inode)) == [key for key, s in every if inode in s.opens]
 
 
 Leases.TestCase.settings = settings(max_examples=150, stateful_step_count=40, deadline=None)

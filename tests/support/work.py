@@ -1,0 +1,54 @@
+"""Counts the work of an operation, to show that it does not grow with things that it does not concern.
+
+A test does the operation beside few of these things and beside GROWTH times as many, and compares the two.
+Work is lines of Python in the calling thread, and instructions of SQLite. Loops in C are not seen.
+"""
+
+import sqlite3
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+GROWTH = 30
+
+
+def sizes(few: int) -> tuple[int, int]:
+    return few, GROWTH * few
+
+
+class Work:
+    def __init__(self) -> None:
+        self._runs: list[Counter[str]] = []
+
+    @contextmanager
+    def counting(self, *databases: sqlite3.Connection) -> Iterator[None]:
+        """Count one run. The work of other tasks of the event loop counts, too."""
+        steps: Counter[str] = Counter()
+
+        def trace(frame, _event, _argument):
+            steps[frame.f_code.co_qualname] += 1
+            return trace
+
+        def instruction() -> None:
+            steps["SQLite"] += 1
+
+        for each in databases:
+            each.set_progress_handler(instruction, 1)
+        before = sys.gettrace()
+        sys.settrace(
+            lambda frame, *rest: None if frame.f_code is instruction.__code__ else trace(frame, *rest)
+        )
+        try:
+            yield
+        finally:
+            sys.settrace(before)
+            for each in databases:
+                each.set_progress_handler(None, 0)
+        self._runs.append(steps)
+
+    def assert_flat(self) -> None:
+        """The second run was at most twice the work of the first."""
+        few, many = self._runs
+        print(f"work: {few.total()} beside few, {many.total()} beside many")
+        assert 0 < many.total() <= 2 * few.total(), f"these have grown: {(many - few).most_common(5)}"
