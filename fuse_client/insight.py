@@ -68,8 +68,8 @@ class Insight:
             package_version()  # not at the start, which it would slow down, but before an upgrade changes it
 
     def _activity(self) -> bytes:
-        traffic = counters.traffic
-        return self._figures.activity(traffic.read_bytes, traffic.written_bytes).SerializeToString()
+        traffic, link = counters.traffic, self._filesystem.peers.meter
+        return self._figures.activity(traffic.read_bytes, traffic.written_bytes, link).SerializeToString()
 
     async def _metrics(self) -> bytes:
         page = await new_page(self._figures, "mount")
@@ -80,6 +80,9 @@ class Insight:
         page.counter(
             "mount_written_bytes_total", "Bytes of files that the kernel wrote.", traffic.written_bytes
         )
+        link = filesystem.peers.meter
+        page.counter("mount_to_cluster_bytes_total", "Bytes sent to nodes.", link.sent_bytes)
+        page.counter("mount_from_cluster_bytes_total", "Bytes fetched from nodes.", link.received_bytes)
         page.counter(
             "mount_hidden_callers_total",
             "Requests that needed a caller that /proc does not show.",

@@ -209,6 +209,8 @@ def test_top_counts_library_and_grpc_clients_and_their_shares(one: Cluster, tmp_
         assert len(files.read_bytes("/a")) == 5000
         wanted = {("library", "photos", 5000, 5000), ("server", "", 3000, 0)}
         wait_until(lambda: wanted <= moved(), "both have reported")
+        clients = ask(one, 1, m.MONITORING_GET_ACTIVITY).mounts
+        assert all(each.to_cluster_bytes > each.written_bytes for each in clients if each.kind != "mount")
         top = shown(one, "top")
         text = one.wormfs("top", "--by", "share")
     assert sorted(each["kind"] for each in top["clients"]) == ["library", "mount", "mount", "server"]

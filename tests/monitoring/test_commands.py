@@ -66,6 +66,23 @@ def test_metrics_count_bytes_and_operations_exactly(one: Cluster) -> None:
     assert str(one.folder.parent) not in fetch(node) + fetch(MOUNT)
 
 
+def test_metrics_count_chunks_and_inline_data_as_moved(one: Cluster) -> None:
+    def moved(direction: str, work: Callable[[], object]) -> float:
+        before = figure(MOUNT, f"wormfs_mount_{direction}_cluster_bytes_total")
+        work()
+        return figure(MOUNT, f"wormfs_mount_{direction}_cluster_bytes_total") - before
+
+    def write(name: str, length_bytes: int) -> None:
+        with (one.mounts[0] / name).open("wb", buffering=0) as file:
+            file.write(os.urandom(length_bytes))
+            os.fsync(file.fileno())
+
+    assert 6 * MIB < moved("to", lambda: write("long", 4 * MIB)) < 6.5 * MIB
+    assert 30_000 < moved("to", lambda: write("short", 30_000)) < 0.5 * MIB
+    one.wormfs("put", one.mounts[0] / "long", "/not-cached")
+    assert 4 * MIB < moved("from", (one.mounts[0] / "not-cached").read_bytes) < 4.5 * MIB
+
+
 def test_the_port_of_a_mount_does_not_show_its_log(one: Cluster) -> None:
     with pytest.raises(HTTPError, match="404") as raised:
         fetch(MOUNT, "/report")

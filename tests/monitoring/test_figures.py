@@ -33,6 +33,21 @@ def test_rates_use_the_clock_of_the_process_and_survive_its_restart() -> None:
     assert next_rates(rates, [_sample(1, 5)])[0].problem == "no rates yet"
 
 
+def test_bytes_moved_are_compared_with_what_programs_read_and_write() -> None:
+    def moved(**counts: int) -> list[object]:
+        before = next_rates([], [Activity(name="a", uptime_s=1)])
+        rates = ClusterRates(*2 * [next_rates(before, [Activity(name="a", uptime_s=3, **counts)])])
+        assert "MOVED" not in tables(rates, "node")[0]
+        shown = [tables(rates, by)[0].splitlines() for by in ("client", "share")]
+        cells = {row[: head.index("MOVED") + len("MOVED")].split()[-1] for head, row in shown}
+        return [rates.clients[0].plain()["moved_per_byte"], *cells]
+
+    busy = {"read_bytes": 100_000, "written_bytes": 300_000}
+    assert moved(**busy, to_cluster_bytes=900_000, from_cluster_bytes=100_000) == [2.5, "2.5x"]
+    assert moved(**busy) == [None, "-"]  # an older client
+    assert moved(read_bytes=10, from_cluster_bytes=5000) == [None, "-"]
+
+
 def test_thirty_nodes_fit_a_small_terminal_and_a_dead_one_is_shown() -> None:
     names = [f"a-server-with-a-long-name.example.org-{number}" for number in range(30)]
     first = next_rates([], [_sample(1, 0, name) for name in names])

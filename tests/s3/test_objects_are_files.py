@@ -342,6 +342,8 @@ def test_top_counts_requests_by_key_and_bucket(s3, bucket):
         return {each.share: (each.operations[0].count, each.written_bytes // MIB) for each in own}
 
     wait_until(lambda: counted() == {bucket: (3, 3), "": (1, 0)}, "the requests are counted")
+    found = ask(s3.cluster, 1, m.MONITORING_GET_ACTIVITY).s3
+    assert 3 * MIB < sum(each.to_cluster_bytes for each in found if each.s3_key == "busy/first") < 10 * MIB
     top = _json(s3, "top")
     assert "busy/first" in {each["name"] for each in top["s3_keys"]}
     assert bucket in {each["name"] for each in top["shares"]}

@@ -310,6 +310,7 @@ def test_upkeep_is_started_and_shown(tab: Tab, mount: Path) -> None:
     expect(tab.page.get_by_role("row").filter(has_text=str(mount))).to_contain_text("B/s")
     (mount / "load").write_bytes(bytes(4 << 20))
     expect(tab.card("Written")).to_contain_text("iB/s")
+    expect(tab.page.get_by_role("columnheader", name="Moved per byte")).to_be_visible()
 
 
 def test_locks_are_shown_to_whom_they_may_be_and_their_holder_is_evicted(tab: Tab, mount: Path) -> None:

@@ -31,6 +31,9 @@ from wormfs.rpc.v1.monitoring_pb2 import Activity
 
 VIEWS = ("client", "share", "s3-key", "node")
 _FIGURES = ["OPS/S", "MEAN", "P99", "FAIL/S"]
+_BYTES = ["READ/S", "WRITE/S", "MOVED"]
+_COMPARED_MIN_BYTES_S = 16 << 10
+"""If programs read and write less, a client's renewals and reports would dominate its bytes moved."""
 
 
 @dataclass(slots=True)
@@ -78,12 +81,21 @@ class Rates:
     operations: dict[str, Load] = field(default_factory=dict)
     read_bytes_s: float = 0.0
     written_bytes_s: float = 0.0
+    to_cluster_bytes_s: float = 0.0
+    from_cluster_bytes_s: float = 0.0
     cores: float = 0.0
 
     @property
     def problem(self) -> str:
         """Why there are no rates; empty if there are."""
         return self.sample.problem or ("" if self.is_known else "no rates yet")
+
+    @property
+    def moved_per_byte(self) -> float | None:
+        """Bytes to and from the cluster for each byte that programs read or write; None if not known."""
+        moved = self.to_cluster_bytes_s + self.from_cluster_bytes_s
+        used = self.read_bytes_s + self.written_bytes_s
+        return moved / used if moved and used >= _COMPARED_MIN_BYTES_S else None
 
     def plain_sum(self) -> dict[str, object]:
         """For JSON: the figures that can be added up."""
@@ -92,6 +104,9 @@ class Rates:
             **self.total.plain(),
             "read_bytes_per_s": self.read_bytes_s,
             "written_bytes_per_s": self.written_bytes_s,
+            "to_cluster_bytes_per_s": self.to_cluster_bytes_s,
+            "from_cluster_bytes_per_s": self.from_cluster_bytes_s,
+            "moved_per_byte": self.moved_per_byte,
         }
 
     def plain_client(self) -> dict[str, object]:
@@ -134,6 +149,8 @@ def summed(every: Iterable[Rates], name_of: Callable[[Activity], str]) -> list[R
             total.total.add(each.total.buckets, each.total.busy_s, each.total.failures)
             total.read_bytes_s += each.read_bytes_s
             total.written_bytes_s += each.written_bytes_s
+            total.to_cluster_bytes_s += each.to_cluster_bytes_s
+            total.from_cluster_bytes_s += each.from_cluster_bytes_s
     return list(sums.values())
 
 
@@ -185,6 +202,8 @@ def _rates(last: Rates | None, sample: Activity, background: bool) -> Rates:
     rates = Rates(sample, is_known=True, cores=per_s(sample.cpu_s, before.cpu_s))
     rates.read_bytes_s = per_s(sample.read_bytes, before.read_bytes)
     rates.written_bytes_s = per_s(sample.written_bytes, before.written_bytes)
+    rates.to_cluster_bytes_s = per_s(sample.to_cluster_bytes, before.to_cluster_bytes)
+    rates.from_cluster_bytes_s = per_s(sample.from_cluster_bytes, before.from_cluster_bytes)
     earlier = {each.operation: each for each in before.operations}
     for now in sample.operations:
         then = earlier.get(now.operation, type(now)(buckets=[0] * len(now.buckets)))
@@ -222,10 +241,11 @@ def tables(rates: ClusterRates, by: str = "", *, width: int = 0, height: int = 0
 
 
 def _processes(title: str, every: Sequence[Rates], width: int) -> list[str]:
-    header = [title, *_FIGURES, "READ/S", "WRITE/S", "CPU", "LAG", "MEMORY"]
-    if 0 < width < 100:
-        del header[-2:]
-    space = max(12, width - (60 if width < 100 else 80)) if width else 1000
+    header = [title, *_FIGURES, *_BYTES, "CPU", "LAG", "MEMORY"]
+    hidden = {"MOVED"} if title == "NODE" else set()
+    if 0 < width < 107:
+        hidden |= {"LAG", "MEMORY"}
+    space = max(12, width - (67 if width < 107 else 87)) if width else 1000
     rows = []
     for each in sorted(every, key=lambda each: -sum(each.total.buckets)):
         sample = each.sample
@@ -240,7 +260,9 @@ def _processes(title: str, every: Sequence[Rates], width: int) -> list[str]:
         elif sample.kind == "library":
             used[1] = "-"
         if not each.problem:
-            rows.append([name, *each.total.cells(), *_moved(each), *used][: len(header)])
+            cells = [name, *each.total.cells(), *_moved(each), *used]
+            rows.append([cell for column, cell in zip(header, cells, strict=True) if column not in hidden])
+    header = [column for column in header if column not in hidden]
     head, *lines = table(header, rows, right=frozenset(range(1, len(header)))).splitlines()
     return [head, *(f"{each.sample.name}: {each.problem}" for each in every if each.problem), *lines]
 
@@ -250,11 +272,13 @@ def _sums(title: str, every: Sequence[Rates], unnamed: str) -> list[str]:
         [each.sample.name or unnamed, *each.total.cells(), *_moved(each)]
         for each in sorted(every, key=lambda each: -sum(each.total.buckets))
     ]
-    return table([title, *_FIGURES, "READ/S", "WRITE/S"], rows, right=frozenset(range(1, 7))).splitlines()
+    return table([title, *_FIGURES, *_BYTES], rows, right=frozenset(range(1, 8))).splitlines()
 
 
 def _moved(rates: Rates) -> list[str]:
-    return [human_bytes(round(rates.read_bytes_s)), human_bytes(round(rates.written_bytes_s))]
+    ratio = rates.moved_per_byte
+    moved = "-" if ratio is None else f"{ratio:.1f}x" if ratio < 100 else f"{ratio:.0f}x"
+    return [human_bytes(round(rates.read_bytes_s)), human_bytes(round(rates.written_bytes_s)), moved]
 
 
 def _operations(title: str, every: Sequence[Rates]) -> list[str]:

@@ -12,6 +12,7 @@ from wormfs.client.filesystem import FileSystem
 from wormfs.core.errors import WormError
 from wormfs.core.timings import Timing
 from wormfs.metrics.process import ProcessFigures
+from wormfs.rpc.link_meter import LinkMeter
 
 _OPERATIONS = (
     *(
@@ -33,7 +34,8 @@ _OPERATIONS = (
 
 
 class _Counts:
-    def __init__(self, *, is_process: bool) -> None:
+    def __init__(self, link: LinkMeter, *, is_process: bool) -> None:
+        self._link = link
         self._is_process = is_process
         self._timings = defaultdict[str, Timing](Timing)
         self._figures = ProcessFigures(self._timings)
@@ -73,7 +75,7 @@ class _Counts:
         return count
 
     def report(self) -> bytes:
-        sample = self._figures.activity(self._read_bytes, self._written_bytes)
+        sample = self._figures.activity(self._read_bytes, self._written_bytes, self._link)
         if not self._is_process:
             sample.cpu_s = sample.memory_bytes = 0
         return sample.SerializeToString()
@@ -84,7 +86,7 @@ def count_activity(filesystem: FileSystem, *, is_process: bool) -> None:
 
     `is_process`: the process's time and memory are this client's. A server has many clients.
     """
-    counts = _Counts(is_process=is_process)
+    counts = _Counts(filesystem.peers.meter, is_process=is_process)
     for name in _OPERATIONS:
         setattr(filesystem, name, counts.counted(name, getattr(filesystem, name)))
     filesystem.read_now = counts.counted_now(filesystem.read_now)

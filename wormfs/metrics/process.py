@@ -11,6 +11,7 @@ from typing import NoReturn
 import trio
 
 from wormfs.core.timings import Timing
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 
 TICK_S = 0.25
@@ -35,8 +36,8 @@ class ProcessFigures:
             self.lag.add(lag_s)
             self._recent_lags_s.append(lag_s)
 
-    def activity(self, read_bytes: int, written_bytes: int) -> pb.Activity:
-        """A sample of the counters, without a name."""
+    def activity(self, read_bytes: int, written_bytes: int, link: LinkMeter | None = None) -> pb.Activity:
+        """A sample of the counters, without a name. `link`: of a client."""
         sample = pb.Activity(
             time_ns=time.time_ns(),
             uptime_s=time.monotonic() - self._began_s,
@@ -46,6 +47,8 @@ class ProcessFigures:
             cpu_s=time.process_time(),
             memory_bytes=_resident_bytes(),
         )
+        if link is not None:
+            sample.to_cluster_bytes, sample.from_cluster_bytes = link.sent_bytes, link.received_bytes
         for name, timing in sorted(self.timings.items()):
             if count := timing.count:
                 sample.operations.add(

@@ -76,6 +76,8 @@ class _KeyCounts:
         found.uptime_s = self._uptime_s()
         found.read_bytes += count.sent_bytes
         found.written_bytes += count.received_bytes
+        found.to_cluster_bytes += count.to_cluster_bytes
+        found.from_cluster_bytes += count.from_cluster_bytes
         (total,) = found.operations
         total.count += sum(count.buckets)
         total.total_s += count.total_s
@@ -107,6 +109,7 @@ class S3Figures:
         self._timings = defaultdict[str, Timing](Timing)
         self._received_bytes = 0
         self._sent_bytes = 0
+        self._to_cluster_bytes = self._from_cluster_bytes = 0
         self._keys = _KeyCounts(config.name)
         self.key_samples = self._keys.samples
 
@@ -141,6 +144,8 @@ class S3Figures:
         self._has_started = True
         for count in report.by_key:
             self._keys.add(count)
+            self._to_cluster_bytes += count.to_cluster_bytes
+            self._from_cluster_bytes += count.from_cluster_bytes
         for count in report.counts:
             timing = self._timings[count.operation]
             for index, more in enumerate(count.buckets[: len(timing.buckets)]):
@@ -186,6 +191,8 @@ class S3Figures:
         page.counter("s3_process_exits_total", "S3 processes that have ended.", self._exit_count)
         page.counter("s3_received_bytes_total", "Bytes of S3 requests, with headers.", self._received_bytes)
         page.counter("s3_sent_bytes_total", "Bytes of S3 responses, with headers.", self._sent_bytes)
+        page.counter("s3_to_cluster_bytes_total", "Bytes sent to nodes for S3.", self._to_cluster_bytes)
+        page.counter("s3_from_cluster_bytes_total", "Bytes fetched for S3.", self._from_cluster_bytes)
         failures = sum(count for (_, status), count in self._requests.items() if is_s3_failure(status))
         page.counter("s3_failures_total", "S3 requests answered with a 5xx status other than 501.", failures)
         for (name, status), count in sorted(self._requests.items()):

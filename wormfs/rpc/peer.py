@@ -8,6 +8,7 @@ import trio
 
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.rpc.frames import Buffer
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.methods import CHUNKS_ECHO, Method, Reply, Request
 from wormfs.rpc.staggering import start_staggered
 from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
@@ -65,6 +66,8 @@ class Peer:
         self.addresses = list(addresses)
         self.owner = owner
         """Of a hosted node; empty for a trusted one."""
+        self.meter = LinkMeter()
+        """Of its connections. The owner may replace it before the first call."""
         self._nursery = nursery
         self._options = options
         self._connection: StreamConnection | None = None
@@ -182,6 +185,7 @@ class Peer:
                 self._tries += 1
                 self._failed = error
                 raise
+            self._connection.meter = self.meter
             self._put_off_direct(DIRECT_AGAIN_S)
             return self._connection
 
@@ -199,7 +203,7 @@ class Peer:
         if new.is_relayed or self._connection is not relayed or relayed.closed.is_set():
             new.close()
             return
-        self._connection = new
+        self._connection, new.meter = new, self.meter
         await trio.sleep(_DRAIN_LOOK_S)
         while relayed.busy:  # noqa: ASYNC110 - rare, and each call has a deadline
             await trio.sleep(_DRAIN_LOOK_S)

@@ -25,6 +25,7 @@ from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, W
 from wormfs.rpc import hops, hosted_rules, local_identity, unauthenticated
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
+    HEADER_BYTES,
     HELD_BACK,
     KIND_CANCEL,
     KIND_ERROR,
@@ -38,6 +39,7 @@ from wormfs.rpc.frames import (
     pack_frame,
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, OutgoingFrame
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
 from wormfs.rpc.patience import Patience, Traffic
 from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
@@ -137,6 +139,8 @@ class StreamConnection:
         """Returns True if it has left work to a task: a call that waits in place then lets tasks run."""
         self._has_work = False
         self.pushes_seen = 0
+        self.meter = LinkMeter()
+        """The owner may replace it, to count several connections together."""
         self.sock = sock
         """Only to look at: the connection owns it."""
         self._link = FrameLink(sock, message_max_bytes=self._message_max_bytes)
@@ -183,14 +187,9 @@ class StreamConnection:
         began_s = perf_counter() if listener else 0.0
         request_id = self._next_id
         timeout_ms = min(int(max(timeout_s, longest_s) * 1000) + 1, TIMEOUT_MAX_MS)
-        frame = pack_frame(
-            KIND_REQUEST,
-            method.number,
-            request_id,
-            timeout_ms,
-            request.SerializeToString(),
-            sum(memoryview(buffer).nbytes for buffer in data) if data else 0,
-        )
+        data_bytes = sum(memoryview(buffer).nbytes for buffer in data) if data else 0
+        message = request.SerializeToString()
+        frame = pack_frame(KIND_REQUEST, method.number, request_id, timeout_ms, message, data_bytes)
         call = _Call(method, into, timeout_s, trio.current_time() + timeout_s, self.pushes_seen)
         if longest_s > timeout_s:
             call.patience = Patience(trio.current_time(), timeout_s, longest_s)
@@ -203,6 +202,7 @@ class StreamConnection:
                 self._link.send(frame, now=not self._pending)
         except UnavailableError as error:
             raise UnavailableError(f"{self.address}: {error.message}") from error
+        self.meter.sent_bytes += len(frame) + data_bytes
         self._next_id = request_id + 1
         self._pending[request_id] = call
         try:
@@ -248,6 +248,7 @@ class StreamConnection:
         if link.queued_bytes:
             link.flush()
         link.send(pack_frame(KIND_NOTICE, method.number, 0, 0, request, 0), now=True)
+        self.meter.sent_bytes += HEADER_BYTES + len(request)
 
     @property
     def traffic(self) -> Traffic:
@@ -303,7 +304,11 @@ class StreamConnection:
         frame = pack_frame(KIND_REQUEST, method.number, request_id, _NOW_TIMEOUT_MS, message, 0)
         try:
             found = self._link.exchange(frame, request_id, patience_ms, data_max_bytes)
-            return None if found is None else (method.reply.FromString(found[0]), found[1])
+            if found is None:  # a late reply is counted when it comes
+                return None
+            self.meter.sent_bytes += len(frame)
+            self.meter.received_bytes += HEADER_BYTES + len(found[0]) + len(found[1])
+            return method.reply.FromString(found[0]), found[1]
         except (WormError, DecodeError):
             return None
 
@@ -367,6 +372,7 @@ class StreamConnection:
 
     def _handle(self, frame: Frame) -> None:
         """Handle a frame without raw data. Raises ProtocolError, DecodeError."""
+        self.meter.received_bytes += HEADER_BYTES + len(frame.message)
         kind = frame.header.kind
         if kind == KIND_REPLY and not frame.header.data_bytes:
             self._deliver(frame, 0, self.pushes_seen)
@@ -409,6 +415,7 @@ class StreamConnection:
     async def _receive_with_data(self, frame: Frame) -> None:
         """Receive a reply with raw data. If the call ends meanwhile, the rest is dropped."""
         header = frame.header
+        self.meter.received_bytes += HEADER_BYTES + len(frame.message) + header.data_bytes
         pushes_seen = self.pushes_seen
         call = self._pending.get(header.request_id)
         if call is None:

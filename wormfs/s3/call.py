@@ -16,6 +16,7 @@ from wormfs.core.objects.schemas import checked_xml
 from wormfs.core.shares.share_access import ALL_SHARES
 from wormfs.daemon.visitors import Visitor
 from wormfs.fs.sessions import SessionKey
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.s3.callers import Caller
 from wormfs.s3.http.exchange import Exchange
 from wormfs.s3.payload import Payload
@@ -65,6 +66,7 @@ class Call:
     """What handlers get."""
 
     def __init__(self, services: S3Services, exchange: Exchange, cleanup: ExitStack) -> None:
+        self.links: list[LinkMeter] = []  # of the sessions that it has used
         self.services, self.exchange, self._cleanup = services, exchange, cleanup
         self.headers, self.reply_headers = exchange.headers, exchange.reply_headers
         self.operation = "Unknown"
@@ -138,7 +140,9 @@ class Call:
         else:
             person = self.caller.person
             key = SessionKey(label, person.rights.identity, ALL_SHARES, person.issued_s)
-        return self._cleanup.enter_context((await self.services.sessions.get(key)).used())
+        client = self._cleanup.enter_context((await self.services.sessions.get(key)).used())
+        self.links.append(client.peers.meter)
+        return client
 
     def payload(self, limit_bytes: int, algorithm: str = "") -> Payload:
         """The body."""

@@ -70,7 +70,7 @@ async def _serve_one(services: S3Services, meter: RequestMeter, exchange: Exchan
                 meter.record(call.operation, status, *figures)
                 if call.operation != "Health":
                     key = call.caller.person.name if call.caller else ""
-                    meter.record_key(key, call.target.bucket, status, *figures)
+                    meter.record_key(key, call.target.bucket, status, *figures, links=call.links)
 
 
 async def _handle(call: Call) -> None:

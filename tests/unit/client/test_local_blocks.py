@@ -14,6 +14,7 @@ from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import HEADER_BYTES, ChunkHeader, pack_header
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES as BLOCK
 from wormfs.core.types import ChunkKey, Codec
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.v1 import types_pb2
 from wormfs.store import layout
 from wormfs.store.layout import FolderLayout
@@ -54,12 +55,14 @@ def read(blocks: LocalBlocks, disk: Path, block: int) -> bytearray | None:
 @pytest.mark.parametrize("kind", FolderLayout)
 def test_all_blocks_are_read_but_some_are_left_to_the_node(tmp_path: Path, kind: FolderLayout) -> None:
     path, data = put(tmp_path, 0, kind=kind)
-    blocks, descriptors = LocalBlocks(), len(os.listdir("/proc/self/fd"))
+    meter = LinkMeter()
+    blocks, descriptors = LocalBlocks(meter), len(os.listdir("/proc/self/fd"))
     with path.open("rb"):  # other tests drop the kernel's caches: this keeps the path there
         found = [(number % 3, read(blocks, tmp_path, number % 3)) for number in range(10 * NODE_EVERY)]
     assert all(each in (None, data[block * BLOCK :][:BLOCK]) for block, each in found)
     assert 10 <= sum(each is None for _, each in found) < 5 * NODE_EVERY
     assert {block for block, each in found if each} == {0, 1, 2}
+    assert meter.received_bytes == sum(len(each) for _, each in found if each)
     assert len(os.listdir("/proc/self/fd")) == descriptors
 
 
@@ -106,9 +109,11 @@ def test_a_chunk_of_another_cluster_is_left_to_the_node(tmp_path: Path) -> None:
 @pytest.mark.parametrize("kind", FolderLayout)
 async def test_a_whole_chunk_is_read(tmp_path: Path, kind: FolderLayout) -> None:
     _, data = put(tmp_path, 0, kind=kind)
-    chunks, out = LocalChunks(), memoryview(bytearray(LENGTH))
+    meter = LinkMeter()
+    chunks, out = LocalChunks(meter), memoryview(bytearray(LENGTH))
     taken = [await chunks.read(str(tmp_path), "ours", KEY, out) for _ in range(32)]
     assert (taken.count(False), bytes(out)) == (2, data)
+    assert meter.received_bytes == 30 * LENGTH
 
 
 @pytest.mark.parametrize("damage", DAMAGE)

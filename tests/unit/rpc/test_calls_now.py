@@ -55,6 +55,7 @@ async def test_an_unfit_reply_is_not_taken(case: str, nursery: trio.Nursery) -> 
         await link.call(GET, chunk_pb2.GetChunkRequest(), timeout_s=10, into=[memoryview(room)])
         assert room == OTHER
         assert await read_with(reply(4, BLOCK)) == bytearray(BLOCK)
+        assert link.meter.received_bytes == len(in_time + later + reply(3, OTHER) + reply(4, BLOCK))
         await link.aclose()
 
 

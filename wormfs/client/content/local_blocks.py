@@ -27,6 +27,7 @@ from wormfs.core.errors import WormError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.v1 import types_pb2
 from wormfs.store import layout
 from wormfs.store.chunk_reader import read_cached
@@ -90,7 +91,8 @@ class LocalBlocks:
     No descriptor stays open: it would keep the space of a deleted chunk.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, meter: LinkMeter | None = None) -> None:
+        self._meter = meter or LinkMeter()
         self._chunks = LruDict[tuple[str, int, int], _Chunk](HEADERS_MAX)  # by disk, stripe id, index
         self._backoff = Backoff()
         self._folders = LocalFolders()
@@ -131,6 +133,7 @@ class LocalBlocks:
         if data is None or not chunk.checksums.startswith(block_checksums(data), block * CHECKSUM_BYTES):
             self._backoff.failed()
             return None
+        self._meter.received_bytes += length
         self._backoff.worked()
         return data
 

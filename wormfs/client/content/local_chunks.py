@@ -15,6 +15,7 @@ from wormfs.codec.chunk_format import check_identity, header_bytes_for, parse_he
 from wormfs.core.backoff import Backoff
 from wormfs.core.errors import ChunkSizeError, WormError
 from wormfs.core.types import ChunkKey
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.store import layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer, round_up
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES, open_first
@@ -29,7 +30,8 @@ _FLAGS = os.O_RDONLY | os.O_CLOEXEC | os.O_DIRECT | os.O_NONBLOCK | os.O_NOFOLLO
 class LocalChunks:
     """A reader of whole chunks on this machine's disks."""
 
-    def __init__(self) -> None:
+    def __init__(self, meter: LinkMeter | None = None) -> None:
+        self._meter = meter or LinkMeter()
         self._pool = BufferPool(idle_max_bytes=32 << 20)
         self._threads = trio.CapacityLimiter(4 * DISK_READS_MAX)  # a disk that hangs blocks no other work
         self._backoffs: defaultdict[str, Backoff] = defaultdict(Backoff)  # by disk, as the next two
@@ -63,6 +65,7 @@ class LocalChunks:
             raise
         else:
             out[:] = buffer.data
+            self._meter.received_bytes += len(out)
             backoff.worked()
             return True
         finally:

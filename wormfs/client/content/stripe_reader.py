@@ -59,7 +59,7 @@ class StripeReader:
         self._peers = peers
         self._pool = pool
         self._options = options
-        self._local = LocalChunks() if options.local_reads else None
+        self._local = LocalChunks(peers.meter) if options.local_reads else None
 
     async def _read_local(self, inode: int, stripe: types_pb2.Stripe, chunk: int, out: memoryview) -> bool:
         """Fill `out` from a disk of this machine, if it is for a whole chunk. False: ask the node."""

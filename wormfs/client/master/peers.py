@@ -15,6 +15,7 @@ from wormfs.core.errors import NotFoundError, WormError
 from wormfs.core.placement.topology import Topology
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc.cluster_map import addresses_of_master, master_of, trusted_nodes, usable_addresses
+from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.methods import CHUNKS_ECHO, CLUSTER_GET_CLUSTER_MAP
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.stream_client import StreamConnection
@@ -50,6 +51,8 @@ class PeerTable:
         cluster_id: str = "",
     ) -> None:
         """`cluster_id`: only nodes of this cluster are used; "": the cluster that answers first."""
+        self.meter = LinkMeter()
+        """Of the connections to all nodes, and to the master."""
         self._seeds = list(addresses)
         self._nursery = nursery
         self._options = options
@@ -198,6 +201,7 @@ class PeerTable:
             peer = self._peers.get(node.number)
             if peer is None or not peer.follow(addresses):
                 self._peers[node.number] = Peer(addresses, self._nursery, self._options, node.owner)
+                self._peers[node.number].meter = self.meter
         offline_nodes = {node.number for node in new.nodes if not node.online}
         self._nodes_by_disk = {disk.number: disk.node for disk in new.disks}
         self._topology = None
@@ -272,6 +276,7 @@ class PeerTable:
         search = await self._search(relays=relays, election_s=election_s)
         if search.connection is None:
             raise search.explain()
+        search.connection.meter = self.meter
         return search.connection
 
     async def _search(self, *, relays: bool = True, election_s: float = 0.0) -> MasterSearch:

@@ -42,7 +42,7 @@ class QuickReader:
         self._cache = reader.stripes.cache
         self._frames = FrameReader(self._cache)
         self._locks = files.locks
-        self._local = LocalBlocks() if options.local_reads else None
+        self._local = LocalBlocks(self._peers.meter) if options.local_reads else None
         self._backoff = Backoff()
 
     def read_now(

@@ -25,7 +25,16 @@ ASK_S = 1.0
 FRESH_S = 0.3
 """Callers within this time get the same reply: many viewers cost the nodes no more than a few."""
 PAST_STEP_S, PAST_COUNT, PAST_MOUNTS_MAX = 5.0, 60, 100
-_PAST_FIELDS = ("uptime_s", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes")
+_PAST_FIELDS = (
+    "uptime_s",
+    "read_bytes",
+    "written_bytes",
+    "loop_lag_s",
+    "cpu_s",
+    "memory_bytes",
+    "to_cluster_bytes",
+    "from_cluster_bytes",
+)
 _OPERATION = re.compile(r"[a-z0-9_]{1,32}")
 _FOR_PROGRAMS = ("Metadata/", "FileSystem/", "Chunks/GetChunk", "Chunks/PutChunk")
 _Key = tuple[str, str, int]

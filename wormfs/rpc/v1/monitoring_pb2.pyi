@@ -41,7 +41,7 @@ class ActivityReply(_message.Message):
     def __init__(self, nodes: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., mounts: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ..., bounds_s: _Optional[_Iterable[float]] = ..., s3: _Optional[_Iterable[_Union[Activity, _Mapping]]] = ...) -> None: ...
 
 class Activity(_message.Message):
-    __slots__ = ("name", "problem", "master", "time_ns", "uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "identity", "past", "client_id", "kind", "share", "s3_key")
+    __slots__ = ("name", "problem", "master", "time_ns", "uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "identity", "past", "client_id", "kind", "share", "s3_key", "to_cluster_bytes", "from_cluster_bytes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     MASTER_FIELD_NUMBER: _ClassVar[int]
@@ -59,6 +59,8 @@ class Activity(_message.Message):
     KIND_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
     S3_KEY_FIELD_NUMBER: _ClassVar[int]
+    TO_CLUSTER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FROM_CLUSTER_BYTES_FIELD_NUMBER: _ClassVar[int]
     name: str
     problem: str
     master: bool
@@ -76,10 +78,12 @@ class Activity(_message.Message):
     kind: str
     share: str
     s3_key: str
-    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., master: _Optional[bool] = ..., time_ns: _Optional[int] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., identity: _Optional[str] = ..., past: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., client_id: _Optional[int] = ..., kind: _Optional[str] = ..., share: _Optional[str] = ..., s3_key: _Optional[str] = ...) -> None: ...
+    to_cluster_bytes: int
+    from_cluster_bytes: int
+    def __init__(self, name: _Optional[str] = ..., problem: _Optional[str] = ..., master: _Optional[bool] = ..., time_ns: _Optional[int] = ..., uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., identity: _Optional[str] = ..., past: _Optional[_Iterable[_Union[ActivitySample, _Mapping]]] = ..., client_id: _Optional[int] = ..., kind: _Optional[str] = ..., share: _Optional[str] = ..., s3_key: _Optional[str] = ..., to_cluster_bytes: _Optional[int] = ..., from_cluster_bytes: _Optional[int] = ...) -> None: ...
 
 class ActivitySample(_message.Message):
-    __slots__ = ("uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes")
+    __slots__ = ("uptime_s", "operations", "read_bytes", "written_bytes", "loop_lag_s", "cpu_s", "memory_bytes", "to_cluster_bytes", "from_cluster_bytes")
     UPTIME_S_FIELD_NUMBER: _ClassVar[int]
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     READ_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -87,6 +91,8 @@ class ActivitySample(_message.Message):
     LOOP_LAG_S_FIELD_NUMBER: _ClassVar[int]
     CPU_S_FIELD_NUMBER: _ClassVar[int]
     MEMORY_BYTES_FIELD_NUMBER: _ClassVar[int]
+    TO_CLUSTER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FROM_CLUSTER_BYTES_FIELD_NUMBER: _ClassVar[int]
     uptime_s: float
     operations: _containers.RepeatedCompositeFieldContainer[OperationActivity]
     read_bytes: int
@@ -94,7 +100,9 @@ class ActivitySample(_message.Message):
     loop_lag_s: float
     cpu_s: float
     memory_bytes: int
-    def __init__(self, uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ...) -> None: ...
+    to_cluster_bytes: int
+    from_cluster_bytes: int
+    def __init__(self, uptime_s: _Optional[float] = ..., operations: _Optional[_Iterable[_Union[OperationActivity, _Mapping]]] = ..., read_bytes: _Optional[int] = ..., written_bytes: _Optional[int] = ..., loop_lag_s: _Optional[float] = ..., cpu_s: _Optional[float] = ..., memory_bytes: _Optional[int] = ..., to_cluster_bytes: _Optional[int] = ..., from_cluster_bytes: _Optional[int] = ...) -> None: ...
 
 class OperationActivity(_message.Message):
     __slots__ = ("operation", "count", "total_s", "buckets", "failures", "background")

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/s3_gateways.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"S\n\x08S3Counts\x12\"\n\x06\x63ounts\x18\x01 \x03(\x0b\x32\x12.wormfs.v1.S3Count\x12#\n\x06\x62y_key\x18\xe0\x03 \x03(\x0b\x32\x12.wormfs.v1.S3Count\"\xac\x01\n\x07S3Count\x12\x11\n\toperation\x18\x01 \x01(\t\x12\x0e\n\x06status\x18\x02 \x01(\r\x12\x0f\n\x07\x62uckets\x18\x03 \x03(\x04\x12\x0f\n\x07total_s\x18\x04 \x01(\x01\x12\x16\n\x0ereceived_bytes\x18\x05 \x01(\x04\x12\x12\n\nsent_bytes\x18\x06 \x01(\x04\x12\x0c\n\x03key\x18\xe0\x03 \x01(\t\x12\x0f\n\x06\x62ucket\x18\xe1\x03 \x01(\t\x12\x11\n\x08\x66\x61ilures\x18\xe2\x03 \x01(\x04\"H\n\tS3Refusal\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0c\n\x04what\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\"\x88\x01\n\tS3Gateway\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x10\n\x08\x65ndpoint\x18\x02 \x01(\t\x12\x0e\n\x06region\x18\x03 \x01(\t\x12\x15\n\rprocess_count\x18\x04 \x01(\r\x12\x0f\n\x07problem\x18\x05 \x01(\t\x12\x0e\n\x06remedy\x18\x06 \x01(\t\x12\x13\n\x0bhas_started\x18\x07 \x01(\x08\x32{\n\nS3Gateways\x12\x34\n\x0b\x41\x64\x64S3Counts\x12\x13.wormfs.v1.S3Counts\x1a\x10.wormfs.v1.Empty\x12\x37\n\rNoteS3Refusal\x12\x14.wormfs.v1.S3Refusal\x1a\x10.wormfs.v1.Emptyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bwormfs/v1/s3_gateways.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"S\n\x08S3Counts\x12\"\n\x06\x63ounts\x18\x01 \x03(\x0b\x32\x12.wormfs.v1.S3Count\x12#\n\x06\x62y_key\x18\xe0\x03 \x03(\x0b\x32\x12.wormfs.v1.S3Count\"\xe4\x01\n\x07S3Count\x12\x11\n\toperation\x18\x01 \x01(\t\x12\x0e\n\x06status\x18\x02 \x01(\r\x12\x0f\n\x07\x62uckets\x18\x03 \x03(\x04\x12\x0f\n\x07total_s\x18\x04 \x01(\x01\x12\x16\n\x0ereceived_bytes\x18\x05 \x01(\x04\x12\x12\n\nsent_bytes\x18\x06 \x01(\x04\x12\x0c\n\x03key\x18\xe0\x03 \x01(\t\x12\x0f\n\x06\x62ucket\x18\xe1\x03 \x01(\t\x12\x11\n\x08\x66\x61ilures\x18\xe2\x03 \x01(\x04\x12\x19\n\x10to_cluster_bytes\x18\xe3\x03 \x01(\x04\x12\x1b\n\x12\x66rom_cluster_bytes\x18\xe4\x03 \x01(\x04\"H\n\tS3Refusal\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0c\n\x04what\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\"\x88\x01\n\tS3Gateway\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x10\n\x08\x65ndpoint\x18\x02 \x01(\t\x12\x0e\n\x06region\x18\x03 \x01(\t\x12\x15\n\rprocess_count\x18\x04 \x01(\r\x12\x0f\n\x07problem\x18\x05 \x01(\t\x12\x0e\n\x06remedy\x18\x06 \x01(\t\x12\x13\n\x0bhas_started\x18\x07 \x01(\x08\x32{\n\nS3Gateways\x12\x34\n\x0b\x41\x64\x64S3Counts\x12\x13.wormfs.v1.S3Counts\x1a\x10.wormfs.v1.Empty\x12\x37\n\rNoteS3Refusal\x12\x14.wormfs.v1.S3Refusal\x1a\x10.wormfs.v1.Emptyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,11 +35,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_S3COUNTS']._serialized_start=65
   _globals['_S3COUNTS']._serialized_end=148
   _globals['_S3COUNT']._serialized_start=151
-  _globals['_S3COUNT']._serialized_end=323
-  _globals['_S3REFUSAL']._serialized_start=325
-  _globals['_S3REFUSAL']._serialized_end=397
-  _globals['_S3GATEWAY']._serialized_start=400
-  _globals['_S3GATEWAY']._serialized_end=536
-  _globals['_S3GATEWAYS']._serialized_start=538
-  _globals['_S3GATEWAYS']._serialized_end=661
+  _globals['_S3COUNT']._serialized_end=379
+  _globals['_S3REFUSAL']._serialized_start=381
+  _globals['_S3REFUSAL']._serialized_end=453
+  _globals['_S3GATEWAY']._serialized_start=456
+  _globals['_S3GATEWAY']._serialized_end=592
+  _globals['_S3GATEWAYS']._serialized_start=594
+  _globals['_S3GATEWAYS']._serialized_end=717
 # @@protoc_insertion_point(module_scope)

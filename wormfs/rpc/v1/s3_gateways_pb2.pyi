@@ -16,7 +16,7 @@ class S3Counts(_message.Message):
     def __init__(self, counts: _Optional[_Iterable[_Union[S3Count, _Mapping]]] = ..., by_key: _Optional[_Iterable[_Union[S3Count, _Mapping]]] = ...) -> None: ...
 
 class S3Count(_message.Message):
-    __slots__ = ("operation", "status", "buckets", "total_s", "received_bytes", "sent_bytes", "key", "bucket", "failures")
+    __slots__ = ("operation", "status", "buckets", "total_s", "received_bytes", "sent_bytes", "key", "bucket", "failures", "to_cluster_bytes", "from_cluster_bytes")
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     BUCKETS_FIELD_NUMBER: _ClassVar[int]
@@ -26,6 +26,8 @@ class S3Count(_message.Message):
     KEY_FIELD_NUMBER: _ClassVar[int]
     BUCKET_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
+    TO_CLUSTER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FROM_CLUSTER_BYTES_FIELD_NUMBER: _ClassVar[int]
     operation: str
     status: int
     buckets: _containers.RepeatedScalarFieldContainer[int]
@@ -35,7 +37,9 @@ class S3Count(_message.Message):
     key: str
     bucket: str
     failures: int
-    def __init__(self, operation: _Optional[str] = ..., status: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ..., total_s: _Optional[float] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., key: _Optional[str] = ..., bucket: _Optional[str] = ..., failures: _Optional[int] = ...) -> None: ...
+    to_cluster_bytes: int
+    from_cluster_bytes: int
+    def __init__(self, operation: _Optional[str] = ..., status: _Optional[int] = ..., buckets: _Optional[_Iterable[int]] = ..., total_s: _Optional[float] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., key: _Optional[str] = ..., bucket: _Optional[str] = ..., failures: _Optional[int] = ..., to_cluster_bytes: _Optional[int] = ..., from_cluster_bytes: _Optional[int] = ...) -> None: ...
 
 class S3Refusal(_message.Message):
     __slots__ = ("name", "address", "what", "reason")

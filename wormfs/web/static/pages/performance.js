@@ -14,6 +14,10 @@ const EMPTY = { keys: "No S3 key was used in the last five minutes." };
 const keyOf = ({ name, client_id, s3_key, share }) => JSON.stringify([name, client_id, s3_key, share]);
 const nameOf = ({ name, client_id }) => (+client_id ? `${client_id} ${name}` : name);
 const speed = (value) => `${bytes(value)}/s`;
+// If programs read and write less, a client's renewals and reports would dominate its bytes moved.
+const COMPARED_MIN_BYTES_S = 16 * 1024;
+const movedPerByte = ({ moved, read, written } = {}) =>
+  moved && read + written >= COMPARED_MIN_BYTES_S ? `${(moved / (read + written)).toFixed(1)}×` : "–";
 const CHARTS = {
   read: { label: "Read", format: speed, steps: BINARY_STEPS, least: 1024 },
   written: { label: "Written", format: speed, steps: BINARY_STEPS, least: 1024 },
@@ -31,6 +35,7 @@ function ratesOf(now, before) {
   return {
     read: (now.read_bytes - before.read_bytes) / seconds,
     written: (now.written_bytes - before.written_bytes) / seconds,
+    moved: (now.to_cluster_bytes - before.to_cluster_bytes + (now.from_cluster_bytes - before.from_cluster_bytes)) / seconds,
     operations: count / seconds,
     latency: count ? (total(now, "total_s") - total(before, "total_s")) / count : null,
     // A server's client has no process of its own, and the library does not measure its lag.
@@ -44,10 +49,11 @@ function ratesOf(now, before) {
 function summed(reports, groupOf) {
   const sums = new Map();
   for (const report of reports.filter((each) => each.rates)) {
-    const { read, written, operations, latency } = report.rates;
-    const sum = sums.get(groupOf(report)) ?? { read: 0, written: 0, operations: 0, latency: null };
+    const { read, written, moved, operations, latency } = report.rates;
+    const sum = sums.get(groupOf(report)) ?? { read: 0, written: 0, moved: 0, operations: 0, latency: null };
     if (operations) sum.latency = (sum.latency * sum.operations + latency * operations) / (sum.operations + operations);
     Object.assign(sum, { read: sum.read + read, written: sum.written + written, operations: sum.operations + operations });
+    sum.moved += moved;
     sums.set(groupOf(report), sum);
   }
   return sums;
@@ -128,6 +134,7 @@ function Group({ group, samples }) {
   const columns = {
     Name: labelOf,
     ...Object.fromEntries(Object.entries(CHARTS).map(([key, chart]) => [chart.label, cell(key, chart.format)])),
+    ...(group !== "nodes" && { "Moved per byte": (name) => movedPerByte(sample[group].get(name)) }),
     ...(REPORTED.includes(group) && {
       Processor: cell("processor", (share) => `${Math.round(share * 100)} %`),
       Memory: cell("memory", bytes),
