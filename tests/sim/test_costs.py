@@ -12,12 +12,12 @@ import trio
 from wormfs.client.requests.reading import ReadRequests
 from wormfs.client.requests.writing import WriteRequests
 from wormfs.sim.costs.model import BLOCK_BYTES, ModelFile
-from wormfs.sim.costs.patterns import KIB, MIB, Action, Order, Pattern, Program, made_up
+from wormfs.sim.costs.patterns import KIB, MIB, Order, Pattern, Program, StepKind, made_up
 from wormfs.sim.costs.world import simulate_costs
 from wormfs.workers.collector import Collector
 
 SEEDS = (8, 11)
-WRITE = Program("a", Action.WRITE, MIB, 2)
+WRITE = Program("a", StepKind.WRITE, MIB, 2)
 pytestmark = pytest.mark.timeout(300)
 
 
@@ -61,7 +61,7 @@ def test_bytes_that_are_fetched_in_vain_are_found(monkeypatch: pytest.MonkeyPatc
         return await read(self, handle, offset_bytes, length_bytes)
 
     monkeypatch.setattr(ReadRequests, "read", read_more)
-    assert too_high(WRITE, Program("b", Action.READ, 4 * KIB)) == {"link of b, reads in 2"}
+    assert too_high(WRITE, Program("b", StepKind.READ, 4 * KIB)) == {"link of b, reads in 2"}
 
 
 def test_garbage_that_stays_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,9 +85,13 @@ def test_a_wrong_byte_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_seeds_cover_every_kind_of_access() -> None:
     patterns = [made_up(seed) for seed in range(300)]
     programs = [program for pattern in patterns for phase in pattern.phases for program in phase]
-    assert {each.action for each in programs} == set(Action) - {Action.SYNC, Action.CLOSE, Action.PAUSE}
+    assert {each.action for each in programs} == set(StepKind) - {
+        StepKind.SYNC,
+        StepKind.CLOSE,
+        StepKind.PAUSE,
+    }
     assert {each.order for each in programs} == set(Order)
-    lengths = [each.length_bytes for each in programs if each.action is Action.WRITE]
+    lengths = [each.length_bytes for each in programs if each.action is StepKind.WRITE]
     assert min(lengths) == 1
     assert max(lengths) > 8 * MIB
     assert max(each.files for each in programs) > 400

@@ -33,7 +33,7 @@ SECOND_BYTES = 1024
 
 
 @dataclass
-class Work:
+class AskedWork:
     """What programs have asked for."""
 
     written_bytes: int = 0
@@ -45,9 +45,9 @@ class Work:
     seconds: float = 0.0
 
     @staticmethod
-    def total(parts: Iterable["Work"]) -> "Work":
+    def total(parts: Iterable["AskedWork"]) -> "AskedWork":
         """The sum of each field."""
-        return Work(*map(sum, zip(*map(astuple, parts), strict=True)))
+        return AskedWork(*map(sum, zip(*map(astuple, parts), strict=True)))
 
 
 @dataclass(frozen=True)
@@ -79,7 +79,7 @@ class Cost:
         return f"{self.what:24}{ratio:>22}  ({counts}){'' if self.holds else '  TOO HIGH'}"
 
 
-def link_cost(what: str, counted_bytes: int, work: Work) -> Cost:
+def link_cost(what: str, counted_bytes: int, work: AskedWork) -> Cost:
     """For the bytes that one client has sent and received."""
     written = PARITY * work.written_bytes
     fixed = work.requests * REQUEST_BYTES + work.flushes * FLUSH_LINK_BYTES + work.seeks * SEEK_BYTES
@@ -87,14 +87,14 @@ def link_cost(what: str, counted_bytes: int, work: Work) -> Cost:
     return Cost(what, counted_bytes, written + work.read_bytes, scaled, fixed + work.seconds * SECOND_BYTES)
 
 
-def disk_write_cost(counted_bytes: int, work: Work) -> Cost:
+def disk_write_cost(counted_bytes: int, work: AskedWork) -> Cost:
     """For the chunks that were written, and the entries of the log."""
     needed = PARITY * work.written_bytes
     fixed = work.requests * REQUEST_BYTES + work.flushes * HEADERS_BYTES
     return Cost("written to disks", counted_bytes, needed, DISK_WRITE_FACTOR * needed, fixed)
 
 
-def disk_read_cost(counted_bytes: int, work: Work) -> Cost:
+def disk_read_cost(counted_bytes: int, work: AskedWork) -> Cost:
     """For the bytes of chunks that were read. Whoever merges what a flush has stored needs a seek for it."""
     scaled = READ_FACTOR * work.read_bytes + DISK_REREAD_FACTOR * work.written_bytes
     fixed = (work.seeks + work.flushes) * SEEK_BYTES

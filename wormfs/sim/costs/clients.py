@@ -14,9 +14,9 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2
-from wormfs.sim.costs.bounds import Work
+from wormfs.sim.costs.bounds import AskedWork
 from wormfs.sim.costs.model import ModelFile
-from wormfs.sim.costs.patterns import REQUEST_MAX_BYTES, Action, Step
+from wormfs.sim.costs.patterns import REQUEST_MAX_BYTES, Step, StepKind
 from wormfs.sim.processes import SimulatedProcess, owned_by
 
 WRITE_BACK_S = 2.0
@@ -33,12 +33,12 @@ class WrongBytesError(Exception):
     """A read has returned something else than the model."""
 
 
-class Client:
+class CountedClient:
     """A mount, and the files that programs have open in it."""
 
     def __init__(self, process: SimulatedProcess, mounter: Mounter, nursery: trio.Nursery) -> None:
         self.process = process
-        self.work = Work()
+        self.work = AskedWork()
         self.handles: dict[int, Handle] = {}
         self.read_ends: dict[int, int] = {}  # by open file
         self.dirty_since_s: dict[int, float] = {}  # by file
@@ -88,7 +88,7 @@ def _requests(offset_bytes: int, length_bytes: int) -> Iterator[tuple[int, int]]
 class Files:
     """The files of a run. One step ends before the next begins, so each read has only one right result."""
 
-    def __init__(self, clients: dict[str, Client], random: Random) -> None:
+    def __init__(self, clients: dict[str, CountedClient], random: Random) -> None:
         self.models: dict[int, ModelFile] = {}
         self.snapshots: dict[str, dict[int, ModelFile]] = {}
         self._clients = clients
@@ -100,46 +100,46 @@ class Files:
         client = self._clients[step.client]
         with owned_by(client.process):
             match step.action:
-                case Action.PAUSE:
+                case StepKind.PAUSE:
                     await trio.sleep(step.pause_s)
-                case Action.REMOUNT:
+                case StepKind.REMOUNT:
                     await client.unmount()
                     await client.mount()
-                case Action.SNAPSHOT:
+                case StepKind.SNAPSHOT:
                     name = f"s{len(self.snapshots)}"
                     self.snapshots[name] = {file: model.copy() for file, model in self.models.items()}
                     request = snapshots_pb2.CreateSnapshotRequest(name=name)
                     await client.ask(methods.SNAPSHOTS_CREATE_SNAPSHOT, request)
-                case Action.REMOVE:
+                case StepKind.REMOVE:
                     if self.models.pop(step.file, None) is not None:
                         client.work.requests += 1
                         await client.fs.unlink(ROOT_INODE, _name(step.file))
-                case Action.SYNC | Action.CLOSE:
+                case StepKind.SYNC | StepKind.CLOSE:
                     await self._flush(client, step)
                 case _:
                     await self._access(client, step)
 
-    async def _flush(self, client: Client, step: Step) -> None:
+    async def _flush(self, client: CountedClient, step: Step) -> None:
         if (handle := client.handles.get(step.file)) is None:
             return
         client.work.requests += 1
         client.must_flush(step.file)
-        if step.action is Action.SYNC:
+        if step.action is StepKind.SYNC:
             await client.fs.fsync(handle)
             return
         await client.fs.flush(handle)
         await client.fs.release(client.handles.pop(step.file))
         client.read_ends.pop(step.file, None)
 
-    async def _open(self, client: Client, step: Step) -> Handle:
-        fs, flags = client.fs, os.O_RDONLY if step.action is Action.READ else os.O_RDWR
+    async def _open(self, client: CountedClient, step: Step) -> Handle:
+        fs, flags = client.fs, os.O_RDONLY if step.action is StepKind.READ else os.O_RDWR
         client.work.requests += 2
         if step.file in self.models:
             return await fs.open((await fs.lookup(ROOT_INODE, _name(step.file))).attributes.inode, flags)
         self.models[step.file] = ModelFile()
         return (await fs.create(ROOT_INODE, _name(step.file), 0o644, 0, 0, flags))[1]
 
-    async def _access(self, client: Client, step: Step) -> None:
+    async def _access(self, client: CountedClient, step: Step) -> None:
         file = step.file
         for other in self._clients.values():
             if other is not client and file in other.dirty_since_s:
@@ -149,23 +149,23 @@ class Files:
             client.handles[file] = await self._open(client, step)
         handle, model = client.handles[file], self.models[file]
         offset = model.size_bytes if step.offset_bytes is None else step.offset_bytes
-        if step.action in (Action.READ, Action.UPDATE):
+        if step.action in (StepKind.READ, StepKind.UPDATE):
             client.work.seeks += client.read_ends.get(file) != offset
             client.read_ends[file] = offset + step.length_bytes
             await _compare(client, handle, model, offset, step.length_bytes, what=f"file {file}")
-        if step.action in (Action.WRITE, Action.UPDATE):
+        if step.action in (StepKind.WRITE, StepKind.UPDATE):
             await self._write(client, file, offset, step.length_bytes)
-        if step.action in (Action.PUNCH, Action.TRUNCATE):
+        if step.action in (StepKind.PUNCH, StepKind.TRUNCATE):
             client.must_flush(file)
             client.work.flushes += 1  # it changes the map as a flush does
-        if step.action is Action.PUNCH:
+        if step.action is StepKind.PUNCH:
             model.punch(offset, step.length_bytes)
             await client.fs.allocate(handle, PUNCH_HOLE | KEEP_SIZE, offset, step.length_bytes)
-        elif step.action is Action.TRUNCATE:
+        elif step.action is StepKind.TRUNCATE:
             model.truncate(offset)
             await client.fs.setattr(handle.inode, size_bytes=offset)
 
-    async def _write(self, client: Client, file: int, offset_bytes: int, length_bytes: int) -> None:
+    async def _write(self, client: CountedClient, file: int, offset_bytes: int, length_bytes: int) -> None:
         for offset, length in _requests(offset_bytes, length_bytes):
             now_s = trio.current_time()
             if now_s - client.dirty_since_s.get(file, now_s) >= WRITE_BACK_S:
@@ -180,7 +180,7 @@ class Files:
                 raise WrongBytesError(f"a write of {length} bytes at {offset} of file {file} was short")
             await trio.sleep(length / BYTES_PER_S)
 
-    async def read_all(self, client: Client, snapshot: str = "") -> None:
+    async def read_all(self, client: CountedClient, snapshot: str = "") -> None:
         """Read each file in order, and compare it. Raises WrongBytesError."""
         folder = LIST_NAME + b"/" + snapshot.encode() + b"/" if snapshot else b""
         for file, model in (self.snapshots[snapshot] if snapshot else self.models).items():
@@ -188,7 +188,7 @@ class Files:
                 client.work.seeks += 1
                 await _compare(client, handle, model, 0, model.size_bytes + 1, what=f"{snapshot} file {file}")
 
-    async def delete_snapshots(self, client: Client) -> None:
+    async def delete_snapshots(self, client: CountedClient) -> None:
         """Delete them all."""
         while self.snapshots:
             request = snapshots_pb2.DeleteSnapshotRequest(name=self.snapshots.popitem()[0])
@@ -196,7 +196,7 @@ class Files:
 
 
 @asynccontextmanager
-async def _opened(client: Client, path: bytes) -> AsyncIterator[Handle]:
+async def _opened(client: CountedClient, path: bytes) -> AsyncIterator[Handle]:
     client.work.requests += 3
     with owned_by(client.process):
         handle = await client.fs.open((await client.fs.resolve(path)).attributes.inode, os.O_RDONLY)
@@ -205,7 +205,13 @@ async def _opened(client: Client, path: bytes) -> AsyncIterator[Handle]:
 
 
 async def _compare(
-    client: Client, handle: Handle, model: ModelFile, offset_bytes: int, length_bytes: int, *, what: str
+    client: CountedClient,
+    handle: Handle,
+    model: ModelFile,
+    offset_bytes: int,
+    length_bytes: int,
+    *,
+    what: str,
 ) -> None:
     for offset, length in _requests(offset_bytes, length_bytes):
         found, expected = bytes(await client.fs.read(handle, offset, length)), model.read(offset, length)

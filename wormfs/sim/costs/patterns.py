@@ -23,7 +23,7 @@ _PROGRAM_MAX_PAUSES_S = 24.0
 _SPANS_MAX_BYTES = 128 * MIB
 
 
-class Action(StrEnum):
+class StepKind(StrEnum):
     """What a step does."""
 
     WRITE = "writes"
@@ -54,7 +54,7 @@ class Step(NamedTuple):
     """One operation. A file is opened, and made, when a step needs it."""
 
     client: str
-    action: Action
+    action: StepKind
     file: int = 0
     offset_bytes: int | None = 0  # None: the end of the file
     length_bytes: int = 0
@@ -66,7 +66,7 @@ class Program:
     """Accesses each of `files` files `count` times."""
 
     client: str
-    action: Action
+    action: StepKind
     length_bytes: int = 0
     count: int = 1
     order: Order = Order.FORWARDS
@@ -81,13 +81,13 @@ class Program:
     pause_s: float = 0.0  # after each access, or each round over files that are side by side
 
     def __str__(self) -> str:
-        if self.action in (Action.SNAPSHOT, Action.REMOUNT):
+        if self.action in (StepKind.SNAPSHOT, StepKind.REMOUNT):
             return f"{self.client} {self.action}"
         files = f"{self.files} files" if self.files > 1 else "1 file"
         files = f"one in {self.file_step} of {files}" if self.file_step > 1 else files
-        if self.action is Action.REMOVE:
+        if self.action is StepKind.REMOVE:
             return f"{self.client} {self.action} {files}"
-        if self.action is Action.TRUNCATE:
+        if self.action is StepKind.TRUNCATE:
             return f"{self.client} {self.action} {files} to {self.start_bytes:,} bytes"
         words = [
             f"{self.client} {self.action} {self.count} x {'up to ' * self.varies}{self.length_bytes:,} bytes",
@@ -111,12 +111,12 @@ class Program:
                 for file, (offset_bytes, length_bytes) in zip(group, round_, strict=True):
                     yield Step(self.client, self.action, file, offset_bytes, length_bytes)
                     if self.sync_every and number % self.sync_every == 0:
-                        yield Step(self.client, Action.SYNC, file)
+                        yield Step(self.client, StepKind.SYNC, file)
                     if self.reopen_every and number % self.reopen_every == 0:
-                        yield Step(self.client, Action.CLOSE, file)
+                        yield Step(self.client, StepKind.CLOSE, file)
                 if self.pause_s:
-                    yield Step(self.client, Action.PAUSE, pause_s=self.pause_s)
-            yield from (Step(self.client, Action.CLOSE, file) for file in group)
+                    yield Step(self.client, StepKind.PAUSE, pause_s=self.pause_s)
+            yield from (Step(self.client, StepKind.CLOSE, file) for file in group)
 
     def _places(self, random: Random) -> list[tuple[int | None, int]]:
         places: list[tuple[int | None, int]] = []
@@ -163,31 +163,31 @@ def _alone(*programs: Program) -> tuple[Phase, ...]:
 
 
 NAMED = {
-    "synced_appends": Pattern(_alone(Program("a", Action.WRITE, 100_000, 80, sync_every=1))),
-    "slow_recording": Pattern(_alone(Program("a", Action.WRITE, 64 * KIB, 128, pause_s=0.25))),
+    "synced_appends": Pattern(_alone(Program("a", StepKind.WRITE, 100_000, 80, sync_every=1))),
+    "slow_recording": Pattern(_alone(Program("a", StepKind.WRITE, 64 * KIB, 128, pause_s=0.25))),
     "many_growing_files": Pattern(
-        _alone(Program("a", Action.WRITE, 32 * KIB, 16, files=160, side_by_side=True)), SHORT_STRIPE_BYTES
+        _alone(Program("a", StepKind.WRITE, 32 * KIB, 16, files=160, side_by_side=True)), SHORT_STRIPE_BYTES
     ),
     "read_beside_writer": Pattern(
         (
-            (Program("a", Action.WRITE, MIB, 24),),
+            (Program("a", StepKind.WRITE, MIB, 24),),
             (
-                Program("b", Action.READ, 32 * KIB, 768, pause_s=0.002),
-                Program("a", Action.WRITE, 4 * KIB, 48, Order.RANDOM, span_bytes=24 * MIB),
+                Program("b", StepKind.READ, 32 * KIB, 768, pause_s=0.002),
+                Program("a", StepKind.WRITE, 4 * KIB, 48, Order.RANDOM, span_bytes=24 * MIB),
             ),
         )
     ),
     "sparse_file_at_rest": Pattern(
         _alone(
-            Program("a", Action.TRUNCATE, start_bytes=128 * MIB),
-            Program("a", Action.WRITE, 64 * KIB, 64, Order.SHUFFLED, start_bytes=MIB, span_bytes=128 * MIB),
+            Program("a", StepKind.TRUNCATE, start_bytes=128 * MIB),
+            Program("a", StepKind.WRITE, 64 * KIB, 64, Order.SHUFFLED, start_bytes=MIB, span_bytes=128 * MIB),
         )
     ),
     "punched_file_at_rest": Pattern(
         _alone(
-            Program("a", Action.WRITE, MIB, 16),
+            Program("a", StepKind.WRITE, MIB, 16),
             Program(
-                "a", Action.PUNCH, 768 * KIB, 16, Order.STRIDED, start_bytes=256 * KIB, span_bytes=16 * MIB
+                "a", StepKind.PUNCH, 768 * KIB, 16, Order.STRIDED, start_bytes=256 * KIB, span_bytes=16 * MIB
             ),
         )
     ),
@@ -213,12 +213,12 @@ class _Inventor:
 
     def pattern(self) -> Pattern:
         random = self._random
-        first = self._filling() if random.random() < 0.4 else self._accesses("a", Action.WRITE)
+        first = self._filling() if random.random() < 0.4 else self._accesses("a", StepKind.WRITE)
         phases = [self._with_company(first)]
         for _ in range(random.randint(1, 3)):
             client = random.choice("aab")
             if random.random() < 0.25:
-                phases.append((Program(client, random.choice((Action.SNAPSHOT, Action.REMOUNT))),))
+                phases.append((Program(client, random.choice((StepKind.SNAPSHOT, StepKind.REMOUNT))),))
             phases.append(self._with_company(self._program(client)))
         return Pattern(tuple(phases), self._stripe_bytes)
 
@@ -227,31 +227,37 @@ class _Inventor:
         return round(low * math.pow(max(high, low) / low, self._random.random()))
 
     def _with_company(self, program: Program) -> Phase:
-        if self._random.random() < 0.7 or program.action is Action.REMOVE:
+        if self._random.random() < 0.7 or program.action is StepKind.REMOVE:
             return (program,)
         other = "b" if program.client == "a" else "a"
-        return program, self._accesses(other, self._random.choice((Action.READ, Action.WRITE)))
+        return program, self._accesses(other, self._random.choice((StepKind.READ, StepKind.WRITE)))
 
     def _filling(self) -> Program:
         """Write the files as `cp` does."""
         size_bytes = min(self._span_bytes, self._max_bytes)
         count = -(-size_bytes // REQUEST_MAX_BYTES)
-        return Program("a", Action.WRITE, size_bytes // count, count, files=self._files)
+        return Program("a", StepKind.WRITE, size_bytes // count, count, files=self._files)
 
     def _program(self, client: str) -> Program:
         random = self._random
-        weights = {Action.WRITE: 6, Action.READ: 6, Action.UPDATE: 1, Action.PUNCH: 2, Action.TRUNCATE: 2}
-        weights[Action.REMOVE] = self._files > 1
+        weights = {
+            StepKind.WRITE: 6,
+            StepKind.READ: 6,
+            StepKind.UPDATE: 1,
+            StepKind.PUNCH: 2,
+            StepKind.TRUNCATE: 2,
+        }
+        weights[StepKind.REMOVE] = self._files > 1
         (action,) = random.choices(list(weights), list(weights.values()))
         some = Program(client, action, files=self._files, file_step=random.choice((1, 2, 3)))
-        if action is Action.REMOVE:
+        if action is StepKind.REMOVE:
             return replace(some, file_step=random.choice((2, 3)))
-        if action is Action.TRUNCATE:
+        if action is StepKind.TRUNCATE:
             size_bytes = random.randrange(self._span_bytes * 5 // 4) if random.random() < 0.8 else 0
             return replace(some, start_bytes=size_bytes, file_step=min(some.file_step, self._files))
         return self._accesses(client, action)
 
-    def _accesses(self, client: str, action: Action) -> Program:
+    def _accesses(self, client: str, action: StepKind) -> Program:
         random, files = self._random, self._files
         most_bytes = min(self._span_bytes, self._max_bytes)
         length = self._between(random.choice((1, KIB, 16 * KIB)), most_bytes)
@@ -260,7 +266,7 @@ class _Inventor:
         most = max(min(most_bytes // length, max(_PROGRAM_MAX_ACCESSES // files, 3)), 1)
         count = random.choice((most, random.randint(1, most)))
         order = random.choice(
-            [each for each in Order if action is Action.WRITE or each is not Order.APPENDING]
+            [each for each in Order if action is StepKind.WRITE or each is not Order.APPENDING]
         )
         spreads = order in (Order.STRIDED, Order.SHUFFLED, Order.RANDOM)
         side_by_side = random.random() < 0.5
@@ -278,7 +284,7 @@ class _Inventor:
             span_bytes=self._span_bytes if spreads else 0,
             varies=random.random() < 0.2,
             side_by_side=side_by_side,
-            sync_every=0 if action is Action.READ else random.choice((0, 0, 1, self._between(1, count))),
+            sync_every=0 if action is StepKind.READ else random.choice((0, 0, 1, self._between(1, count))),
             reopen_every=random.choice((0, 0, 0, 0, 1, self._between(1, count))),
             pause_s=pause_s,
         )

@@ -17,9 +17,9 @@ from wormfs.etcd.types import EtcdEvents
 from wormfs.settings.node import NodeConfig, PolicyConfig
 from wormfs.sim.clocks import MachineClock, Timeline
 from wormfs.sim.costs import bounds
-from wormfs.sim.costs.bounds import Cost, K, M, Work
-from wormfs.sim.costs.clients import WRITE_BACK_S, Client, Files
-from wormfs.sim.costs.patterns import DEFAULT_STRIPE_BYTES, Action, Pattern, interleaved
+from wormfs.sim.costs.bounds import AskedWork, Cost, K, M
+from wormfs.sim.costs.clients import WRITE_BACK_S, CountedClient, Files
+from wormfs.sim.costs.patterns import DEFAULT_STRIPE_BYTES, Pattern, StepKind, interleaved
 from wormfs.sim.disk import SimDisk
 from wormfs.sim.etcd import SimEtcd
 from wormfs.sim.network import Network, Weather
@@ -45,7 +45,7 @@ _SCALED_OPTIONS = ("cache_bytes", "block_cache_bytes", "dirty_bytes", "pack_cach
 
 
 @dataclass
-class Outcome:
+class CostReport:
     """What came of a pattern."""
 
     costs: list[Cost] = field(default_factory=list)
@@ -115,13 +115,17 @@ class _Run:
     """The clients `a` and `b` run the pattern. The client `check` reads all files when they are at rest."""
 
     def __init__(
-        self, servers: list[_Server], sockets: SimSockets, clients: dict[str, Client], disks: _DiskTraffic
+        self,
+        servers: list[_Server],
+        sockets: SimSockets,
+        clients: dict[str, CountedClient],
+        disks: _DiskTraffic,
     ) -> None:
         self._servers = servers
         self._sockets = sockets
         self._clients = clients
         self._disks = disks
-        self._works = defaultdict[str, list[Work]](list)  # by account
+        self._works = defaultdict[str, list[AskedWork]](list)  # by account
         self._link_bytes = Counter[str]()  # by account
         self._booked_s = trio.current_time()
 
@@ -134,7 +138,7 @@ class _Run:
                 await files.do(step)
             await trio.sleep(1.0)  # for what the clients do in the background
             # What a client saves on its writes must not pay for its reads, so these have their own account.
-            readers = {program.client for program in phase if program.action is Action.READ}
+            readers = {program.client for program in phase if program.action is StepKind.READ}
             self._book({name: f"link of {name}{f', reads in {number}' * (name in readers)}" for name in "ab"})
         for name in "ab":
             await self._clients[name].unmount()
@@ -151,8 +155,8 @@ class _Run:
             await check.mount()
         await files.read_all(check)
         self._book({"check": "link, reading at rest"})
-        works = {account: Work.total(parts) for account, parts in self._works.items()}
-        total, disks = Work.total(works.values()), self._disks
+        works = {account: AskedWork.total(parts) for account, parts in self._works.items()}
+        total, disks = AskedWork.total(works.values()), self._disks
         # The number of copies of the log is the operator's choice. Here it weighs as much as data.
         written_bytes = disks.written_bytes + round(bounds.PARITY * disks.logged_bytes)
         return [
@@ -169,7 +173,7 @@ class _Run:
             client = self._clients[name]
             self._works[account].append(replace(client.work, seconds=now_s - self._booked_s))
             self._link_bytes[account] += self._sockets.link_bytes.pop(name, 0)
-            client.work = Work()
+            client.work = AskedWork()
         self._booked_s = now_s
 
     async def _at_rest(self, files: Files) -> Cost:
@@ -189,9 +193,9 @@ class _Run:
                 return space
 
 
-def simulate_costs(pattern: Pattern, seed: int = 0) -> Outcome:
+def simulate_costs(pattern: Pattern, seed: int = 0) -> CostReport:
     """Run a pattern. The seed decides its offsets, its bytes, and the order of tasks and packets."""
-    outcome, traffic = Outcome(), _DiskTraffic()
+    outcome, traffic = CostReport(), _DiskTraffic()
     try:
         with simulation(seed) as (disks, time), traffic.counting():
             outcome.costs = trio.run(_run, pattern, seed, disks, time, traffic, clock=time.clock)
@@ -231,7 +235,7 @@ async def _run(
             addresses = [server.address for server in servers]
             mounter = partial(open_filesystem, addresses, options=_options(pattern.stripe_bytes))
             clients = {
-                name: Client(SimulatedProcess(name, clock), partial(mounter, label=name), nursery)
+                name: CountedClient(SimulatedProcess(name, clock), partial(mounter, label=name), nursery)
                 for name in ("a", "b", "check")
             }
             with trio.fail_after(LIMIT_S):
