@@ -147,17 +147,11 @@ def plan_copy(view: StateView, before: Inode, event: RangeCopied, at: At) -> Con
     first, source_first = event.offset_bytes // size, event.source_offset_bytes // size
     count = -(-event.length_bytes // size)
     moved = event.offset_bytes - event.source_offset_bytes
-    freed = []
-    for stripe in view.content.stripes_from(before.inode, first):
-        if stripe.index >= first + count:
-            break
-        freed.append(stripe)
-    stripes = []
-    for stripe in view.content.stripes_from(event.source, source_first):
-        if stripe.index >= source_first + count:
-            break
-        index = stripe.index - source_first + first
-        stripes.append(stripe._replace(index=index, file=stripe.file or event.source))
+    freed = list(view.content.stripes_from(before.inode, first, end_index=first + count))
+    stripes = [
+        stripe._replace(index=stripe.index - source_first + first, file=stripe.file or event.source)
+        for stripe in view.content.stripes_from(event.source, source_first, end_index=source_first + count)
+    ]
     removed = view.content.inline_spans(before.inode, first * size, (first + count) * size)
     inline = [
         InlineRange(span.offset_bytes + moved, view.content.inline_data(event.source, span.offset_bytes))

@@ -150,10 +150,8 @@ def plan_punch(view: StateView, before: Inode, event: HolePunched, at: At) -> Co
     inline: list[InlineRange] = []
     allocated = before.allocated_bytes
     if start < min(end, before.size_bytes):
-        for stripe in view.content.stripes_from(before.inode, start // size):
+        for stripe in view.content.stripes_from(before.inode, start // size, end_index=-(-end // size)):
             base = stripe.index * size
-            if base >= end:
-                break
             low, high = max(0, start - base), min(stripe.valid_bytes, end - base)
             left = punch_stripe(stripe, low, high) if low < high else stripe
             if left is None:

@@ -183,8 +183,7 @@ def changes_in(
     """
     size = new.stripe_size_bytes
     files = [new] if old is None else [new, old]
-    held = [state.content.next_held_stripe(row, offset_bytes // size) for row in files]
-    first = min([index for index in held if index is not None], default=None)
+    first = state.content.next_held_by_any(files, offset_bytes // size)
     if first is None or first * size >= new.size_bytes:
         return [], 0
     end = first - first % FILE_MAP_PAGE_DEFAULT + FILE_MAP_PAGE_DEFAULT

@@ -38,10 +38,9 @@ def map_reply(state: "SqliteState", row: Inode, first: int = 0, count: int = 0) 
     )
     size = row.stripe_size_bytes
     if row.allocated_bytes and first * size < FILE_SIZE_MAX_BYTES:
-        for stripe in state.content.stripes_from(row.inode, first, count):
-            if stripe.index >= first + count:
-                break
-            reply.stripes.append(stripe_message(stripe))
+        reply.stripes.extend(
+            map(stripe_message, state.content.stripes_from(row.inode, first, -1, first + count))
+        )
         if patches := state.content.patches(row.inode, first, first + count):
             reply.patches.extend(patch_messages(patches.items()))
             low, high = overlay_indexes(first, first + count)

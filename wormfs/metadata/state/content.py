@@ -5,10 +5,11 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any
 
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.model.encryption import EncryptedBytes, InlineData
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.records import FileStripe, InlineRange, Inode, RangePatches, Span, Stripe
-from wormfs.core.model.snapshot_inodes import MADE_UP
+from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
 from wormfs.core.model.stripes import with_parity_bytes
 from wormfs.metadata.inline_checks import ROW, InlineDamageError, row_checksum
 from wormfs.metadata.state.cluster import SqliteFeatures
@@ -387,12 +388,38 @@ class SqliteContent:
 
     def next_held_stripe(self, row: Inode, index: int) -> int | None:
         """The first stripe index at or after `index` where the file has data."""
-        found = [stripe.index for stripe in self.stripes_from(row.inode, index, 1)]
-        found += self.patches(row.inode, index, OVERLAY_FIRST_INDEX, 1)
-        span = next(self.inline_spans_from(row.inode, index * row.stripe_size_bytes), None)
-        if span is not None:
-            found.append(span.offset_bytes // row.stripe_size_bytes)
-        return min(found, default=None)
+        if row.inode >= MADE_UP and parts_of(row.inode).slot:
+            return self.next_held_by_any([row], index)
+        return self._first_held(row, index, OVERLAY_FIRST_INDEX)
+
+    def next_held_by_any(self, rows: Sequence[Inode], index: int) -> int | None:
+        """As `next_held_stripe`, for several files at once.
+
+        A query of a snapshot steps over the rows of other times until it finds one of its own. So this looks
+        at growing ranges: a walk through a file would else read all that follows at each of its steps.
+        """
+        count, last_end = (
+            FILE_MAP_PAGE_DEFAULT,
+            max(-(-row.size_bytes // row.stripe_size_bytes) for row in rows),
+        )
+        while index < last_end:
+            end = min(index + count, last_end)
+            found = [held for row in rows if (held := self._first_held(row, index, end)) is not None]
+            if found:
+                return min(found)
+            index, count = end, 8 * count
+        return None
+
+    def _first_held(self, row: Inode, first_index: int, end_index: int) -> int | None:
+        size = row.stripe_size_bytes
+        found = [stripe.index for stripe in self.stripes_from(row.inode, first_index, 1, end_index)]
+        found += self.patches(row.inode, first_index, end_index, 1)
+        query = (
+            "SELECT offset_bytes FROM extents WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? "
+            "ORDER BY offset_bytes LIMIT 1"
+        )
+        inline = self._select(query, (row.inode, first_index * size, min(end_index * size, NUMBER_MAX)))
+        return min([*found, *[offset_bytes // size for (offset_bytes,) in inline]], default=None)
 
     def tail_offset(self, row: Inode, rows: int) -> int:
         """The lowest file offset from which on at most `rows` stripes and `rows` inline ranges begin."""

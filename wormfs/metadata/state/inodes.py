@@ -7,6 +7,7 @@ import sqlite3
 import stat
 from collections import ChainMap, Counter
 from collections.abc import Callable, Mapping
+from itertools import islice
 
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Inode, Snapshot
@@ -108,14 +109,12 @@ def shown_page(kept: SqliteUndoRecords, parent: int, after: bytes, limit: int) -
     """As Names.page, for a made-up number."""
     shown = parts_of(parent)
     if shown.slot:
-        query = "SELECT name, inode FROM entries WHERE parent = ? AND name > ? ORDER BY name LIMIT ?"
-        page = kept.select(query, (parent, after, limit)).fetchall()
-        return [(name, _child(kept, shown, inode)) for name, inode in page]
+        return [(name, _child(kept, shown, inode)) for name, inode in kept.names_page(parent, after, limit)]
     if shown.depth:
         return sorted(_tops_by_time(kept, shown.inode, lambda name: name > after).items())[:limit]
     named = sorted((name.encode(), snapshot) for name, snapshot in _by_name(kept, shown.inode).items())
-    tops = [(name, top_of(kept, shown.inode, snapshot)) for name, snapshot in named if name > after]
-    return [(name, top) for name, top in tops if top is not None][:limit]
+    tops = ((name, top_of(kept, shown.inode, snapshot)) for name, snapshot in named if name > after)
+    return list(islice(((name, top) for name, top in tops if top is not None), limit))
 
 
 def shown_entry(kept: SqliteUndoRecords, parent: int, name: bytes) -> int | None:

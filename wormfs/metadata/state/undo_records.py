@@ -20,9 +20,10 @@ from functools import cache
 from typing import Any, NamedTuple
 
 from wormfs.core.errors import DataLossError
+from wormfs.core.limits import NAMES_END
 from wormfs.core.model.mirrors import MirrorsView
 from wormfs.core.model.records import FileStripe, Inode, Snapshot, Stripe
-from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, SHARE_SLOTS, Shown, parts_of
+from wormfs.core.model.snapshot_inodes import MADE_UP, MIRROR_SLOT, SHARE_SLOTS, Shown, parts_of, real_inode
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.snapshots import SnapshotRows
 from wormfs.metadata.state.stripe_index import StripeIndex
@@ -86,7 +87,7 @@ class UndoTable(NamedTuple):
         return (
             f"{name} AS NOT MATERIALIZED (SELECT {keys}, {real} WHERE NOT EXISTS (SELECT 1 {later}) "
             f"UNION ALL SELECT {keys}, {kept} WHERE o.{self.values[0]} IS NOT NULL "
-            f"AND o.snapshot = (SELECT min(n.snapshot) {later}))"
+            f"AND o.snapshot >= ?1 AND o.snapshot = (SELECT min(n.snapshot) {later}))"
         )
 
 
@@ -118,6 +119,13 @@ _KEEP_INODE = (
     f"INSERT INTO kept_inodes SELECT ?2, ?1, {', '.join('?' * len(INODES.values))} "
     f"WHERE NOT EXISTS ({INODES.is_kept})"
 )
+
+_NAME_BEHIND = " UNION ALL ".join(
+    f"SELECT * FROM (SELECT name FROM {table} WHERE parent = ?1 AND name > ?2 "
+    "ORDER BY name LIMIT 1 OFFSET ?3)"
+    for table in ("entries", "kept_entries")
+)
+"""In each of the two tables, the name that follows ?3 rows behind the name ?2 of directory ?1."""
 
 _NO_ROW = (None,) * len(INODES.values)
 Older = Callable[[int], Sequence[Snapshot]]
@@ -164,6 +172,25 @@ class SqliteUndoRecords:
         if snapshot is None:
             return self._execute(query, parameters)
         return self._execute(prefix + query, (snapshot.number, shown.inode, *parameters[1:]))
+
+    def names_page(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
+        """The first names behind `after` of a directory in a snapshot, with their real inodes.
+
+        The query merges two tables, and would step through all names of other times in each to find its next
+        one. So it is asked for ranges that hold about a page of rows.
+        """
+        query = (
+            "SELECT name, inode FROM entries WHERE parent = ? AND name > ? AND name <= ? "
+            "ORDER BY name LIMIT ?"
+        )
+        page: list[tuple[bytes, int]] = []
+        count = limit
+        while len(page) < limit and after != NAMES_END:
+            ends = self._execute(_NAME_BEHIND, (real_inode(parent), after, count)).fetchall()
+            last = min([name for (name,) in ends], default=NAMES_END)
+            page += self.select(query, (parent, after, last, limit - len(page)))
+            after, count = last, 2 * count
+        return page
 
     def snapshot_of(self, shown: Shown) -> Snapshot | None:
         """The snapshot that a made-up number names."""

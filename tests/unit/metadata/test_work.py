@@ -1,0 +1,143 @@
+"""A request about a range of a file, or a page of a directory, costs nothing for what lies behind it."""
+
+import pytest
+
+from tests.support.work import Work, sizes
+from tests.unit.core.layout.test_owners import SharingWorld
+from tests.unit.core.memory_state import STRIPE_BYTES
+from wormfs.core.apply import apply
+from wormfs.core.content.cloning import next_index
+from wormfs.core.content.copying import decide_copy
+from wormfs.core.content.writing import decide_punch
+from wormfs.core.layout.file_map import WrittenStripe
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT as PAGE
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.records import InlineRange
+from wormfs.core.model.snapshot_inodes import number_in
+from wormfs.core.namespace.changes import decide_set_attr, decide_unlink
+from wormfs.core.namespace.snapshots import decide_take
+from wormfs.master.snapshots.comparing import changes_in
+from wormfs.metadata.operations.replies import map_reply
+
+BEHIND = 3 * PAGE
+
+
+class World(SharingWorld):
+    def take(self, decision):
+        """Without the check of the whole state after each change."""
+        self.at = self.next()
+        self.state.begin()
+        for event in decision.events:
+            apply(self.state, event, self.at)
+        return decision
+
+    def fill_in(self, indexes):
+        for index in indexes:
+            (stripe_id,) = self.allocate()
+            stripe = WrittenStripe(index, stripe_id, STRIPE_BYTES, STRIPE_BYTES)
+            self.write([stripe], size=(index + 1) * STRIPE_BYTES)
+            self.write(inline=[InlineRange(index * STRIPE_BYTES, b"x")], size=(index + 1) * STRIPE_BYTES)
+
+    def resize(self, stripes):
+        self.take(
+            decide_set_attr(self.state, self.next(), inode=self.inode, size_bytes=stripes * STRIPE_BYTES)
+        )
+
+    def snapshot(self):
+        number = self.state.snapshots.last_number + 1
+        self.take(decide_take(self.state, f"s{number}"))
+        return self.state.inodes.get(number_in(number, self.inode))
+
+
+def copy(world, source):
+    places = {"inode": world.inode, "offset_bytes": STRIPE_BYTES, "source_offset_bytes": 0}
+    return decide_copy(world.state, world.next(), source=source.inode, length_bytes=STRIPE_BYTES, **places)
+
+
+def punch(world, _):
+    hole = {"offset_bytes": 0, "length_bytes": STRIPE_BYTES, "size_bytes": 0}
+    return decide_punch(world.state, world.next(), inode=world.inode, **hole).change.freed
+
+
+REQUESTS = {
+    "punch": punch,
+    "copy": copy,
+    "map": lambda world, old: len(map_reply(world.state, old, 0, PAGE).stripes) == 2,
+    "clone": lambda world, old: next_index(world.state, old, 0) == PAGE,
+    "diff": lambda world, old: changes_in(world.state, old, world.snapshot(), 0) == ([], PAGE * STRIPE_BYTES),
+}
+
+
+@pytest.mark.parametrize("has_replaced", [False, True])
+@pytest.mark.parametrize("name", REQUESTS)
+def test_a_range_costs_nothing_for_what_was_written_behind_it_since_a_snapshot(name, has_replaced):
+    work = Work()
+    for count in sizes(20):
+        world, behind = World(), range(BEHIND, BEHIND + count)
+        world.fill_in([0, 1, PAGE, *(behind if has_replaced else ())])
+        world.resize(behind.stop)
+        old = world.snapshot()
+        world.fill_in(behind)
+        with work.counting(world.state.connection):
+            assert REQUESTS[name](world, old)
+    work.assert_flat()
+
+
+def test_a_diff_costs_nothing_for_a_hole_that_was_filled_behind_its_page():
+    work = Work()
+    for count in sizes(20):
+        world = World()
+        world.resize(BEHIND + count)
+        old = world.snapshot()
+        world.fill_in([0, *range(BEHIND, BEHIND + count)])
+        new = world.snapshot()
+        with work.counting(world.state.connection):
+            assert len(changes_in(world.state, old, new, 0)[0]) == 1
+    work.assert_flat()
+
+
+def test_the_next_data_in_a_snapshot_is_found_at_any_distance():
+    world, held = World(), [0, PAGE - 1, PAGE, 9 * PAGE, 9 * PAGE + 1, 73 * PAGE - 1, 1 << 24]
+    world.fill_in(held[::2])
+    for index in held[1::2]:
+        world.write(inline=[InlineRange(index * STRIPE_BYTES + 7, b"x")], size=index * STRIPE_BYTES + 8)
+    old = world.snapshot()
+    world.fill_in([5, 20 * PAGE, 1 << 25])
+    for index in {0, *held, *[each + 1 for each in held]}:
+        wanted = min((each for each in held if each >= index), default=None)
+        assert world.state.content.next_held_stripe(old, index) == wanted
+
+
+def test_a_page_of_a_directory_in_a_snapshot_costs_nothing_for_newer_names_behind_it():
+    work = Work()
+    for count in sizes(20):
+        world = World()
+        for name in (b"a", b"b", b"c"):
+            world.file(name)
+        world.snapshot()
+        for number in range(count):
+            world.file(b"z%d" % number)
+        with work.counting(world.state.connection):
+            page = world.state.names.page(number_in(1, ROOT_INODE), b"", 2)
+        assert [name for name, _ in page] == [b"a", b"b"]
+    work.assert_flat()
+
+
+@pytest.mark.parametrize("limit", [1, 2, 7, 1000])
+def test_the_pages_of_a_directory_in_a_snapshot_are_full_among_names_of_other_times(limit):
+    world, wanted = World(), []
+    names = [b"n%03d" % number for number in range(300)]
+    for step in (50, 3, 7, 1):
+        for name in names[::step]:
+            if world.state.names.get(ROOT_INODE, name) is None:
+                world.file(name)
+            else:
+                world.take(decide_unlink(world.state, world.next(), parent=ROOT_INODE, name=name))
+        wanted.append([name for name, _ in world.state.names.page(ROOT_INODE, b"", 1000)])
+        world.snapshot()
+    for number, listed in enumerate(wanted, 1):
+        for at, after in enumerate([b"", *listed]):
+            page = world.state.names.page(number_in(number, ROOT_INODE), after, limit)
+            assert [name for name, _ in page] == listed[at : at + limit]
+            if limit > len(listed):
+                break
