@@ -30,7 +30,7 @@ def assert_holds(*arguments: str) -> None:
 
 
 def too_high(*programs: Program) -> set[str]:
-    outcome = simulate_costs(Pattern(tuple((program,) for program in programs), MIB))
+    outcome = simulate_costs(Pattern(tuple((program,) for program in programs), MIB, by_mounts=False))
     assert outcome.errors == []
     return {cost.what for cost in outcome.costs if not cost.holds}
 

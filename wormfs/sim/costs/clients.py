@@ -38,6 +38,7 @@ class CountedClient:
 
     def __init__(self, process: SimulatedProcess, mounter: Mounter, nursery: trio.Nursery) -> None:
         self.process = process
+        self.is_mount = False  # it tries the operations that answer without waiting first
         self.work = AskedWork()
         self.handles: dict[int, Handle] = {}
         self.read_ends: dict[int, int] = {}  # by open file
@@ -127,7 +128,8 @@ class Files:
         if step.action is StepKind.SYNC:
             await client.fs.fsync(handle)
             return
-        await client.fs.flush(handle)
+        if not (client.is_mount and client.fs.known_flush(handle)):
+            await client.fs.flush(handle)
         await client.fs.release(client.handles.pop(step.file))
         client.read_ends.pop(step.file, None)
 
@@ -176,7 +178,9 @@ class Files:
             self.models[file].write(offset, data)
             client.work.requests += 1
             client.work.written_bytes += length
-            if await client.fs.write(client.handles[file], offset, data) != length:
+            fs, handle = client.fs, client.handles[file]
+            is_taken = client.is_mount and fs.known_write(handle, offset, data, handle.flags)
+            if not is_taken and await fs.write(handle, offset, data) != length:
                 raise WrongBytesError(f"a write of {length} bytes at {offset} of file {file} was short")
             await trio.sleep(length / BYTES_PER_S)
 

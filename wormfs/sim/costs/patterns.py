@@ -143,12 +143,18 @@ class Pattern:
 
     phases: tuple[Phase, ...]
     stripe_bytes: int = DEFAULT_STRIPE_BYTES
+    by_mounts: bool = True  # else the clients are used as the library uses them
 
     def __str__(self) -> str:
         lines = [
             f"{number}. {'; meanwhile '.join(map(str, phase))}" for number, phase in enumerate(self.phases, 1)
         ]
-        return "\n".join([f"stripes of {self.stripe_bytes // MIB} MiB", *lines])
+        return "\n".join(
+            [
+                f"{'mounts' if self.by_mounts else 'libraries'}, stripes of {self.stripe_bytes // MIB} MiB",
+                *lines,
+            ]
+        )
 
 
 def interleaved(phase: Phase, random: Random) -> list[Step]:
@@ -220,7 +226,7 @@ class _Inventor:
             if random.random() < 0.25:
                 phases.append((Program(client, random.choice((StepKind.SNAPSHOT, StepKind.REMOUNT))),))
             phases.append(self._with_company(self._program(client)))
-        return Pattern(tuple(phases), self._stripe_bytes)
+        return Pattern(tuple(phases), self._stripe_bytes, by_mounts=random.random() < 0.7)
 
     def _between(self, low: int, high: int) -> int:
         """Each order of magnitude is as likely as any other."""

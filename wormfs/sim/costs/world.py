@@ -1,4 +1,7 @@
-"""Runs a pattern on three servers with six disks and no faults, and counts at their sockets and disks."""
+"""Runs a pattern on a server with six disks and no faults, and counts at its sockets and disks.
+
+Three servers give the same counts, and take twice as long.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -32,7 +35,6 @@ from wormfs.sim.world import HERE, simulation
 from wormfs.store import chunk_reader
 from wormfs.store.chunk_writer import ChunkWriter, Put
 
-SERVERS = 3
 START_S = 4.0
 COLD_S = 4.0
 """`compact_after`. Some programs pause for longer, so that their files are compacted again and again."""
@@ -92,7 +94,7 @@ class _Server(SimNode):
         config = super()._config()
         return replace(
             config,
-            disks=tuple(self.disk.folder / f"disk-{number}" for number in range((K + M) // SERVERS)),
+            disks=tuple(self.disk.folder / f"disk-{number}" for number in range(K + M)),
             policy=PolicyConfig(k=K, m=M, chunk_size_bytes=self.stripe_bytes // K),
             inline_buffer_bytes=config.inline_buffer_bytes * self.stripe_bytes // DEFAULT_STRIPE_BYTES,
             fold_after_s=COLD_S,
@@ -116,12 +118,12 @@ class _Run:
 
     def __init__(
         self,
-        servers: list[_Server],
+        server: _Server,
         sockets: SimSockets,
         clients: dict[str, CountedClient],
         disks: _DiskTraffic,
     ) -> None:
-        self._servers = servers
+        self._server = server
         self._sockets = sockets
         self._clients = clients
         self._disks = disks
@@ -132,6 +134,7 @@ class _Run:
     async def run(self, pattern: Pattern, random: Random) -> list[Cost]:
         files, check = Files(self._clients, random), self._clients["check"]
         for name in "ab":
+            self._clients[name].is_mount = pattern.by_mounts
             await self._clients[name].mount()
         for number, phase in enumerate(pattern.phases, 1):
             for step in interleaved(phase, random):
@@ -182,9 +185,7 @@ class _Run:
         last, changed_s = None, trio.current_time()
         while True:
             await trio.sleep(COLD_S)
-            space = bounds.space_cost(
-                sum(each.stored_bytes() for each in self._servers), sum(live), len(live)
-            )
+            space = bounds.space_cost(self._server.stored_bytes(), sum(live), len(live))
             now = space.counted_bytes, self._disks.written_bytes
             if now != last:
                 last, changed_s = now, trio.current_time()
@@ -222,23 +223,18 @@ async def _run(
     with faked_sockets(sockets), faked_surroundings(etcd, lambda _node, _epoch: None):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(etcd.run)
-            servers = []
-            for number in range(1, SERVERS + 1):
-                disks.append(SimDisk(HERE / f"node-{number}", Random(f"{seed} disk {number}")))
-                servers.append(
-                    _Server(number, etcd, sockets, disks[-1], clock, nursery=nursery, failed=failed)
-                )
-                servers[-1].stripe_bytes = pattern.stripe_bytes
-                await servers[-1].start()
+            disks.append(SimDisk(HERE / "node-1", Random(f"{seed} disk")))
+            server = _Server(1, etcd, sockets, disks[0], clock, nursery=nursery, failed=failed)
+            server.stripe_bytes = pattern.stripe_bytes
+            await server.start()
             await trio.sleep(START_S)
             traffic.logged_bytes = 0
-            addresses = [server.address for server in servers]
-            mounter = partial(open_filesystem, addresses, options=_options(pattern.stripe_bytes))
+            mounter = partial(open_filesystem, [server.address], options=_options(pattern.stripe_bytes))
             clients = {
                 name: CountedClient(SimulatedProcess(name, clock), partial(mounter, label=name), nursery)
                 for name in ("a", "b", "check")
             }
             with trio.fail_after(LIMIT_S):
-                costs = await _Run(servers, sockets, clients, traffic).run(pattern, Random(f"{seed} steps"))
+                costs = await _Run(server, sockets, clients, traffic).run(pattern, Random(f"{seed} steps"))
             nursery.cancel_scope.cancel()
     return costs
