@@ -23,7 +23,7 @@ from wormfs.core.model.inode_flags import APPEND_ONLY, IMMUTABLE, KEPT, NO_ATIME
 from wormfs.core.times import unpack_time
 
 if TYPE_CHECKING:
-    from wormfs.client.filesystem import Entry, FileSystem
+    from wormfs.client.filesystem import Entry, FileSystem, Handle
 
 
 _CREATE_IN = struct.Struct("=IIII")  # flags, mode, umask, open flags; the name follows
@@ -190,7 +190,7 @@ class HoleHandlers:
         """lseek(2) with SEEK_DATA or SEEK_HOLE. The kernel handles the other kinds by itself."""
         number, offset, whence = _LSEEK_IN.unpack(request.body)
         opened = self._tables.files.get(number)
-        if offset != opened.sought_bytes and self._may_be_mapped(request.inode):
+        if offset != opened.sought_bytes and self._may_be_mapped(opened.handle):
             await self._kernel.invalidate_inode(request.inode, data=True)  # writes back dirty pages first
         found = await self._filesystem.seek(opened.handle, offset, hole=whence == os.SEEK_HOLE)
         opened.sought_bytes = found
@@ -203,16 +203,14 @@ class HoleHandlers:
         source = self._tables.files.get(number).handle
         target = self._tables.files.get(target_number).handle
         await take_set_id(self._filesystem, target.inode, request)
-        if self._may_be_mapped(source.inode):
+        if self._may_be_mapped(source):
             await self._kernel.invalidate_inode(source.inode, data=True)
         with self._tables.pages.hold(target.inode), self._tables.changing(target.inode):
             length = min(length, _COPY_MAX_BYTES)
             copied = await self._filesystem.copy_range(source, offset, target, target_offset, length)
         return _COPY_OUT.pack(copied)
 
-    def _may_be_mapped(self, inode: int) -> bool:
+    def _may_be_mapped(self, handle: "Handle") -> bool:
         """Whether a program may have a writable mapping of the file: mmap(2) needs O_RDWR for that."""
-        return any(
-            opened.handle.inode == inode and opened.handle.flags & os.O_ACCMODE == os.O_RDWR
-            for opened in self._tables.files
-        )
+        pages = handle.state.kernel_pages
+        return pages is not None and pages.may_be_mapped

@@ -119,7 +119,7 @@ class MountKernelCache:
 
     def _prepare(self, inode: int, *, data: bool) -> Callable[[], bool] | None:
         """Mark an inode as stale in open listings. Returns its invalidation, if the kernel needs one."""
-        for listing in self._tables.listings:
+        for listing in self._tables.listings.with_pages():
             listing.note((inode,))
         self._tables.acls.dropped(inode)
         if self._notifier is None or inode not in self._tables.lookups:
@@ -244,7 +244,7 @@ class MountKernelCache:
     async def invalidate_entry(self, parent: int, name: bytes) -> None:
         """Drop a name of a directory. No path that a program resolves afterwards uses the old entry."""
         tables = self._tables
-        for listing in tables.listings:
+        for listing in tables.listings.with_pages():
             if listing.inode == parent:
                 listing.note((), (name,))
         notifier = self._notifier
@@ -292,7 +292,7 @@ class MountKernelCache:
     def may_cache_names_of(self, parent: int, inodes: Iterable[int]) -> bool:
         """Whether the kernel knows one of the inodes, or a request or an open listing may tell it of one."""
         tables = self._tables
-        if parent in tables.directories or any(listing.inode == parent for listing in tables.listings):
+        if parent in tables.directories or tables.listings.has_inode(parent):
             return True
         return any(inode in tables.lookups for inode in inodes)
 
@@ -320,7 +320,7 @@ async def expire(
         if each.inode in tables.directories or tables.recent_lookups.has_any(each.inodes):
             kept += inodes
             continue
-        for listing in tables.listings:
+        for listing in tables.listings.with_pages():
             listing.note(inodes, each.names if listing.inode == each.inode else ())
         tables.acls.expired(inodes)
         entries = zip(each.names, each.inodes, strict=True)

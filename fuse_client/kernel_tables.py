@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from fuse_client.kernel_acls import KernelAcls
-from fuse_client.listings import Cookies, OpenDirectory
+from fuse_client.listings import Cookies
 from fuse_client.lookups import LookupCounts, RecentLookups
 from fuse_client.page_copies import PageCopies
 from fuse_client.stale_names import StaleNames
-from fuse_client.tables import HeldInodes, OpenFile, OpenTable
+from fuse_client.tables import HeldInodes, OpenFile, OpenListings, OpenTable
 
 
 class KernelTables:
@@ -18,7 +18,7 @@ class KernelTables:
         self.lookups = LookupCounts()
         self.recent_lookups = RecentLookups()
         self.files: OpenTable[OpenFile] = OpenTable()
-        self.listings: OpenTable[OpenDirectory] = OpenTable()
+        self.listings = OpenListings()
         self.cookies = Cookies()
         self.directories = HeldInodes()
         self.pages = HeldInodes()
@@ -49,5 +49,5 @@ class KernelTables:
         """As `changing`, right after a change that no other task could interrupt."""
         for parent, _ in names:
             self.last_changed[parent] = names
-        for listing in self.listings:
+        for listing in self.listings.with_pages():
             listing.note(inodes, [name for parent, name in names if parent == listing.inode])

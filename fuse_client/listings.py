@@ -11,7 +11,7 @@ listing goes on. So it stays valid after the close and on every mount, whichever
 import os
 import zlib
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -82,7 +82,7 @@ class GivenNames:
         self._unpacked.clear()
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class OpenDirectory:
     """One open directory: a cursor by name, and the current page.
 
@@ -108,6 +108,7 @@ class OpenDirectory:
     slot: int = 0  # in the journal
     later_slots: list[int] = field(default_factory=list)  # of `names`
     gives_cookies: bool = False  # instead of these offsets
+    on_load: Callable[["OpenDirectory"], None] = lambda _: None
 
     def keep_in(self, journal: Journal, number: int) -> None:
         """Add the directory to the journal, and from now on the names that it gives."""
@@ -166,7 +167,7 @@ class OpenDirectory:
 
     def note(self, inodes: Iterable[int], names: Iterable[bytes] = ()) -> None:
         """These inodes and names were changed or recalled: the page's entries of them are old."""
-        if self.used_up and not self.fetching:
+        if not self.has_page:
             return  # the next page comes later
         self.stale_inodes.update(inodes)
         self.stale_names.update(names)
@@ -188,11 +189,17 @@ class OpenDirectory:
         self.page = page
         self.position = 0
         self.loaded_s = now_s
+        self.on_load(self)
 
     @property
     def used_up(self) -> bool:
         """Whether the page at hand has no entry left."""
         return self.position >= len(self.page.names)
+
+    @property
+    def has_page(self) -> bool:
+        """Whether entries are at hand, or on their way. Either begins with a call of `load`."""
+        return self.fetching or not self.used_up
 
     def next_offset(self) -> int:
         """The offset after the next entry."""

@@ -1,7 +1,7 @@
 """What the kernel holds of one mount: open files and directories, and locked inodes."""
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Generic, TypeVar
@@ -32,7 +32,11 @@ class OpenTable(Generic[_Open]):
         """Use the journal from now on. `left`: what earlier processes have opened."""
         self._journal = journal
         self._next = journal.first_number + 1
-        self._open.update({record.key: opened for record, opened in left})
+        for record, opened in left:
+            self._put(record.key, opened)
+
+    def _put(self, number: int, opened: _Open) -> None:
+        self._open[number] = opened
 
     def has(self, number: int) -> bool:
         """Whether something is open under this number."""
@@ -48,7 +52,7 @@ class OpenTable(Generic[_Open]):
         """Add an open file or directory. Returns its number."""
         number = self._next
         self._next += 1
-        self._open[number] = opened
+        self._put(number, opened)
         if self._journal is not None:
             opened.keep_in(self._journal, number)
         return number
@@ -67,6 +71,45 @@ class OpenTable(Generic[_Open]):
         if self._journal is not None:
             self._journal.drop(opened.slot, *opened.later_slots)
         return opened
+
+
+class OpenListings(OpenTable[OpenDirectory]):
+    """Programs keep many directories open that they do not list. Changes need not look at these."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._counts: dict[int, int] = {}  # by inode
+        self._loaded: dict[OpenDirectory, None] = {}  # all that have a page, and some that had one
+
+    def _put(self, number: int, opened: OpenDirectory) -> None:
+        super()._put(number, opened)
+        self._counts[opened.inode] = self._counts.get(opened.inode, 0) + 1
+        opened.on_load = self._note_load
+
+    def _note_load(self, listing: OpenDirectory) -> None:
+        self._loaded[listing] = None
+
+    def remove(self, number: int) -> OpenDirectory:
+        """As OpenTable."""
+        opened = super().remove(number)
+        self._loaded.pop(opened, None)
+        opened.on_load = lambda _: None  # the listing of an interrupted program may still get its page
+        if (count := self._counts.pop(opened.inode)) > 1:
+            self._counts[opened.inode] = count - 1
+        return opened
+
+    def has_inode(self, inode: int) -> bool:
+        """Whether a directory is open."""
+        return inode in self._counts
+
+    def with_pages(self) -> Sequence[OpenDirectory]:
+        """The listings that must note changes."""
+        if not self._loaded:
+            return ()
+        found = [each for each in self._loaded if each.has_page]
+        if len(found) < len(self._loaded):
+            self._loaded = dict.fromkeys(found)
+        return found
 
 
 @dataclass(slots=True)

@@ -1,7 +1,7 @@
 """Counts the work of an operation, to show that it does not grow with things that it does not concern.
 
 A test does the operation beside few of these things and beside GROWTH times as many, and compares the two.
-Work is lines of Python in the calling thread, and instructions of SQLite. Loops in C are not seen.
+Work is lines of Python in the calling task, and instructions of SQLite. Loops in C are not seen.
 """
 
 import sqlite3
@@ -10,11 +10,20 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import trio
+
 GROWTH = 30
 
 
 def sizes(few: int) -> tuple[int, int]:
     return few, GROWTH * few
+
+
+def _task() -> object:
+    try:
+        return trio.lowlevel.current_task()
+    except RuntimeError:
+        return None
 
 
 class Work:
@@ -23,12 +32,18 @@ class Work:
 
     @contextmanager
     def counting(self, *databases: sqlite3.Connection) -> Iterator[None]:
-        """Count one run. The work of other tasks of the event loop counts, too."""
+        """Count one run."""
         steps: Counter[str] = Counter()
+        task = _task()
 
         def trace(frame, _event, _argument):
             steps[frame.f_code.co_qualname] += 1
             return trace
+
+        def begin(frame, *rest):
+            return (
+                trace(frame, *rest) if _task() is task and frame.f_code is not instruction.__code__ else None
+            )
 
         def instruction() -> None:
             steps["SQLite"] += 1
@@ -36,9 +51,7 @@ class Work:
         for each in databases:
             each.set_progress_handler(instruction, 1)
         before = sys.gettrace()
-        sys.settrace(
-            lambda frame, *rest: None if frame.f_code is instruction.__code__ else trace(frame, *rest)
-        )
+        sys.settrace(begin)
         try:
             yield
         finally:

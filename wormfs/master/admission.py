@@ -153,6 +153,7 @@ class SessionAdmission:
         self.space_waits = SpaceWaits(machine, self.leases)
         self.connections: dict[int, Connection] = {}  # by session; gRPC callers have none, and 0
         self.notes: dict[int, Notes] = {}  # by session
+        self._lacking: dict[Feature, set[int]] = {each: set() for each in Feature}  # sessions
         self.confirmed = False  # replies wait until the log confirms the entries that they show
         self.has_served = False  # a request was served: kept entries can no longer be replayed
         self.has_ended = False  # no session is ended any more: requests would wait for ever
@@ -216,6 +217,23 @@ class SessionAdmission:
     def present(self) -> list[Notes]:
         """The notes of all sessions that are not dormant."""
         return [each for session, each in self.notes.items() if session not in self.leases.dormant_sessions]
+
+    def set_features(self, session: int, features: frozenset[Feature]) -> None:
+        """Note what a session's program knows."""
+        self.notes[session].features = features
+        for feature, lacking in self._lacking.items():
+            (lacking.discard if feature in features else lacking.add)(session)
+
+    def all_know(self, feature: Feature) -> bool:
+        """Whether all sessions that are not dormant know a feature."""
+        return self._lacking[feature] <= self.leases.dormant_sessions
+
+    def forget(self, session: int) -> None:
+        """A session has ended."""
+        self.connections.pop(session, None)
+        self.notes.pop(session, None)
+        for lacking in self._lacking.values():
+            lacking.discard(session)
 
     def check_running(self) -> None:
         """Raise NotMasterError when the mastership ended."""

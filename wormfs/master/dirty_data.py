@@ -45,7 +45,6 @@ class Reporter:
     round: int = 0  # of its last report without reservations
     answered: int = 0  # the last question
     recalled: int = 0  # the last question that it answered with a new round
-    resends: bool = False  # delegated commands, which no ledger may know of
     is_silent: bool = False  # it did not answer the last question in time
     files: list[metadata_pb2.UnsavedFile] = field(default_factory=list)
 
@@ -59,6 +58,7 @@ class DirtyDataReports:
         self._admission = admission
         self._ledger = ledger
         self.reporters: dict[int, Reporter] = {}
+        self._resends: set[int] = set()  # sessions with delegated commands that no ledger may know of
         self._question = 0
         self._heard = trio.Event()
 
@@ -66,14 +66,19 @@ class DirtyDataReports:
 
     def opened(self, session: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> None:
         """A session was opened or resumed. Its report answers all questions so far."""
-        self.reporters = {key: each for key, each in self.reporters.items() if key in self._leases.sessions}
         if request.HasField("unsaved"):
             is_bound = principal.grants is not None
             resends = bool(request.exclusive_leases) and session == request.session_id and not is_bound
-            self.reporters[session] = Reporter(is_bound, 0, self._question, self._question, resends)
+            (self._resends.add if resends else self._resends.discard)(session)
+            self.reporters[session] = Reporter(is_bound, 0, self._question, self._question)
             self._note(session, request.unsaved)
         if self._machine.keeper.identity.quotas.all:
             self._machine.read(lambda state: self._find_nameless(state, request.open_inodes))
+
+    def ended(self, session: int) -> None:
+        """A session has ended."""
+        self.reporters.pop(session, None)
+        self._resends.discard(session)
 
     def _find_nameless(self, state: SqliteState, inodes: Iterable[int]) -> None:
         for row in filter(None, map(state.inodes.get, inodes)):
@@ -97,7 +102,7 @@ class DirtyDataReports:
     def resent(self, session: int) -> None:
         """All delegated commands that a session had when it resumed are performed, or lost."""
         if session in self.reporters:
-            self.reporters[session].resends = False
+            self._resends.discard(session)
             self._wake()
 
     def _note(self, session: int, dirty_data: metadata_pb2.Unsaved) -> None:
@@ -140,7 +145,7 @@ class DirtyDataReports:
     @property
     def resending(self) -> list[int]:
         """The sessions whose delegated commands from before a resume may still come."""
-        return [key for key, each in self.reporters.items() if each.resends and self._may_answer(key)]
+        return list(filter(self._may_answer, self._resends))
 
     async def wait_resent(self) -> None:
         """Return when no session is `resending`, or after RECALL_WAIT_S."""

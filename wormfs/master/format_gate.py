@@ -42,6 +42,7 @@ class FormatGate:
         self._nodes = nodes
         self._notes = admission.notes
         self._present = admission.present
+        self._all_know = admission.all_know
         admission.machine.gate_events(self._check_events)
 
     def _check_events(self, events: Iterable[Event]) -> None:
@@ -65,7 +66,7 @@ class FormatGate:
             return "run `wormfs upgrade finalize` first"
         if nodes := self._nodes.blocking(feature):
             return f"{', '.join(nodes)} may run an older program; start and upgrade all nodes first"
-        if Needs.CLIENTS in feature.needs and self.hosts_without(feature):
+        if Needs.CLIENTS in feature.needs and not self._all_know(feature):
             return "a mount runs an older program; upgrade all that `wormfs upgrade status` names"
         return ""
 

@@ -394,7 +394,8 @@ class SessionService:
         notes.identity, notes.grants = principal.short, principal.grants
         self._leases.sessions[number].keep_s = HARD_KEEP_S if request.is_hard else 0.0
         notes.attempt, notes.label = request.attempt, request.label
-        notes.features, notes.gives_way = client_features(request), request.gives_way
+        notes.gives_way = request.gives_way
+        self._admission.set_features(number, client_features(request))
         if request.takes_over:  # its next allocation gives them back: no change may come before kept entries
             left = self._machine.read(lambda state: state.allocations.of_session(number))
             notes.left_stripes = [each.stripe_id for each in left][:LEFT_STRIPES_MAX]
@@ -520,8 +521,8 @@ class SessionService:
         self._leases.end_session(session)
         self.locks.table.end_session(session)
         self.locks.wake()
-        self._admission.connections.pop(session, None)
-        self._admission.notes.pop(session, None)
+        self._admission.forget(session)
+        self._quotas.dirty_data.ended(session)
         self._speculative.end(session)
         self.removed.end(session)
         self._close_in_log(session, may_return=may_return)

@@ -85,7 +85,7 @@ class ShareKeyService:
         Makes the first cluster key if need be. `removed`: as in `decide_encrypt`. Raises InvalidError,
         ConfigError, NoKeyError, NotSupportedError, UnavailableError.
         """
-        if not all(Feature.ENCRYPTION in notes.features for notes in self._admission.present()):
+        if not self._admission.all_know(Feature.ENCRYPTION):
             raise NotSupportedError("a mount of an older program cannot read encrypted files: mount it anew")
         await self.ensure_cluster_key()
         await self._exclusive.recall_all()  # a holder would go on with plain bytes

@@ -279,11 +279,12 @@ async def test_a_new_cluster_with_only_small_files_packs_them(tmp_path: Path) ->
 async def test_nothing_is_packed_beside_an_older_mount_or_on_full_disks(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await world.make_many(10)
-        notes = world.node.master._admission.notes[world.other.session.session_id]
-        notes.features -= {Feature.PACKS}
+        admission, session = world.node.master._admission, world.other.session.session_id
+        features = admission.notes[session].features
+        admission.set_features(session, features - {Feature.PACKS})
         with pytest.raises(NotSupportedError, match="older program"):
             await world.pack()
-        notes.features |= {Feature.PACKS}
+        admission.set_features(session, features)
         beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
         for number in range(1, 5):
             beat.disks.add(number=number, state=cluster_pb2.DISK_STATE_ONLINE, total_bytes=1 << 30)

@@ -19,9 +19,10 @@ evicted. Until the owner unlocks, reads and writes fail through each descriptor 
 """
 
 import logging
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, Protocol
 
 import trio
@@ -45,7 +46,7 @@ RETRY_S = 0.05
 INTERRUPT_S = 1.0
 """How long an interrupted program waits to learn whether the master has already granted its lock."""
 RIGHTS_MAX = 1_000
-"""The number of lock rights kept. Beyond that, the oldest right without a lock is returned."""
+"""The number of lock rights kept. Beyond that, old rights without a lock are returned."""
 
 
 class LockableFile(Protocol):
@@ -82,7 +83,7 @@ class FileLocks:
         self._nursery = nursery
         self._deadline_s = deadline_s
         self._held: dict[int, InodeLocks] = {}
-        self._rights: dict[int, None] = {}  # inodes, oldest first
+        self._rights: OrderedDict[int, None] = OrderedDict()  # inodes, in the order of their next check
         self._used: dict[int, dict[LockOwner, set[LockableFile]]] = {}  # files used to take locks
         self._lost: dict[int, InodeLocks] = {}
         self._reports = LockReports(link, nursery, self._held)
@@ -340,10 +341,11 @@ class FileLocks:
     def _have_right(self, inode: int) -> None:
         self._rights[inode] = None
         self._reports.right_granted(inode)
-        if len(self._rights) > RIGHTS_MAX:
-            idle = next((each for each in self._rights if each not in self._held), None)
-            if idle is not None:
-                self._nursery.start_soon(self.return_right, idle)
+        # Each new right checks two old ones: so the checks keep up, however many files stay locked.
+        for oldest in list(islice(self._rights, min(2, max(0, len(self._rights) - RIGHTS_MAX)))):
+            self._rights.move_to_end(oldest)
+            if oldest not in self._held:
+                self._nursery.start_soon(self.return_right, oldest)
 
     async def return_right(self, inode: int) -> None:
         """Return a lock right to the master, and report it. If that fails, the next resume reports it."""

@@ -152,7 +152,7 @@ class OpenFiles:
         self.write_back = WriteBack(session, writer, leases, nursery, options)
         self.locks = locks = FileLocks(session.link, nursery, deadline_s=options.patience_s)
         self.pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.patience_s)
-        self.reservations = reservations = Reservations(session, inodes, nursery)
+        self.reservations = reservations = Reservations(session, inodes, writer, nursery)
         recalls = RecallHandler(inodes, self.pages, caches, maps.reader, locks, kernel)
 
         # These parts of SessionOwner need no call in between.

@@ -68,6 +68,7 @@ class PageLeases:
         self._kernel = kernel
         self._nursery = nursery
         self._deadline_s = deadline_s
+        self._cleaning: dict[KernelPages, InodeState] = {}
 
     def opened(self, handle: Handle) -> bool:
         """The kernel gets a new handle. Returns whether it may keep the pages that it has of the file."""
@@ -205,6 +206,10 @@ class PageLeases:
             await self._invalidate(state.inode, pages)
             await self._kernel.wait_for_copies(state.inode)
 
+    def with_leftovers(self) -> list[InodeState]:
+        """The files for which `wait_for_leftovers` would wait."""
+        return list(self._cleaning.values())
+
     async def wait_for_leftovers(self, state: InodeState) -> None:
         """Wait until the pages of a lease that has ended are written back, or refused."""
         pages = state.kernel_pages
@@ -212,12 +217,14 @@ class PageLeases:
             await self._wait_dropped(state, pages)
 
     def _start_cleaning(self, state: InodeState, pages: KernelPages) -> None:
+        self._cleaning[pages] = state
         self._nursery.start_soon(self._clean, state, pages)
 
     async def _clean(self, state: InodeState, pages: KernelPages) -> None:
         while leftovers := pages.leftovers:
             await self._drop(state, pages)
             pages.leftovers -= leftovers
+        del self._cleaning[pages]
         pages.stale = False
         state.keep_lease()
         pages.wake()

@@ -6,9 +6,11 @@ round, because a grant and a report may cross in flight.
 """
 
 import logging
+from collections.abc import Iterable
 
 import trio
 
+from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import ClientSession
@@ -25,9 +27,12 @@ CLOSES_WAIT_S = 1.0
 class Reservations:
     """The quota space that this client has reserved for its open files."""
 
-    def __init__(self, session: ClientSession, inodes: OpenInodes, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, session: ClientSession, inodes: OpenInodes, writer: FileWriter, nursery: trio.Nursery
+    ) -> None:
         self._session = session
         self._inodes = inodes
+        self._writer = writer
         self._nursery = nursery
         self.are_needed = False
         """Whether the cluster may have quotas."""
@@ -64,16 +69,8 @@ class Reservations:
         self._round += 1
         for state in self._inodes.states.values():
             state.reserved_bytes = 0
-        dirty_data = self._dirty_data()
+        dirty_data = _report_of(self._inodes.states.values())  # a write may be about to use its reservation
         dirty_data.round = self._round
-        return dirty_data
-
-    def _dirty_data(self) -> metadata_pb2.Unsaved:
-        dirty_data = metadata_pb2.Unsaved()
-        for inode, state in self._inodes.states.items():
-            if state.has_dirty or state.taking_bytes:
-                size_bytes = max(state.size_bytes, state.taking_bytes)
-                dirty_data.files.add(inode=inode, size_bytes=size_bytes, mtime_ns=state.mtime_ns)
         return dirty_data
 
     def connected(self, *, has_quotas: bool) -> None:
@@ -89,7 +86,7 @@ class Reservations:
     async def _answer(self, question: metadata_pb2.AskUnsaved) -> None:
         def answer() -> metadata_pb2.TellUnsavedRequest:
             self.are_needed |= question.recalls
-            dirty_data = self.give_up() if question.recalls else self._dirty_data()
+            dirty_data = self.give_up() if question.recalls else _report_of(self._writer.held())
             return metadata_pb2.TellUnsavedRequest(question=question.question, unsaved=dirty_data)
 
         if question.wants_closes:
@@ -103,3 +100,12 @@ class Reservations:
             log.info("the master does not know which bytes are dirty: %s", error.message)
         finally:
             self._reporting -= question.recalls
+
+
+def _report_of(states: Iterable[InodeState]) -> metadata_pb2.Unsaved:
+    report = metadata_pb2.Unsaved()
+    for state in states:
+        if state.has_dirty or state.taking_bytes:
+            size_bytes = max(state.size_bytes, state.taking_bytes)
+            report.files.add(inode=state.inode, size_bytes=size_bytes, mtime_ns=state.mtime_ns)
+    return report

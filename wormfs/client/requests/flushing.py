@@ -116,6 +116,7 @@ class FlushRequests:
         self._leases = files.leases
         self._locks = files.locks
         self._losses = files.losses
+        self._dirty_files = files.writer.held
         self._delegated = delegated
         self._pages = files.pages
         self._uploads = uploads
@@ -236,7 +237,7 @@ class FlushRequests:
         """Commit all dirty data. An error about dropped bytes reports the lost changes, too."""
         failed: WormError | None = None
         is_loss = False
-        for state in list(self._inodes.states.values()):
+        for state in dict.fromkeys([*self._dirty_files(), *self._pages.with_leftovers()]):
             for step in (self._pages.wait_for_leftovers, self._flush_file):
                 try:
                     await step(state)

@@ -103,10 +103,11 @@ class KnownListings:
             return None
         if held.names and self._scans.wants_content(inode):
             return None
-        if holdings.changing or self._states:
-            busy = {*holdings.changing, *[each for each, state in self._states.items() if state.has_dirty]}
-            if not busy.isdisjoint(held.names.values()):
-                return None
+        inodes, states = held.names.values(), self._states
+        if holdings.changing and not holdings.changing.keys().isdisjoint(inodes):
+            return None
+        if states and any(states[inode].has_dirty for inode in states.keys() & inodes):
+            return None
         names = sorted(held.names)
         try:
             found = list(map(rows.__getitem__, map(held.names.__getitem__, names)))

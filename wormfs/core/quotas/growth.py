@@ -109,6 +109,8 @@ class Growth:
         self._promises = promises
         self._nodes: dict[int, _ProjectedInode] = {}
         self._parents: dict[int, int] = {}  # of directories that the events made or moved
+        self._moves: list[tuple[int, list[tuple[int, int]]]] = []
+        """Moved directories whose promises are not counted yet, with those that they leave (-1) and enter."""
         self._renamed_or_written: set[int] = set()
         self._xattrs: dict[tuple[int, bytes], bytes | None] = {}  # that the events have set or removed
         self.bytes: Counter[int] = Counter()
@@ -281,16 +283,31 @@ class Growth:
         limits = self._view.quotas.all
         if target and limits.keys() & self._way_up(source) != limits.keys() & self._way_up(target):
             self.moves_tree = True
-        if target:  # else it is removed, and so empty
-            promised = Growth(self._view, self._promises).add_promises()
-            below = used(self._view, directory)
-            size_bytes = below.bytes + promised.bytes[directory] + self.bytes[directory]
-            files = below.files + self.files[directory]
-            for parent, sign in ((source, -1), (target, 1)):
-                for each in self._way_up(parent):
-                    self.bytes[each] += sign * size_bytes
-                    self.files[each] += sign * files
-            self._parents[directory] = target
+        if not target:  # it is removed, and so empty
+            return
+        way = [(each, sign) for parent, sign in ((source, -1), (target, 1)) for each in self._way_up(parent)]
+        below = used(self._view, directory)
+        size_bytes, files = below.bytes + self.bytes[directory], below.files + self.files[directory]
+        for each, sign in way:
+            self.bytes[each] += sign * size_bytes
+            self.files[each] += sign * files
+        self._parents[directory] = target
+        self._moves.append((directory, way))
+        if self.moves_tree:
+            self._move_promises()
+
+    def _move_promises(self) -> None:
+        """What is promised below a directory moves with it. To find that, all reservations are added up.
+
+        So this is put off while the moves stay within their quotas, where it would add as much as it takes.
+        """
+        promised, moved = Growth(self._view, self._promises).add_promises().bytes, Counter[int]()
+        for directory, way in self._moves:
+            size_bytes = promised[directory] + moved[directory]
+            for each, sign in way:
+                moved[each] += sign * size_bytes
+        self.bytes.update(moved)
+        self._moves.clear()
 
     def _changing(self, inode: int, *, only_size: bool = False) -> Iterator[_ProjectedInode]:
         """Yields the inode once, if it exists. Adds the difference that the caller makes."""

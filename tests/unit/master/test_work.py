@@ -1,0 +1,99 @@
+"""A request costs the master nothing for the sessions, recalls and open files that it does not concern."""
+
+import pytest
+import trio
+import trio.testing
+
+from tests.support.work import Work, sizes
+from tests.unit.core.memory_state import World
+from tests.unit.node.serving import serving
+from wormfs.core import events as ev
+from wormfs.core.features import Feature
+from wormfs.core.leases.table import LeaseTable
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.namespace.renaming import decide_rename
+from wormfs.core.quotas.reservations import ReservationTable
+from wormfs.core.state import Decision, Touch
+from wormfs.rpc import methods as m
+from wormfs.rpc.v1 import metadata_pb2
+
+pytestmark = pytest.mark.timeout(60)
+
+
+async def test_the_checks_of_formats_and_quotas_ask_no_session(tmp_path):
+    formats, quotas = Work(), Work()
+    async with serving(tmp_path) as served, served.mount(session=False) as mount:
+        master = served.master
+        request = metadata_pb2.OpenSessionRequest(label="new", reads_holes=True, unsaved={})
+        for count in sizes(7):
+            while len(master.leases.sessions) < count:
+                await mount.call(m.METADATA_OPEN_SESSION, request)
+            with formats.counting():
+                assert master.formats.allows(Feature.HOLES)
+                assert not master.formats.allows(Feature.SHARED_STRIPES)
+            with quotas.counting():
+                assert not master.quotas.dirty_data.resending
+    formats.assert_flat()
+    quotas.assert_flat()
+
+
+async def test_an_answer_wakes_its_request_and_looks_at_no_other(tmp_path):
+    work = Work()
+    async with serving(tmp_path) as served, served.mount() as mount:
+        leases, recalls = served.master.leases, served.master.recalls
+        for count in sizes(10):
+            leases.read(mount.session, range(count))
+            owed = [leases.recall_readers(0, Touch(each), trio.current_time())[0] for each in range(count)]
+            async with trio.open_nursery() as nursery:
+                for each in owed:
+                    nursery.start_soon(recalls.wait_answered, [each.recall_id])
+                await trio.testing.wait_all_tasks_blocked()
+                with work.counting():
+                    leases.answered(mount.session, owed[0].recall_id)
+                    recalls.wake()
+                await trio.testing.wait_all_tasks_blocked()
+                assert len(nursery.child_tasks) == count - 1
+                nursery.cancel_scope.cancel()
+    work.assert_flat()
+
+
+class Reserved(World):
+    """A quota over the directories a and b, and a file in a/moved with a reservation."""
+
+    def __init__(self):
+        super().__init__()
+        self.leases = LeaseTable(lease_s=6, recall_limit_s=20)
+        self.leases.open_session(1, 0.0)
+        self.ledger = ReservationTable(self.leases)
+        self.top = self.make(ROOT_INODE, b"top", 0o40755).inode
+        self.a, self.b = (self.make(self.top, name, 0o40755).inode for name in (b"a", b"b"))
+        self.reserve(self.make(self.a, b"moved", 0o40755).inode, b"file")
+        self.take(Decision((ev.QuotaSet(self.top, 1 << 30, 0),)))
+
+    def reserve(self, parent, name):
+        inode = self.make(parent, name, 0o100644).inode
+        self.leases.opened(1, inode)
+        self.ledger.give(1, inode, 1000)
+
+    def move(self, parent, name, new_parent):
+        names = {"parent": parent, "name": name, "new_parent": new_parent, "new_name": name}
+        return decide_rename(self.state, self.next(), flags=0, **names).events
+
+
+def test_moving_a_directory_within_its_quotas_costs_nothing_for_open_files():
+    work = Work()
+    for count in sizes(5):
+        world = Reserved()
+        for number in range(count):
+            world.reserve(world.top, b"%d" % number)
+        events = world.move(world.a, b"moved", world.b)
+        with work.counting(world.state.connection):
+            amounts = world.ledger.growth(world.state).add_events(events).amounts()
+        assert amounts[world.top].bytes == 0
+    work.assert_flat()
+
+
+def test_a_reservation_follows_a_move_within_a_quota_and_then_one_out_of_it():
+    world = Reserved()
+    events = (*world.move(world.a, b"moved", world.b), *world.move(world.top, b"b", ROOT_INODE))
+    assert world.ledger.growth(world.state).add_events(events).amounts()[world.top].bytes == -1000
