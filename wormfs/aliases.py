@@ -44,10 +44,11 @@ MODULES = {
     "wormfs.client.content.convoy": "wormfs.client.content.window",
     "wormfs.client.content.encrypted_pieces": "wormfs.client.content.commits",
     "wormfs.client.content.extent_room": "wormfs.client.content.inline_space",
-    "wormfs.client.content.inline_space": "wormfs.client.content.overlay_plan",
+    "wormfs.client.content.inline_space": "wormfs.client.content.flush_plan",
     "wormfs.client.content.joined_ranges": "wormfs.client.content.file_reader",
     "wormfs.client.content.kernel_attributes": "wormfs.client.content.kernel_pages",
     "wormfs.client.content.local_folders": "wormfs.client.content.local_blocks",
+    "wormfs.client.content.overlay_plan": "wormfs.client.content.flush_plan",
     "wormfs.client.content.patch_reader": "wormfs.client.content.segment_reader",
     "wormfs.client.content.sealed_pieces": "wormfs.client.content.encrypted_pieces",
     "wormfs.client.content.stripes_ahead": "wormfs.client.content.stripe_content",
@@ -337,7 +338,7 @@ NAMES: dict[str, dict[str, str]] = {
         "InodeState.extent_bytes": "inline_bytes",
     },
     "wormfs.client.content.keyring": {"Keyring.opened": "decrypted"},
-    "wormfs.client.content.overlay_plan": {
+    "wormfs.client.content.flush_plan": {
         "FOLDS_PER_OVERLAY": "COMPACTIONS_PER_OVERLAY",
         "ExtentRoom": "InlineSpace",
     },

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.unit.core.content.test_writing import FileWorld
+from wormfs.client.content.flush_plan import InlineSpace
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
-from wormfs.client.content.overlay_plan import InlineSpace
 from wormfs.client.content.pieces import DirtyStripe, Piece
 from wormfs.core.errors import InvalidError
 from wormfs.core.layout.file_map import WrittenStripe

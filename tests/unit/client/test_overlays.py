@@ -13,8 +13,8 @@ import trio
 
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import Masters, masters
-from wormfs.client.content import overlay_plan, pieces
-from wormfs.client.content.overlay_plan import WASTE_STRIPES
+from wormfs.client.content import flush_plan, pieces
+from wormfs.client.content.flush_plan import WASTE_STRIPES
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DataLossError, NotSupportedError, UnavailableError
@@ -282,7 +282,7 @@ async def test_an_unanswered_fold_is_no_change_of_another_mount(
             raise UnavailableError("no answer")
 
         with monkeypatch.context() as patch:
-            patch.setattr(overlay_plan, "WASTE_STRIPES", -1)  # so the first overlay is emptied
+            patch.setattr(flush_plan, "WASTE_STRIPES", -1)  # so the first overlay is emptied
             patch.setattr(world.one.session, "command", folds_unanswered)
             await world.write(file, STRIPE_BYTES + 5, 9000)
             await world.one.fsync(file.handle)

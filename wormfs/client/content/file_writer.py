@@ -15,9 +15,9 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
 from wormfs.client.content.deferred_flushes import Deferral, DeferredFlushes
 from wormfs.client.content.file_maps import FileMaps
+from wormfs.client.content.flush_plan import SCATTERED_SHARE, InlineSpace, Scattered, plan_overlays
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.kept_writes import KeptWrites
-from wormfs.client.content.overlay_plan import SCATTERED_SHARE, InlineSpace, Scattered, plan_overlays
 from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece, total_bytes
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter

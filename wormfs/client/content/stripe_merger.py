@@ -7,8 +7,8 @@ import trio
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.file_maps import FileMaps
+from wormfs.client.content.flush_plan import Scattered
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.overlay_plan import Scattered
 from wormfs.client.content.pieces import DirtyStripe
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.master.session import ClientSession
