@@ -28,7 +28,7 @@ options:
   dirty: 64MiB           # limit for written data that is not flushed yet; writers wait at it, flushing starts at 3/4
   write_back: 2s         # written data is flushed after this time, even while the file is open
   packs: true            # small new files, up to 2 MiB, may share stripes; needs delegated_operations and overlays
-  overlays: true         # random writes go together into overlay stripes; false keeps the way back to 0.3.0 open
+  overlays: true         # writes to parts of stripes are stored as patches; false keeps the way back to 0.3.0 open
   overlay_min: 512KiB    # fewer scattered bytes than this are stored in the metadata
   readahead_stripes: 8   # how far a sequential read looks ahead at most
   hedge: 300ms           # a chunk that takes longer is rebuilt from the others meanwhile

@@ -81,13 +81,13 @@ class ClientOptions:
     """Memory for dirty data. When 3/4 of it is used, bytes are written back at once; when all is used,
     writers wait.
 
-    Stripes that sequential writers are filling do not count until they take four times as much. Full stripes
+    A stripe that a sequential writer is filling counts with a quarter of its length at most. Full stripes
     take up to 1.5 times as much while they wait for the flush of their disks; 3 times if disks spin.
     """
     write_back_s: float = setting(duration(0.1, 3600), default=2.0)
     """Bytes that are dirty for this long are written back, even while the file is open."""
     overlays: bool = setting(BOOLEAN, default=True)
-    """Scattered writes go together into overlay stripes. Release 0.3.0 cannot run a cluster that had some."""
+    """Writes to parts of stripes are stored as patches. Release 0.3.0 cannot run a cluster that had some."""
     overlay_min_bytes: int = setting(size(1, 1 << 30), default=512 << 10)
     """Fewer scattered bytes than this are stored in the metadata, if they fit there."""
     pack_cache_bytes: int = setting(size(0, 1 << 40), default=128 << 20)

@@ -45,6 +45,8 @@ class Stripes:
         """So many more reads are refused: the nodes have not heard of the client's rights."""
         self.puts = 0
         """Stripes that were sent."""
+        self.put_bytes = 0
+        """Their bytes, without parity."""
         self.puts_wait_for: trio.Event | None = None
         """Stripes that are sent while this is here are stored once it is set."""
         self.reads = 0
@@ -95,6 +97,7 @@ class Stripes:
             self.asked.set()
             await self.puts_wait_for.wait()
         self.puts += 1
+        self.put_bytes += payload_bytes(stripe)
         if self.refusing:
             return _Failures(disks=list(stripe.disks), messages=["refused"])
         self.kept[stripe.stripe_id] = bytes(buffer[: coded_length_bytes(payload_bytes(stripe), stripe.seal)])

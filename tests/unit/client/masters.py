@@ -213,6 +213,7 @@ class Masters:
         no_master_s: float = 5.0,
         own_answers: bool = True,
         root: ShareRoot | None = None,
+        overlays: bool = True,
     ) -> AsyncIterator["Mount"]:
         """A client that knows all nodes, and saves bytes only on request."""
         options = ClientOptions(
@@ -221,6 +222,7 @@ class Masters:
             no_master_s=no_master_s,
             write_back_s=WRITE_BACK_S,
             own_answers=own_answers,
+            overlays=overlays,
         )
         kernel = Kernel()
         async with open_filesystem(

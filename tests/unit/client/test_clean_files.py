@@ -58,4 +58,4 @@ async def test_they_do_not_stand_before_those_to_be_written_back(tmp_path: Path,
             handle = await new_file(fs, b"%d" % number)
             for part in range(8):
                 await fs.write(handle, part * 15_000, b"x" * 10_000)
-        assert sum(state.scattered_bytes for state in fs.writer.held()) <= limit + STRIPE_BYTES
+        assert fs.write_back.dirty_bytes <= limit + STRIPE_BYTES

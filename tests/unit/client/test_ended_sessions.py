@@ -119,11 +119,12 @@ async def test_a_write_goes_on_if_the_session_ended_while_a_stripe_was_allocated
 
 @pytest.mark.parametrize("call", ["read", "fsync"])
 async def test_calls_wait_for_servers_that_start_after_the_master(tmp_path, call):
-    async with masters(tmp_path) as made, made.mount("one") as one:
+    async with masters(tmp_path) as made, made.mount("one", overlays=False) as one:
         add_disks(made)
         stripes = Stripes()
         stripes.serve(one.fs)
         handle = await written(one.fs, OLD)
+        await one.fs.flush(handle)  # an fsync alone would leave the bytes in the cache
         await one.fs.fsync(handle)
         await made.lead(1)
         made.nodes.touch()  # as when the master's own node joins
@@ -141,11 +142,12 @@ async def test_calls_wait_for_servers_that_start_after_the_master(tmp_path, call
 
 async def test_an_fsync_of_part_of_a_stripe_waits_for_a_server_that_is_restarted(tmp_path: Path) -> None:
     """What the stripe held before has to be read."""
-    async with masters(tmp_path) as made, made.mount("one") as one:
+    async with masters(tmp_path) as made, made.mount("one", overlays=False) as one:
         add_disks(made)
         stripes = Stripes()
         stripes.serve(one.fs)
         handle = await written(one.fs, OLD)
+        await one.fs.flush(handle)  # an fsync alone would leave the bytes in the cache
         await one.fs.fsync(handle)
         await one.fs.write(handle, 0, NEW[:-1])
         await made.depose()

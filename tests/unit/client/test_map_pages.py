@@ -71,7 +71,7 @@ async def test_a_file_that_is_only_appended_to_keeps_what_was_synced(tmp_path: P
 
 async def test_an_open_during_an_fsync_takes_no_stripe_from_the_map(tmp_path: Path) -> None:
     """More stripes than are stored at one time; the open comes while the later ones wait for their turn."""
-    async with masters(tmp_path) as made, made.mount("one") as one:
+    async with masters(tmp_path) as made, made.mount("one", overlays=False) as one:
         add_disks(made)
         stripes = Stripes()
         stripes.serve(one.fs)
@@ -96,7 +96,7 @@ async def test_an_open_during_an_fsync_takes_no_stripe_from_the_map(tmp_path: Pa
 
 async def test_small_writes_behind_an_open_are_counted_with_those_before_them(tmp_path: Path) -> None:
     """Together they are too much to be kept in the metadata; the open comes as their fsync waits its turn."""
-    async with masters(tmp_path) as made, made.mount("one") as one:
+    async with masters(tmp_path) as made, made.mount("one", overlays=False) as one:
         add_disks(made)
         stripes = Stripes()
         stripes.serve(one.fs)

@@ -23,9 +23,10 @@ OLD = b"A" * 100_000
 
 
 async def written(fs: FileSystem) -> Handle:
-    """A file of OLD that is durable."""
+    """A file of OLD that is durable, and in no cache."""
     _, handle = await fs.create(ROOT_INODE, b"f", MODE, 0, 0, os.O_RDWR)
     await fs.write(handle, 0, OLD)
+    await fs.flush(handle)  # an fsync alone would leave the bytes in the cache
     await fs.fsync(handle)
     return handle
 

@@ -23,10 +23,10 @@ DEADLINE_S = 1.5
 
 
 @asynccontextmanager
-async def mounted(made: Masters, stripes: Stripes) -> AsyncIterator[Mount]:
+async def mounted(made: Masters, stripes: Stripes, *, overlays: bool = True) -> AsyncIterator[Mount]:
     """A client that waits for answers for DEADLINE_S; its stripes are kept."""
     add_disks(made)
-    async with made.mount("one", deadline_s=DEADLINE_S) as one:
+    async with made.mount("one", deadline_s=DEADLINE_S, overlays=overlays) as one:
         stripes.serve(one.fs)
         yield one
 
@@ -217,7 +217,11 @@ async def rewrite_end(mount: Mount, handle: Handle) -> None:
 async def test_what_an_unanswered_commit_replaced_is_not_asked_for(tmp_path: Path) -> None:
     """Its chunks are collected: a recall has the bytes written over those of the commit itself."""
     stripes = Stripes()
-    async with masters(tmp_path) as made, mounted(made, stripes) as one, made.mount("two") as two:
+    async with (
+        masters(tmp_path) as made,
+        mounted(made, stripes, overlays=False) as one,
+        made.mount("two") as two,
+    ):
         stripes.serve(two.fs)
         handle = await new_file(one)
         await one.fs.write(handle, 0, b"a" * IN_STRIPES_BYTES)
@@ -236,10 +240,10 @@ async def test_what_an_unanswered_commit_replaced_is_not_asked_for(tmp_path: Pat
 
 async def test_a_map_that_is_gone_while_a_server_restarts_is_no_hole(tmp_path: Path) -> None:
     stripes = Stripes()
-    async with masters(tmp_path) as made, mounted(made, stripes) as one:
+    async with masters(tmp_path) as made, mounted(made, stripes, overlays=False) as one:
         handle = await new_file(one)
         await one.fs.write(handle, 0, b"a" * IN_STRIPES_BYTES)
-        await one.fs.fsync(handle)
+        await one.fs.flush(handle)  # after an fsync the stripe would be in the cache
         maps: Any = one.fs.maps
         fetch = maps.fetch
 

@@ -86,7 +86,7 @@ async def test_a_writer_goes_on_while_its_file_is_written_back(tmp_path: Path) -
         wanted = bytearray(b"a" * STRIPE_BYTES)
         await fs.write(handle, 0, wanted)
         await fs.fsync(handle)
-        stripes.hold()  # hold the read of the stripe's other bytes, which a rewrite needs
+        stripes.puts_wait_for = trio.Event()
 
         async def write(offset: int, data: bytes) -> None:
             wanted[offset : offset + len(data)] = data
@@ -99,7 +99,7 @@ async def test_a_writer_goes_on_while_its_file_is_written_back(tmp_path: Path) -
             await write(4_000, b"c" * 8_000)
             await write(STRIPE_BYTES - 10, b"d" * 10)
             assert bytes(await fs.read(handle, 4_000, 4_000)) == b"c" * 4_000
-        stripes.go_on()
+        stripes.puts_wait_for.set()
         await until(lambda: not handle.state.has_dirty, "the file is saved")
         async with open_filesystem(made.addresses, label="two") as two:
             stripes.serve(two)
@@ -170,7 +170,7 @@ async def test_scattered_writes_are_stored_with_the_coldest_stripe_first(tmp_pat
         count = 64
         for number in range(count):
             await scatter(fs, handle, number, 1)
-            assert handle.state.scattered_bytes <= 2 * limit_bytes
+            assert fs.write_back.dirty_bytes <= 2 * limit_bytes
         assert handle.state.dirty
         assert min(handle.state.dirty) > count // 2
         await fs.fsync(handle)

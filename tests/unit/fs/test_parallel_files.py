@@ -19,6 +19,7 @@ from wormfs.core.content.packs import FILES_MIN
 from wormfs.core.errors import InvalidError, NoSpaceError, NotFoundError, NotPermittedError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.changes import then_set_times
+from wormfs.core.types import Policy
 from wormfs.fs.replication import parallel_files
 from wormfs.fs.replication.receiver import follow_stream
 from wormfs.fs.replication.writer import TreeWriter
@@ -88,7 +89,8 @@ async def test_short_files_are_written_at_once_up_to_a_limit(tmp_path, monkeypat
         assert max(counts) == most
 
 
-async def test_a_short_file_does_not_take_the_memory_of_a_stripe(tmp_path):
+async def test_a_short_file_does_not_take_the_memory_of_a_stripe(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.unit.node.serving.POLICY", Policy(2, 1, 1 << 20))
     async with receiving(tmp_path) as it:
         flush, held_bytes = it.fs.flush, []
 

@@ -4,7 +4,10 @@ The master cannot join or cut encrypted inline ranges, so the client does. Such 
 4 KiB of its file. A write replaces all inline ranges of the blocks that it changes, so none is cut.
 """
 
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from operator import itemgetter
 
 import trio
 
@@ -58,17 +61,27 @@ def pieces_to_encrypt(committed: Sequence[Piece], changed: Sequence[Piece]) -> l
     return made
 
 
+def _in_blocks(
+    pieces: Iterable[tuple[int, Piece]], committed: Mapping[int, Sequence[Piece]]
+) -> list[tuple[int, Piece]]:
+    """As `pieces_to_encrypt`, for pieces that are sorted by the index of their stripe."""
+    return [
+        (index, piece)
+        for index, changed in groupby(pieces, itemgetter(0))
+        for piece in pieces_to_encrypt(committed.get(index, ()), [each for _, each in changed])
+    ]
+
+
+def _inline_range(key: ShareKey | None, state: InodeState, index: int, piece: Piece) -> types_pb2.Extent:
+    data = piece.data if key is None else encrypt_inline(key, piece.start_bytes, piece.data)
+    return new_inline_message(index * state.stripe_size_bytes + piece.start_bytes, data)
+
+
 def encrypted_ranges(
     key: ShareKey, state: InodeState, batch: list[tuple[int, Piece]]
 ) -> Iterator[types_pb2.Extent]:
     """Encrypted inline ranges for these pieces, each with the index of its stripe."""
-    changed: dict[int, list[Piece]] = {}
-    for index, piece in batch:
-        changed.setdefault(index, []).append(piece)
-    for index, pieces in changed.items():
-        for piece in pieces_to_encrypt(state.inline.get(index, ()), pieces):
-            data = encrypt_inline(key, piece.start_bytes, piece.data)
-            yield new_inline_message(index * state.stripe_size_bytes + piece.start_bytes, data)
+    return (_inline_range(key, state, *each) for each in _in_blocks(batch, state.inline))
 
 
 class Commits:
@@ -79,24 +92,26 @@ class Commits:
         self._reader = reader
         self._keys = keys
 
-    async def send_pieces(self, state: InodeState, pieces: list[tuple[int, Piece]]) -> None:
-        """Commit small pieces, each with the index of its stripe, as inline ranges in the metadata."""
+    async def send_pieces(
+        self,
+        state: InodeState,
+        pieces: list[tuple[int, Piece]],
+        committed: Mapping[int, Sequence[Piece]] | None = None,
+    ) -> None:
+        """Commit small pieces, each with the index of its stripe, as inline ranges in the metadata.
+
+        `committed`: the inline data of these stripes, in case the map is dropped meanwhile.
+        """
         key = await self._keys.for_writing(state.attributes.share)
-        while pieces:
+        left = deque(pieces if key is None else _in_blocks(pieces, committed or state.inline))
+        while left:
             batch: list[tuple[int, Piece]] = []
+            inline: list[types_pb2.Extent] = []
             batch_bytes = 0
-            while pieces and batch_bytes < INLINE_PER_COMMIT_BYTES:
-                batch.append(pieces.pop(0))
-                batch_bytes += len(batch[-1][1].data) + INLINE_OVERHEAD_BYTES
-                if key is not None:  # up to two more blocks, in part
-                    batch_bytes += 2 * ENCRYPTED_INLINE_MAX_BYTES
-            size = state.stripe_size_bytes
-            if key is None:
-                inline = [
-                    new_inline_message(index * size + piece.start_bytes, piece.data) for index, piece in batch
-                ]
-            else:
-                inline = list(encrypted_ranges(key, state, batch))
+            while left and batch_bytes < INLINE_PER_COMMIT_BYTES:
+                batch.append(left.popleft())
+                inline.append(_inline_range(key, state, *batch[-1]))
+                batch_bytes += len(inline[-1].data) + INLINE_OVERHEAD_BYTES
             await self.send(state, [], inline)
             for index, piece in batch:
                 state.committed_piece(index, piece)
@@ -108,10 +123,12 @@ class Commits:
         stripes: list[types_pb2.Stripe],
         inline: list[types_pb2.Extent],
         patches: Sequence[types_pb2.RangePatches] = (),
+        *,
+        replaces_ranges: bool = False,
     ) -> None:
         """Commit durable stripes, inline data and patches. They extend the file if they go past its end."""
         size = state.stripe_size_bytes
-        request = metadata_pb2.CommitWriteRequest(times=state.final_times)
+        request = metadata_pb2.CommitWriteRequest(times=state.final_times, replaces_ranges=replaces_ranges)
         end = 0
         for stripe in stripes:
             request.stripes.append(stripe)

@@ -1,4 +1,4 @@
-"""Writes the bytes of files: collects them by stripe, stores full stripes in the background, commits them.
+"""Keeps the dirty bytes of files, and carries out the plans for their flushes (flush_plan.py).
 
 Locking: the caller of `write`, `flush` and `store_behind` holds `state.gate.lock`, so no other task changes
 the dirty bytes during an await. The tasks that store stripes run without the lock. They change only their own
@@ -7,7 +7,7 @@ the dirty bytes during an await. The tasks that store stripes run without the lo
 
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from itertools import compress
+from itertools import chain, groupby
 
 import trio
 
@@ -15,17 +15,24 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.commits import Commits
 from wormfs.client.content.deferred_flushes import Deferral, DeferredFlushes
 from wormfs.client.content.file_maps import FileMaps
-from wormfs.client.content.flush_plan import SCATTERED_SHARE, InlineSpace, Scattered, plan_overlays
+from wormfs.client.content.flush_plan import (
+    Conditions,
+    FlushPlan,
+    Range,
+    Reason,
+    is_kept,
+    is_save,
+    plan_flush,
+)
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.kept_writes import KeptWrites
-from wormfs.client.content.pieces import PIECES_MAX, Buffer, DirtyStripe, Piece, total_bytes
+from wormfs.client.content.pieces import BUFFER_SHARE, PIECES_MAX, Buffer, DirtyStripe, Piece
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.journal.records import JournalRecord
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.session import ClientSession
 from wormfs.client.options import ClientOptions
-from wormfs.core.content.packs import save_max_bytes
 from wormfs.core.errors import (
     NoSpaceError,
     NotSupportedError,
@@ -35,7 +42,8 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.core.limits import INLINE_MAX_BYTES, SCATTERED_MAX_BYTES
+from wormfs.core.features import Feature
+from wormfs.core.model.patches import page_of
 from wormfs.core.model.stripes import split_range
 from wormfs.core.times import next_written_at
 from wormfs.core.wording import counted
@@ -150,12 +158,9 @@ class FileWriter:
         if dirty is None:
             dirty = state.dirty[index] = DirtyStripe(trio.current_time(), first_kept=number)
         if dirty.wants_buffer(start_bytes, len(data)):
-            is_scattered = (
-                start_bytes  # a long write into the middle of a file is probably a random one
-                and index * size + start_bytes < state.size_bytes
-                and (dirty.dirty_bytes + len(data)) * SCATTERED_SHARE <= size
-            )
-            if not (is_scattered or state.keeps_pieces) or len(dirty.pieces) >= PIECES_MAX:
+            is_streamed = not start_bytes and index - 1 in state.storing
+            is_filling = (dirty.dirty_bytes + len(data)) * BUFFER_SHARE >= size
+            if is_streamed or is_filling or len(dirty.pieces) >= PIECES_MAX:
                 dirty.give_buffer(self._pool.acquire(size + STRIPE_SLACK_BYTES))
         dirty.write(start_bytes, data)
         dirty.last_write = self._writes
@@ -214,19 +219,8 @@ class FileWriter:
     # --- stripes ------------------------------------------------------------------------------
 
     async def store_deferred(self, state: InodeState, index: int) -> None:
-        """Start to store a dirty stripe. Its disks flush it later, together with others."""
+        """Start to store a dirty range as a stripe. Its disks flush it later, together with others."""
         await self._flushes.wait_for_memory()
-        storing, kind = await self._freeze(state, index), self.delegated_kind(state, index)
-        for other in state.storing.values() if kind is None else ():
-            if other.deferral is not None:
-                other.deferral.leave_close()
-        # The stripe's task has not run yet.
-        storing.deferral = self._flushes.begin(
-            state.inode, state.stripe_size_bytes, kind, self._slots.release
-        )
-
-    async def _freeze(self, state: InodeState, index: int) -> StripeInFlight:
-        """Close a dirty stripe to further writes and start storing it."""
         earlier = state.storing.get(index)
         if earlier is not None:  # must be committed first, and lies under the new bytes
             _hurry([earlier])
@@ -238,48 +232,22 @@ class FileWriter:
             self._take_back_failed(state, index)
         await self._slots.acquire()
         storing = state.storing[index] = StripeInFlight(state.dirty.pop(index))
-        self._nursery.start_soon(self._store_and_commit, state, index, storing)
-        return storing
+        kind = self.delegated_kind(state, index)
+        for other in state.storing.values() if kind is None else ():
+            if other.deferral is not None:
+                other.deferral.leave_close()
+        storing.deferral = self._flushes.begin(
+            state.inode, state.stripe_size_bytes, kind, self._slots.release
+        )
+        self._nursery.start_soon(self._store_stripe, state, index, storing, False)
 
-    async def store_behind(self, state: InodeState, indexes: Sequence[int]) -> list[StripeInFlight]:
-        """Start to store these stripes in the background. Returns those that were started.
-
-        The caller holds the lock and the write lease. Skips stripes that are already being stored.
-        """
-        chosen = [index for index in indexes if index in state.dirty and index not in state.storing]
-        for index in chosen:
-            if not state.dirty[index].covers(0, state.stripe_size_bytes):
-                await self._maps.have_map(state, index)
-        scattered = self._start_overlays(state, chosen, behind=True)
-        chosen = [index for index in chosen if index in state.dirty]
-        space = InlineSpace(state, scattered=not self._session.link.master_is_older)
-        inline = [await self._goes_inline(state, index, state.dirty[index], space) for index in chosen]
-        # No await from here on: each stripe in `storing` must get a task that ends its `StripeInFlight`.
-        begun = {index: StripeInFlight(state.dirty.pop(index), behind=True) for index in chosen}
-        state.storing.update(begun)
-        self._start(state, begun, inline)
-        return [*scattered, *begun.values()]
-
-    def _start(self, state: InodeState, begun: dict[int, StripeInFlight], inline: Sequence[bool]) -> None:
-        """Start the tasks that flush these stripes, which are in `storing`: as inline data, or whole."""
-        small = dict(compress(begun.items(), inline))
-        for index, storing in begun.items():
-            if index not in small:
-                self._nursery.start_soon(self._store_in_turn, state, index, storing)
-        if small:
-            self._nursery.start_soon(self._commit_behind, state, small)
-
-    async def _store_in_turn(self, state: InodeState, index: int, storing: StripeInFlight) -> None:
-        await self._slots.acquire()
-        await self._store_and_commit(state, index, storing)
-
-    async def _store_and_commit(self, state: InodeState, index: int, storing: StripeInFlight) -> None:
+    async def _store_stripe(
+        self, state: InodeState, index: int, storing: StripeInFlight, keeps: bool
+    ) -> None:
         try:
             if storing.deferral is None:
-                try:
-                    storing.stripe = await self.merger.store(state, index, storing.dirty)
-                finally:
-                    self._slots.release()
+                async with self._slots:
+                    storing.stripe = await self.merger.store(state, index, storing.dirty, keeps=keeps)
             else:
                 await self._store_deferred(state, index, storing, storing.deferral)
                 if storing.deferral.is_closed:
@@ -348,31 +316,16 @@ class FileWriter:
         for storing in list(state.storing.values()):
             await storing.ended.wait()
 
-    # --- overlays -----------------------------------------------------------------------------
+    # --- overlays and inline data -------------------------------------------------------------
 
-    def _start_overlays(
-        self, state: InodeState, indexes: Iterable[int], *, behind: bool
-    ) -> list[StripeInFlight]:
-        """Start to store those of these dirty stripes that go into overlays, or are compacted."""
-        if state.size_bytes <= state.stripe_size_bytes or trio.current_time() < self._overlays_from_s:
-            return []
-        plan = plan_overlays(state, indexes, self._options.overlay_min_bytes)
-        taken = [*plan.compactions, *[each.index for ranges in plan.overlays for each in ranges]]
-        for index in taken:
-            state.storing[index] = StripeInFlight(state.dirty.pop(index, DirtyStripe()), behind=behind)
-        for ranges in plan.overlays:
-            self._nursery.start_soon(self._store_overlay, state, ranges)
-        for index in plan.compactions:
-            self._nursery.start_soon(self._store_in_turn, state, index, state.storing[index])
-        return [state.storing[index] for index in taken]
-
-    async def _store_overlay(self, state: InodeState, ranges: list[Scattered]) -> None:
+    async def _store_overlay(self, state: InodeState, ranges: list[Range], keeps: bool, whole: bool) -> None:
+        """`whole`: the overlay gets all data of its one range, and replaces what the range had."""
         begun = {each.index: state.storing[each.index] for each in ranges}
         overlay = None
         try:
             async with self._slots:
-                overlay, patches = await self.merger.store_overlay(state, ranges)
-            await self.commits.send(state, [overlay], [], patches)
+                overlay, patches = await self.merger.store_overlay(state, ranges, keeps=keeps, whole=whole)
+            await self.commits.send(state, [overlay], [], patches, replaces_ranges=whole)
         except WormError as error:
             log.info("inode %d: an overlay could not be written: %s", state.inode, error.message)
             if overlay is not None:
@@ -387,7 +340,10 @@ class FileWriter:
             self._failed(state, begun, UnavailableError("the client ends"))
             raise
         else:
-            state.committed_overlay(overlay, patches)
+            if whole:
+                state.drop_map()
+            else:
+                state.committed_overlay(overlay, patches)
             for index in begun:
                 self._flushed(state, index)
 
@@ -395,108 +351,159 @@ class FileWriter:
         for index in [index for index, storing in begun.items() if not storing.dirty.end_bytes]:
             del begun[index]
             self._flushed(state, index)
-        space = InlineSpace(state, scattered=not self._session.link.master_is_older)
+        if not begun:
+            return
         try:
-            inline = [
-                await self._goes_inline(state, index, each.dirty, space) for index, each in begun.items()
-            ]
+            await self._maps.have_map(state, min(begun))
         except WormError as error:
             self._failed(state, begun, error)
-        else:
-            self._start(state, begun, inline)
-
-    # --- commits ------------------------------------------------------------------------------
-
-    async def flush(self, state: InodeState) -> None:
-        """Commit all dirty bytes, under the lock. Raises the first error; failed bytes stay dirty."""
-        if self._is_small_change(state) or (state.wants_sync and self.prepare_save(state)):
-            await self._flush_small(state, [*state.dirty])
-            self._clean(state)
             return
+        dirty = {index: storing.dirty for index, storing in begun.items()}
+        plan = plan_flush(state, dirty, Reason.COMMIT, self._conditions(state)._replace(has_overlays=False))
+        self._start(state, plan, Reason.COMMIT)
+        await self._commit_behind(state, plan.inline)
+
+    async def _commit_behind(self, state: InodeState, small: Sequence[Range]) -> None:
+        try:
+            await self._commit_inline(state, small)
+        except WormError as error:
+            log.debug("inode %d: %d small writes are not committed: %s", state.inode, len(small), error)
+        else:
+            self._clean(state)
+
+    async def _commit_inline(self, state: InodeState, small: Sequence[Range]) -> None:
+        """Commit these ranges, which are in `storing`, as inline data."""
+        begun = [state.storing[each.index] for each in small]
+        try:
+            pieces = [(each.index, piece) for each in small for piece in self._short(state, each.dirty)]
+            await self.commits.send_pieces(state, pieces, {each.index: each.inline for each in small})
+        except BaseException as error:
+            why = error if isinstance(error, WormError) else UnavailableError("the commit was cancelled")
+            for storing in begun:
+                storing.error = why
+            raise
+        else:
+            for each in small:
+                del state.storing[each.index]
+        finally:
+            for storing in begun:
+                storing.ended.set()
+
+    def _short(self, state: InodeState, dirty: DirtyStripe) -> list[Piece]:
+        """Dirty bytes as pieces that are short enough for inline data."""
+        if not dirty.has_short_pieces:
+            state.version += 1  # reads under way may have the buffer
+            if (buffer := dirty.into_short_pieces()) is not None:
+                self._pool.release(buffer)
+        return dirty.pieces
+
+    def prepare_save(self, state: InodeState) -> bool:
+        """True: a synced file goes into the write buffer, and its dirty pieces are fit for that now."""
+        saves = is_save(state, are_disks_slow=self._are_disks_slow)
+        return saves and bool(self._short(state, state.dirty[0]))
+
+    # --- flushes ------------------------------------------------------------------------------
+
+    async def flush(self, state: InodeState, reason: Reason = Reason.COMMIT) -> None:
+        """Commit all dirty bytes, under the lock. Raises the first error; failed bytes stay dirty."""
         self.take_back_failed(state)
-        small = []
-        space = InlineSpace(state, scattered=not self._session.link.master_is_older)
         _hurry(state.storing.values())
-        await self._wait_for_earlier(state)
-        self._start_overlays(state, state.dirty, behind=False)
-        for index in sorted(state.dirty):
-            if await self._goes_inline(state, index, state.dirty[index], space):
-                small.append(index)
-            elif any(each.deferral and not each.deferral.written.is_set() for each in state.storing.values()):
-                await self.store_deferred(state, index)  # one flush of the disks serves both
-                _hurry([state.storing[index]])
-            else:
-                await self._freeze(state, index)
+        for index, earlier in list(state.storing.items()):
+            if index in state.dirty:  # its earlier bytes must be committed first
+                await earlier.ended.wait()
+                self._take_back_failed(state, index)
+        _, small = await self._begin(state, state.dirty, reason)
         if small:
-            await self._flush_small(state, small)
+            try:
+                await self._commit_inline(state, small)  # in this task: most fsyncs need nothing else
+            except BaseException:
+                for each in small:
+                    self._take_back_failed(state, each.index)
+                raise
         waited = list(state.storing.values())
         for storing in waited:
             await storing.ended.wait()
         if any(storing.behind and storing.error is not None for storing in waited):
-            await self.flush(state)  # a background attempt failed: this flush tries again
+            await self.flush(state, reason)  # a background attempt failed: this flush tries again
             return
         for storing in waited:
             if storing.error is not None:
                 raise storing.error.copy() from storing.error
         self._clean(state)
 
-    def _is_small_change(self, state: InodeState) -> bool:
-        """Whether all dirty data surely become inline ranges, as in most fsyncs. Then no plan is needed."""
-        if state.storing or len(state.dirty) != 1:
-            return False
-        ((index, dirty),) = state.dirty.items()
-        inline = state.inline.get(index, ())
-        return (
-            dirty.buffer is None
-            and dirty.dirty_bytes < self._options.overlay_min_bytes
-            and dirty.dirty_bytes + total_bytes(inline) <= INLINE_MAX_BYTES
-            and len(dirty.pieces) + len(inline) <= PIECES_MAX
-            and state.has_map(index)
+    async def store_behind(self, state: InodeState, indexes: Sequence[int]) -> list[StripeInFlight]:
+        """Start to flush these ranges in the background. Returns those that were started.
+
+        The caller holds the lock and the write lease. Skips ranges that are already being stored.
+        """
+        chosen = [index for index in indexes if index in state.dirty and index not in state.storing]
+        begun, small = await self._begin(state, chosen, Reason.WRITE_BACK)
+        if small:
+            self._nursery.start_soon(self._commit_behind, state, small)
+        return begun
+
+    async def _begin(
+        self, state: InodeState, indexes: Iterable[int], reason: Reason
+    ) -> tuple[list[StripeInFlight], list[Range]]:
+        """Plan the flush of dirty ranges, and start to store its stripes and overlays.
+
+        Returns what has entered `storing`, and the ranges for inline data, which the caller commits at once.
+        """
+        small: list[Range] = []
+        begun: list[StripeInFlight] = []
+        for _, found in groupby(sorted(indexes), page_of):
+            dirty = {index: state.dirty[index] for index in found}
+            await self._maps.have_map(state, min(dirty))
+            plan = plan_flush(state, dirty, reason, self._conditions(state))
+            joining = self._joining_flush(state, plan, reason)
+            begun += self._freeze(state, chain(*plan.overlays, plan.stripes, plan.sparse), reason)
+            self._start(state, plan, reason)
+            small += plan.inline
+            for index in joining:
+                await self.store_deferred(state, index)
+                _hurry([state.storing[index]])
+        return begun + self._freeze(state, small, reason), small
+
+    def _joining_flush(self, state: InodeState, plan: FlushPlan, reason: Reason) -> list[int]:
+        """Take the stripes out of a plan that can share the flush of the disks with earlier stripes."""
+        if reason is Reason.WRITE_BACK or not any(
+            each.deferral and not each.deferral.written.is_set() for each in state.storing.values()
+        ):
+            return []
+        joining = [each.index for each in plan.stripes if each.dirty.end_bytes]
+        plan.stripes = [each for each in plan.stripes if not each.dirty.end_bytes]
+        return joining
+
+    def _freeze(self, state: InodeState, ranges: Iterable[Range], reason: Reason) -> list[StripeInFlight]:
+        """Close ranges to further writes. Each must get a task that ends it, before the next await."""
+        behind = reason is Reason.WRITE_BACK
+        begun = {i: StripeInFlight(state.dirty.pop(i, dirty), behind=behind) for i, dirty, _ in ranges}
+        state.storing.update(begun)
+        return list(begun.values())
+
+    def _start(self, state: InodeState, plan: FlushPlan, reason: Reason) -> None:
+        start = self._nursery.start_soon
+        for ranges in plan.overlays:
+            start(self._store_overlay, state, ranges, is_kept(state, ranges, reason), False)
+        for each in plan.sparse:
+            start(self._store_overlay, state, [each], False, True)
+        for each in plan.stripes:
+            keeps = is_kept(state, [each], reason)
+            start(self._store_stripe, state, each.index, state.storing[each.index], keeps)
+
+    def _conditions(self, state: InodeState) -> Conditions:
+        return Conditions(
+            self._options.overlay_min_bytes,
+            has_overlays=trio.current_time() >= self._overlays_from_s,
+            replaces_ranges=Feature.DENSE_OVERLAYS in self._peers.map.features,
+            scatters_inline=not self._session.link.master_is_older,
+            are_disks_slow=self._are_disks_slow,
+            is_cached=lambda segment: self._reader.segments.in_memory(state.inode, segment) is not None,
         )
 
-    def prepare_save(self, state: InodeState) -> bool:
-        """True: a synced file goes into the write buffer, and its dirty pieces are fit for inline ranges now.
-
-        It does if a stripe or a pack would wait for a spinning disk, or behind a stream.
-        """
-        if not state.buffers_saves or state.size_bytes > save_max_bytes(state.stripe_size_bytes):
-            return False
-        if not (self._peers.spinning_disks or self._slots.is_used) or not state.is_all_new:
-            return False
-        state.version += 1  # reads under way may have the buffer
-        if (buffer := state.dirty[0].into_short_pieces()) is not None:
-            self._pool.release(buffer)
-        return True
-
-    async def _flush_small(self, state: InodeState, indexes: list[int]) -> None:
-        """Commit these dirty stripes as inline ranges. After an error they are dirty again."""
-        small = {index: StripeInFlight(state.dirty.pop(index)) for index in indexes}
-        state.storing.update(small)
-        try:
-            await self._commit_small(state, small)
-        except BaseException:
-            for index in small:
-                self._take_back_failed(state, index)
-            raise
-
-    async def _wait_for_earlier(self, state: InodeState) -> None:
-        """Wait until no dirty stripe is being stored: its earlier bytes must be committed first."""
-        for index in list(state.dirty):
-            if index in state.storing:
-                await state.storing[index].ended.wait()
-                self._take_back_failed(state, index)
-
-    async def _goes_inline(
-        self, state: InodeState, index: int, dirty: DirtyStripe, space: InlineSpace
-    ) -> bool:
-        """Whether a dirty stripe's bytes go into the metadata, as inline ranges."""
-        if dirty.dirty_bytes > SCATTERED_MAX_BYTES or not dirty.has_short_pieces:
-            return False
-        await self._maps.have_map(state, index)
-        if len(state.inline.get(index, ())) + len(dirty.pieces) > PIECES_MAX:
-            return False
-        new_bytes = 0 if index in state.storing else dirty.dirty_bytes  # the space counts `storing` itself
-        return space.allows(index, state.merged_inline_bytes(index, dirty), new_bytes)
+    @property
+    def _are_disks_slow(self) -> bool:
+        return bool(self._peers.spinning_disks) or self._slots.is_used
 
     def _clean(self, state: InodeState) -> None:
         """If no byte is dirty: the master's attributes are correct again, and the inode leaves `_held`."""
@@ -530,31 +537,6 @@ class FileWriter:
         dirty.last_write = newer.last_write
         if newer.buffer is not None:
             self._pool.release(newer.buffer)
-
-    async def _commit_behind(self, state: InodeState, small: dict[int, StripeInFlight]) -> None:
-        try:
-            await self._commit_small(state, small)
-        except WormError as error:
-            log.debug("inode %d: %d small writes are not committed: %s", state.inode, len(small), error)
-        else:
-            self._clean(state)
-
-    async def _commit_small(self, state: InodeState, small: dict[int, StripeInFlight]) -> None:
-        """Commit the bytes of these stripes, which are in `storing`, as inline ranges."""
-        try:
-            pieces = [(index, piece) for index, storing in small.items() for piece in storing.dirty.pieces]
-            await self.commits.send_pieces(state, pieces)
-        except BaseException as error:
-            why = error if isinstance(error, WormError) else UnavailableError("the commit was cancelled")
-            for storing in small.values():
-                storing.error = why
-            raise
-        else:
-            for index in small:
-                del state.storing[index]
-        finally:
-            for storing in small.values():
-                storing.ended.set()
 
     def discard(self, state: InodeState, why: WormError) -> None:
         """Drop bytes that could not be written, after the last close of the file. Logs the loss.

@@ -1,23 +1,25 @@
-"""Decides which dirty bytes go into overlays or inline ranges, and which stripes are written anew.
+"""Plans a flush: which dirty bytes become inline data, patches in an overlay, or stripes.
 
-Few bytes are cheapest as inline ranges. Many bytes of one stripe are cheapest as a new stripe, which also
-compacts its patches. Overlays take what lies between. Each page of the map is planned by itself.
+A flush sends what is dirty. A range becomes a stripe if that costs about the same as a patch, or once, when
+it has grown full and the client still has its earlier bytes. Stored bytes are read again only if a range or a
+page of the map has too many patches, and the writes that made these patches pay for that. The master compacts
+the rest when it is cold.
 
-A long stripe may have more inline ranges than a short one. Otherwise a flush after scattered writes would
-have to read, merge and rewrite each stripe that the writes touch. When a page of the map has too many inline
-ranges, some stripes are rewritten, which makes room for inline ranges of other stripes.
+Everything here is pure, and plans one page of a file's map.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
+from enum import Enum, auto
 from typing import NamedTuple
 
-from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.patch_map import PatchPage
-from wormfs.client.content.pieces import DirtyStripe, Piece, total_bytes
+from wormfs.client.content.pieces import PIECES_MAX, DirtyStripe, Piece, Runs, runs_bytes, total_bytes, union
+from wormfs.core.content.packs import save_max_bytes
 from wormfs.core.layout.file_map import inline_limit_bytes
+from wormfs.core.layout.holes import holes_between, is_dense
 from wormfs.core.limits import (
     FILE_MAP_PAGE_DEFAULT,
     INLINE_MAX_BYTES,
@@ -25,157 +27,198 @@ from wormfs.core.limits import (
     PAGE_OVERLAYS_MAX,
     RANGE_PATCHES_MAX,
 )
-from wormfs.core.model.patches import OVERLAY_PAGES, overlays_in, page_of, unpack
+from wormfs.core.model.patches import OVERLAY_PAGES, PATCH_BYTES, overlays_in, page_of, unpack
 
-SCATTERED_SHARE = 4
-"""Bytes go into an overlay only if their stripe is at least so many times as long."""
-SWEEP_FACTOR = 4
-"""The inline data of a page moves into overlays when it is so many times the least bytes of an overlay."""
 WASTE_FACTOR = 2
-"""Overlays of a page may take so many times the bytes of its patches, plus WASTE_STRIPES stripes."""
+"""Overwritten bytes may take up to so many times the space of the bytes that a range or a page needs."""
 WASTE_STRIPES = 16
+"""The overlays of a page may waste so many stripes more."""
 COMPACTIONS_PER_OVERLAY = 2
-"""While a page has too many overlays, each new one pays for so many compacts that empty the oldest one."""
+"""While a page has too many overlays, each new one pays for so many rewrites that empty the oldest one."""
+COMMIT_SLACK_BYTES = 1 << 20
+"""Space kept free on a page of the map: the master also counts the commit's inline ranges on other pages."""
 _STAGGER = 16
 
 
-COMMIT_SLACK_BYTES = 1 << 20
-"""Space kept free on a page of the map: the master also counts the commit's inline ranges on other pages."""
+class Reason(Enum):
+    """Why dirty data is flushed."""
+
+    WRITE_BACK = auto()  # it is old, or memory is short; no program waits
+    SYNC = auto()  # a program waits until it is durable
+    COMMIT = auto()  # the file is closed, recalled, or changed in another way
 
 
-class Scattered(NamedTuple):
-    """The bytes of one stripe's range that go into an overlay."""
+class Conditions(NamedTuple):
+    """What the cluster and the client's settings allow now."""
+
+    overlay_min_bytes: int
+    has_overlays: bool
+    replaces_ranges: bool  # an overlay can take the place of a stripe
+    scatters_inline: bool  # a long stripe may have more than INLINE_MAX_BYTES of inline data
+    are_disks_slow: bool  # a new stripe would wait for a spinning disk, or behind a stream
+    is_cached: Callable[[MapSegment], bool]
+
+
+class Range(NamedTuple):
+    """What is flushed of one stripe's range."""
 
     index: int  # type: ignore[assignment]  # hides tuple.index
-    inline: Sequence[Piece]  # all committed ones: the patches replace them
-    dirty: DirtyStripe  # over the inline ranges; may be empty
-    total_bytes: int
+    dirty: DirtyStripe  # empty if the range is only compacted
+    inline: Sequence[Piece]  # committed; a stripe or a patch replaces it, and so must have its bytes
+
+    def runs(self) -> Runs:
+        """Where a patch would have bytes."""
+        inline = [(piece.start_bytes, piece.end_bytes) for piece in self.inline]
+        return union([*inline, *self.dirty.held_ranges()])
 
 
 @dataclass(slots=True)
-class OverlayPlan:
-    """What to store. Stripes that it does not name become inline ranges or stripes, as without overlays."""
+class FlushPlan:
+    """Each dirty range is in one of the lists."""
 
-    overlays: list[list[Scattered]] = field(default_factory=list)
-    compactions: list[int] = field(default_factory=list)  # indexes of stripes; some may have no dirty bytes
+    inline: list[Range] = field(default_factory=list)
+    overlays: list[list[Range]] = field(default_factory=list)  # each list fits into one stripe
+    stripes: list[Range] = field(default_factory=list)
+    sparse: list[Range] = field(default_factory=list)  # rewritten, each as an overlay without the holes
 
 
-def plan_overlays(state: InodeState, indexes: Iterable[int], min_bytes: int) -> OverlayPlan:
-    """Plan how these dirty stripes are flushed. None of them is being stored.
-
-    `min_bytes`: fewer new bytes on a page become inline ranges, if they fit there.
-    """
-    plan = OverlayPlan()
-    known = [index for index in sorted(indexes) if state.has_map(index)]
-    for page, of_page in groupby(known, page_of):
-        found = _scattered(state, of_page)
-        if page < OVERLAY_PAGES and found:
-            _plan_page(plan, state, page, _worth_an_overlay(state, page, found, min_bytes))
+def plan_flush(
+    state: InodeState, dirty: Mapping[int, DirtyStripe], reason: Reason, conditions: Conditions
+) -> FlushPlan:
+    """Plan the flush of dirty ranges, by index. They lie on one page, and the state has its map."""
+    ranges = [Range(index, each, state.inline.get(index, ())) for index, each in dirty.items()]
+    if reason is Reason.SYNC and is_save(state, are_disks_slow=conditions.are_disks_slow):
+        return FlushPlan(inline=ranges)
+    plan, space = FlushPlan(), InlineSpace(state, scattered=conditions.scatters_inline)
+    patched = []
+    for each in ranges:
+        if _becomes_full(state, each) and _is_worth_a_stripe(state, each, conditions):
+            plan.stripes.append(each)
+        elif space.takes(each):
+            plan.inline.append(each)
+        elif not conditions.has_overlays or _is_worth_a_stripe(state, each, conditions):
+            plan.stripes.append(each)
+        else:
+            patched.append(each)
+    if page_of(ranges[0].index) >= OVERLAY_PAGES:
+        plan.stripes += patched
+    elif patched or (conditions.has_overlays and _are_many(state, plan.inline, conditions)):
+        patched, plan.inline = sorted(patched + plan.inline, key=lambda each: each.index), []
+        _plan_overlays(plan, state, patched, conditions)
     return plan
 
 
-def _scattered(state: InodeState, indexes: Iterable[int]) -> list[Scattered]:
-    """Those ranges whose inline ranges and dirty bytes are few for their stripe, and are no append."""
-    found = []
-    for index in indexes:
-        dirty, inline = state.dirty.get(index) or DirtyStripe(), state.inline.get(index, ())
-        held_bytes = dirty.dirty_bytes + total_bytes(inline)
-        base_end, end = state.base_end_bytes(index), dirty.end_bytes
-        appends = end > base_end and dirty.covers(base_end, end)
-        if not appends and 0 < held_bytes * SCATTERED_SHARE <= max(base_end, end):
-            found.append(Scattered(index, inline, dirty, held_bytes))
-    return found
+def is_save(state: InodeState, *, are_disks_slow: bool) -> bool:
+    """Whether a new file that a program syncs goes into the master's write buffer as a whole."""
+    if not (are_disks_slow and state.buffers_saves):
+        return False
+    return state.size_bytes <= save_max_bytes(state.stripe_size_bytes) and state.is_all_new
 
 
-def _worth_an_overlay(
-    state: InodeState, page: int, found: list[Scattered], min_bytes: int
-) -> list[Scattered]:
-    """The ranges that go into overlays now: none, or `found`, perhaps with all inline ranges of the page."""
-    if sum([each.dirty.dirty_bytes for each in found]) >= min_bytes:
-        return found
-    if all(each.total_bytes <= INLINE_MAX_BYTES for each in found):
-        return []
-    indexes = range(page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT)
-    swept = found + _scattered(
-        state, [each for each in indexes if each in state.inline and _is_idle(state, each)]
+def is_kept(state: InodeState, ranges: Sequence[Range], reason: Reason) -> bool:
+    """Whether the client caches the stripe or overlay of these ranges, to merge them once they are full.
+
+    Inline data crosses the link for the second time here. Ranges that are made of it are left to the master.
+    """
+    return (
+        reason is not Reason.COMMIT
+        and any(
+            state.base_end_bytes(each.index) < each.dirty.end_bytes < state.stripe_size_bytes
+            for each in ranges
+        )
+        and sum([each.dirty.dirty_bytes - total_bytes(each.inline) for each in ranges]) > 0
     )
-    are_many = sum([each.total_bytes for each in swept]) >= SWEEP_FACTOR * min_bytes
-    return swept if are_many or not all(_fits_inline(state, each) for each in found) else []
+
+
+def _are_many(state: InodeState, small: Sequence[Range], conditions: Conditions) -> bool:
+    """Whether small writes are worth an overlay together. A small file is not scattered."""
+    if sum([each.dirty.dirty_bytes for each in small]) < conditions.overlay_min_bytes:
+        return False
+    return not all(_is_worth_a_stripe(state, each, conditions) for each in small)
+
+
+def _becomes_full(state: InodeState, each: Range) -> bool:
+    return each.dirty.end_bytes == state.stripe_size_bytes > state.base_end_bytes(each.index)
+
+
+def _is_worth_a_stripe(state: InodeState, each: Range, conditions: Conditions) -> bool:
+    """Whether a stripe needs no read, and little more than a patch and the cached bytes of a full range."""
+    size, base_end, end = state.stripe_size_bytes, state.base_end_bytes(each.index), each.dirty.end_bytes
+    at_hand = each.runs()
+    patches_bytes = PATCH_BYTES * len(at_hand)
+    if _becomes_full(state, each):
+        segments = state.segments(each.index, 0, size)
+        cached = [one for one in segments if one.source is not None and conditions.is_cached(one)]
+        at_hand = union([*at_hand, *[(start, start + length) for start, length, _, _ in cached]])
+    if not is_dense(runs_bytes(at_hand) + patches_bytes, max(base_end, end)):
+        return False
+    return not base_end or union([*at_hand, *state.committed_ranges(each.index)]) == at_hand
+
+
+def _plan_overlays(plan: FlushPlan, state: InodeState, ranges: list[Range], conditions: Conditions) -> None:
+    size, runs = state.stripe_size_bytes, {each.index: each.runs() for each in ranges}
+    count = -(-sum(map(runs_bytes, runs.values())) // size)
+    oldest = _pinning_oldest(state.patch_pages.get(page_of(ranges[0].index)) or PatchPage(), size)
+    pinning = [index for index in oldest if index in runs or _is_idle(state, index)]
+    del pinning[count * COMPACTIONS_PER_OVERLAY :]
+    rewritten = [Range(index, DirtyStripe(), ()) for index in pinning if index not in runs]
+    available_bytes = 0
+    for each in ranges:
+        if each.index in pinning or _is_overfull(state, each.index, runs[each.index]):
+            rewritten.append(each)
+            continue
+        if (length_bytes := runs_bytes(runs[each.index])) > available_bytes:
+            plan.overlays.append([])
+            available_bytes = size
+        plan.overlays[-1].append(each)
+        available_bytes -= length_bytes
+    for each in rewritten:
+        (plan.sparse if conditions.replaces_ranges and _is_sparse(state, each) else plan.stripes).append(each)
 
 
 def _is_idle(state: InodeState, index: int) -> bool:
     return index not in state.dirty and index not in state.storing
 
 
-def _fits_inline(state: InodeState, each: Scattered) -> bool:
-    stripe = state.stripes.get(each.index)
-    return each.dirty.has_short_pieces and each.total_bytes <= inline_limit_bytes(
-        stripe.valid_bytes if stripe else 0
-    )
+def _is_overfull(state: InodeState, index: int, added: Runs) -> bool:
+    """Whether more patches would leave a range with too many, or with too many overwritten bytes.
 
-
-def _plan_page(plan: OverlayPlan, state: InodeState, page: int, chosen: list[Scattered]) -> None:
-    if not chosen:
-        return
-    size = state.stripe_size_bytes
-    count = -(-sum([each.total_bytes for each in chosen]) // size)
-    indexes = {each.index for each in chosen}
-    oldest = _pinning_oldest(state.patch_pages.get(page) or PatchPage(), size)
-    compactions = [each for each in oldest if each in indexes or _is_idle(state, each)][
-        : count * COMPACTIONS_PER_OVERLAY
-    ]
-    plan.compactions += compactions
-    available_bytes = 0
-    for each in chosen:
-        if each.index in compactions:
-            continue
-        if _is_full(state, each):
-            plan.compactions.append(each.index)
-            continue
-        if each.total_bytes > available_bytes:
-            plan.overlays.append([])
-            available_bytes = size
-        plan.overlays[-1].append(each)
-        available_bytes -= each.total_bytes
-
-
-def _is_full(state: InodeState, each: Scattered) -> bool:
-    """Whether a stripe would have too many patches: from a half to all of its length.
-
-    The limit differs between stripes. Else all stripes of an evenly written file would be full together.
+    The limits differ between ranges. Else all ranges of an evenly written file would reach them together.
     """
-    patches = state.patches(each.index)
-    count = patches.count + len(each.inline) + len(each.dirty.pieces) + len(each.dirty.ranges)
-    share = (_STAGGER + 1 + each.index % _STAGGER) / (2 * _STAGGER)
-    excess_bytes = patches.total_bytes + each.total_bytes - share * state.stripe_size_bytes
-    return count > share * RANGE_PATCHES_MAX / 2 or (
-        excess_bytes > 0 and excess_bytes > _joined_bytes(state, each.index)
-    )
-
-
-def _joined_bytes(state: InodeState, index: int) -> int:
-    """Bytes that a range has from other files in the place of a stripe. They are no waste."""
-    stripe, page = state.stripes.get(index), state.patch_pages.get(page_of(index)) or PatchPage()
-    return sum(
-        length
-        for start, length, number, _ in unpack(state.patches(index).packed)
-        if page.overlays[number].file and (stripe is None or start >= stripe.valid_bytes)
-    )
+    patches, stripe = state.patches(index), state.stripes.get(index)
+    share = (_STAGGER + 1 + index % _STAGGER) / (2 * _STAGGER)
+    if patches.count + len(added) > share * RANGE_PATCHES_MAX:
+        return True
+    base = [] if stripe is None else [(0, stripe.valid_bytes)]
+    live_min_bytes = (runs_bytes(base) + patches.total_bytes + runs_bytes(added)) / (1 + share * WASTE_FACTOR)
+    if runs_bytes(base) >= live_min_bytes:  # mostly, and without a look at each patch
+        return False
+    patched = [(start, start + length) for start, length, _, _ in unpack(patches.packed)]
+    return runs_bytes(union([*base, *patched, *added])) < live_min_bytes
 
 
 def _pinning_oldest(page: PatchPage, stripe_size_bytes: int) -> list[int]:
-    """If a page has too many overlays, or they are mostly waste: the stripes with patches in the oldest."""
+    """If a page has too many overlays, or they are mostly waste: the ranges with patches in the oldest."""
     if len(page.overlays) < PAGE_OVERLAYS_MAX // 2:
         stored_bytes = sum([each.length_bytes for each in page.overlays.values()])
         needed_bytes = sum([each.total_bytes for each in page.ranges.values()])
         if stored_bytes <= WASTE_FACTOR * needed_bytes + WASTE_STRIPES * stripe_size_bytes:
             return []
-    oldest = min(page.overlays, key=lambda number: page.overlays[number].stripe_id)
+    oldest = min(page.overlays, key=lambda number: page.overlays[number].stripe_id, default=None)
     return [index for index, each in page.ranges.items() if oldest in overlays_in(each.packed)]
 
 
+def _is_sparse(state: InodeState, each: Range) -> bool:
+    """Whether a rewritten range has holes that a stripe should not store, and that few patches can skip."""
+    held = union([*state.committed_ranges(each.index), *each.dirty.held_ranges()])
+    end_bytes = held[-1][1] if held else 0
+    holes = holes_between(held, end_bytes)
+    data_bytes = end_bytes - sum([hole.length_bytes for hole in holes])
+    return len(holes) <= RANGE_PATCHES_MAX // 4 and not is_dense(data_bytes, end_bytes)
+
+
 class InlineSpace:
-    """The limits for one flush of a file. The caller holds the file's lock."""
+    """The master's limits for inline data, during one flush of a file."""
 
     def __init__(self, state: InodeState, *, scattered: bool = True) -> None:
         """`scattered=False`: for an older master, which accepts at most INLINE_MAX_BYTES for a stripe."""
@@ -183,6 +226,16 @@ class InlineSpace:
         self._scattered = scattered
         self._taken: Counter[int] = Counter()  # by page of the map
         self._held: dict[int, int] = {}
+
+    def takes(self, each: Range) -> bool:
+        """Whether the dirty bytes of a range fit. Then they count."""
+        dirty = each.dirty
+        if not dirty.has_short_pieces or len(each.inline) + len(dirty.pieces) > PIECES_MAX:
+            return False
+        merged_bytes = dirty.dirty_bytes + total_bytes(each.inline)
+        if merged_bytes > INLINE_MAX_BYTES:
+            merged_bytes = runs_bytes(each.runs())
+        return self.allows(each.index, merged_bytes, dirty.dirty_bytes)
 
     def allows(self, index: int, merged_bytes: int, new_bytes: int) -> bool:
         """Whether a stripe may have `merged_bytes` of inline ranges. Its page of the map must be loaded."""

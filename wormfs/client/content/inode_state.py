@@ -99,7 +99,6 @@ class InodeState:
         "has_refused_pages",
         "inline",
         "inode",
-        "keeps_pieces",
         "kept_lease",
         "kernel_attributes",
         "kernel_pages",
@@ -147,7 +146,6 @@ class InodeState:
         self.upload_kind: PackKind | None = None  # the same for an upload: requests/flushing.py
         self.final_times: metadata_pb2.FileTimes | None = None  # of a copy: each commit sets them
         self.buffers_saves = False  # the master's write buffer takes a synced save of the whole file
-        self.keeps_pieces = False  # few bytes will be written, so they get no buffer of a stripe's length
         self.version = 0
         self.map_version = 0
         self.wants_sync = False  # an fsync holds the lock, and waits for one small commit
@@ -175,19 +173,6 @@ class InodeState:
         if dirty is None or self.storing or self.attributes.allocated_bytes:
             return False
         return dirty.covers(0, self.size_bytes)
-
-    @property
-    def scattered_bytes(self) -> int:
-        """Memory of dirty data, without the stripes that sequential writers fill or have filled."""
-        held = sum(dirty.held_bytes for dirty in self.dirty.values() if dirty.buffer is None)
-        if self.storing:
-            held += sum(each.dirty.held_bytes for each in self.storing.values() if each.behind or each.error)
-        return held
-
-    @property
-    def filling_bytes(self) -> int:
-        """Memory of the stripes that sequential writers fill."""
-        return sum(len(dirty.buffer) for dirty in self.dirty.values() if dirty.buffer is not None)
 
     def _dirty_new_bytes(self) -> int:
         """About how many more bytes the file will have allocated when all its bytes are flushed."""
@@ -415,13 +400,6 @@ class InodeState:
             if each.dirty.buffer is None
         ]
         return sum(count for index, count in held if index // FILE_MAP_PAGE_DEFAULT == page)
-
-    def merged_inline_bytes(self, index: int, dirty: DirtyStripe) -> int:
-        """Extent bytes the range would hold if the dirty pieces were committed as inline ranges."""
-        pieces = self.inline.get(index, [])
-        for piece in dirty.pieces:
-            pieces = overlay(pieces, piece)
-        return total_bytes(pieces)
 
     def base_end_bytes(self, index: int) -> int:
         """One past the last committed byte within a stripe's range."""

@@ -1,12 +1,12 @@
 """Dirty bytes of one stripe: what was written and is not committed yet.
 
 They are kept as sorted, disjoint pieces, so scattered writes take only as much memory as they have bytes.
-After more than `INLINE_MAX_BYTES` written in sequence, the pieces move into a buffer of the stripe's whole
-length. So a sequential writer costs one copy for each byte.
+When a sequential writer has filled a part of the stripe, the pieces move into a buffer of its whole length. A
+writer that has just filled the stripe before gets the buffer at once, and so costs one copy for each byte.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter, itemgetter
 
@@ -14,8 +14,12 @@ from wormfs.core.layout.file_map import MERGE_MAX_BYTES
 from wormfs.core.limits import INLINE_MAX_BYTES
 
 Buffer = bytes | bytearray | memoryview
+Runs = list[tuple[int, int]]
+"""Sorted ranges (start, end) that do not touch each other."""
 PIECES_MAX = 1_000
-"""The limit for one stripe, dirty and committed pieces together. With more, the stripe is written whole."""
+"""The limit for one stripe, dirty and committed pieces together. With more, none become inline data."""
+BUFFER_SHARE = 4
+"""A stripe gets a buffer when its length divided by this is dirty."""
 
 
 @dataclass(slots=True)  # not frozen: that triples the time to make one
@@ -91,6 +95,22 @@ def merge_range(ranges: list[tuple[int, int]], start: int, end: int) -> list[tup
     return [*ranges[:first], (start, end), *ranges[last:]]
 
 
+def union(ranges: Iterable[tuple[int, int]]) -> Runs:
+    """The bytes of ranges (start, end), which may overlap."""
+    runs: Runs = []
+    for start, end in sorted(ranges):
+        if not runs or start > runs[-1][1]:
+            runs.append((start, end))
+        elif end > runs[-1][1]:
+            runs[-1] = runs[-1][0], end
+    return runs
+
+
+def runs_bytes(runs: Runs) -> int:
+    """Bytes in all runs."""
+    return sum([end - start for start, end in runs])
+
+
 @dataclass(slots=True)
 class DirtyStripe:
     """Uncommitted bytes of one stripe; `buffer` is set once there are many."""
@@ -115,12 +135,17 @@ class DirtyStripe:
     @property
     def dirty_bytes(self) -> int:
         """How many bytes are dirty."""
-        return self._piece_bytes if self.buffer is None else sum([high - low for low, high in self.ranges])
+        return self._piece_bytes if self.buffer is None else runs_bytes(self.ranges)
 
     @property
     def held_bytes(self) -> int:
         """The memory that the dirty bytes take."""
         return self._piece_bytes if self.buffer is None else len(self.buffer)
+
+    @property
+    def weight_bytes(self) -> int:
+        """What counts against `dirty_bytes`. A buffer counts as when it was given, so that it may fill."""
+        return self._piece_bytes if self.buffer is None else len(self.buffer) // BUFFER_SHARE
 
     @property
     def has_short_pieces(self) -> bool:

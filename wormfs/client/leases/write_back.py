@@ -6,7 +6,7 @@ then writers continue.
 """
 
 import logging
-from dataclasses import dataclass
+from typing import NamedTuple
 
 import trio
 
@@ -27,25 +27,22 @@ REST_FACTOR = 3
 all the time would be stored all the time."""
 TURNS_PER_LIMIT = 8
 """When too much is dirty, one turn stores `dirty_bytes` divided by this."""
-FILLING_FACTOR = 4
-"""Stripes that sequential writers are filling count only once they take more than this many times
-`dirty_bytes`: a stripe that is stored before it is full has to be stored again."""
 LOOK_AGAIN_S = 0.1
 """A writer that waits for space checks again after this time: an fsync also makes room, without a turn."""
 
 
-@dataclass(slots=True)
-class _Memory:
-    """The memory that dirty bytes take, over all files."""
+class _Memory(NamedTuple):
+    """What counts against `dirty_bytes`, over all files."""
 
     files: int
-    with_filling: bool  # counts stripes that are being filled, too
-    dirty_bytes: int = 0
-    excess_bytes: int = 0  # > 0: this much must be flushed now, even if it is new
+    dirty_bytes: int
+    excess_bytes: int  # > 0: this much must be flushed now, even if it is new
 
-    def of(self, state: InodeState) -> int:
-        """The memory that a file's dirty bytes take."""
-        return state.scattered_bytes + (state.filling_bytes if self.with_filling else 0)
+
+def weight_bytes(state: InodeState) -> int:
+    """What a file counts. Stripes for which its writer or a flush waits have other limits."""
+    waiting = [each.dirty for each in state.storing.values() if each.behind or each.error]
+    return sum([dirty.weight_bytes for dirty in (*state.dirty.values(), *waiting)])
 
 
 class WriteBack:
@@ -102,7 +99,7 @@ class WriteBack:
             if memory.excess_bytes > 0:
                 self._wanted.set()
             limit_bytes = self._options.dirty_bytes
-            if memory.dirty_bytes <= limit_bytes or memory.of(writing) <= limit_bytes // memory.files:
+            if memory.dirty_bytes <= limit_bytes or weight_bytes(writing) <= limit_bytes // memory.files:
                 return
             error = writing.turn.error
             if error is not None and not self._hides(error):
@@ -112,26 +109,26 @@ class WriteBack:
 
     @property
     def dirty_bytes(self) -> int:
-        """The memory that all dirty bytes take."""
-        return sum(state.scattered_bytes + state.filling_bytes for state in self._writer.held())
+        """The bytes that wait for write-back."""
+        return sum(
+            dirty.dirty_bytes
+            for state in self._writer.held()
+            for dirty in (*state.dirty.values(), *[each.dirty for each in state.storing.values()])
+        )
 
-    def _weigh(self) -> "_Memory":
+    def _weigh(self) -> _Memory:
         files = self._writer.held()
-        limit_bytes = self._options.dirty_bytes
-        filling_bytes = sum(state.filling_bytes for state in files)
-        memory = _Memory(max(1, len(files)), filling_bytes > FILLING_FACTOR * limit_bytes)
-        memory.dirty_bytes = sum(map(memory.of, files))
-        memory.excess_bytes = memory.dirty_bytes - limit_bytes * 3 // 4
-        return memory
+        dirty_bytes = sum(map(weight_bytes, files))
+        return _Memory(max(1, len(files)), dirty_bytes, dirty_bytes - self._options.dirty_bytes * 3 // 4)
 
-    def _choose(self, state: InodeState, memory: "_Memory") -> list[int]:
+    def _choose(self, state: InodeState, memory: _Memory) -> list[int]:
         """The stripes of a file to store now. Those whose last write is the longest ago come first."""
         turn, now_s = state.turn, trio.current_time()
         if not turn.is_due(now_s):
             return []
         turn_bytes = self._options.dirty_bytes // TURNS_PER_LIMIT
         share_bytes = min(memory.dirty_bytes, self._options.dirty_bytes) // memory.files
-        pressed = memory.excess_bytes > 0 and memory.of(state) >= share_bytes
+        pressed = memory.excess_bytes > 0 and weight_bytes(state) >= share_bytes
         if pressed:
             turn_bytes = min(turn_bytes, memory.excess_bytes)
         elif now_s < turn.rest_until_s:
@@ -140,7 +137,7 @@ class WriteBack:
         stripes = {
             index: dirty.last_write
             for index, dirty in state.dirty.items()
-            if dirty.since_s <= old_s or (pressed and (dirty.buffer is None or memory.with_filling))
+            if pressed or dirty.since_s <= old_s
         }
         stripes |= {index: 0 for index, storing in state.storing.items() if storing.error is not None}
         chosen = []
@@ -148,7 +145,7 @@ class WriteBack:
             if turn_bytes <= 0:
                 break
             chosen.append(index)
-            turn_bytes -= state.dirty[index].held_bytes if index in state.dirty else 0
+            turn_bytes -= state.dirty[index].weight_bytes if index in state.dirty else 0
         return chosen
 
     async def _take_turn(self, state: InodeState, indexes: list[int]) -> None:

@@ -8,6 +8,7 @@ import trio
 from wormfs.client.content.entries import KernelCache, locked_for_writing
 from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_writer import FileWriter
+from wormfs.client.content.flush_plan import Reason
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.open_inodes import OpenInodes
 from wormfs.client.master.session import ClientSession
@@ -131,7 +132,7 @@ class WriteLeases:
         request.caller.SetInParent()
         return await self._session.query(methods.METADATA_ACQUIRE_WRITE_LEASE, request)
 
-    async def flush(self, state: InodeState) -> None:
+    async def flush(self, state: InodeState, reason: Reason = Reason.COMMIT) -> None:
         """Commit all dirty bytes. The caller holds the lock."""
         deadline_s, tries = trio.current_time() + self._options.deadline_s, 0
         while state.has_dirty:
@@ -139,7 +140,7 @@ class WriteLeases:
                 await self.ensure(state)
                 for index in list(state.dirty):
                     await self._maps.ensure(state, index)
-                await self._writer.flush(state)
+                await self._writer.flush(state, reason)
             except (StaleError, SessionExpiredError, InvalidError) as error:
                 if isinstance(error, InvalidError) and not state.leases.in_doubt:
                     raise  # else the master has refused a stripe of the session that ended
@@ -160,7 +161,7 @@ class WriteLeases:
         """As `flush`. True if one commit has also done the work of a Sync; else the caller must sync."""
         state.wants_sync, state.synced_change = len(state.dirty) == 1 and not state.storing, 0
         try:
-            await self.flush(state)
+            await self.flush(state, Reason.SYNC)
         finally:
             was_wanted, state.wants_sync = state.wants_sync, False
         return was_wanted and 0 < state.synced_change == state.attributes.change

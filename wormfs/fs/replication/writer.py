@@ -107,7 +107,6 @@ class TreeWriter:
         self._holding = b""
         self._removed: bytes | None = None  # the path of the last record, if that removed it
         self._has_departures = False
-        self._has_few_bytes = False
         self.shortcuts: Shortcuts | None = None
         self.may_repeat = True
         """False: no earlier receive has followed these records, so new paths are free."""
@@ -121,7 +120,7 @@ class TreeWriter:
         self._removed, self._has_departures = None, False  # `needs_barrier` looks only at the last record
         self._directory = self._directory.to(path.rpartition(b"/")[0])
         made = TreeWriter(self._fs, self._top, self._base)
-        made._directory, made.may_repeat, made._has_few_bytes = self._directory, self.may_repeat, True
+        made._directory, made.may_repeat = self._directory, self.may_repeat
         made.shortcuts = self.shortcuts
         return made
 
@@ -387,7 +386,7 @@ class TreeWriter:
         handle, offset = self._open[1], content.offset_bytes
         if content.zero_bytes and offset < handle.state.size_bytes:
             await self._fs.allocate(handle, KEEP_SIZE | PUNCH_HOLE, offset, content.zero_bytes)
-        data, handle.state.keeps_pieces = content.data, self._has_few_bytes
+        data = content.data
         while data:
             written = await self._fs.write(handle, offset, data)
             offset, data = offset + written, data[written:]
