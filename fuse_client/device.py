@@ -30,7 +30,9 @@ from wormfs.system.mount_options import SELINUX_OPTIONS, has_selinux
 from wormfs.system.mounts import connection_folder, find_kernel_mount
 
 _log = logging.getLogger(__name__)
-_READ_AHEAD_KB = 4096
+_READ_AHEAD_KB = 128
+"""The kernel reads up to twice as far ahead of any program, and never learns from waste. The client does the
+rest (client/content/read_ahead.py). This is the kernel's default, but an older release may have raised it."""
 _MAX_BACKGROUND = 64  # asynchronous requests (readahead, mmap write-back) the kernel keeps in flight
 _CONGESTION = 48
 BLOCK_FLAG = "blkdev"
@@ -116,7 +118,7 @@ class _DeviceReader:
 
 
 def tune(point: Path) -> None:
-    """Raise the kernel's readahead and its number of background requests, if this process may do so."""
+    """Set the kernel's readahead and its number of background requests, if this process may do so."""
     mount = find_kernel_mount(point)
     if mount is None:
         return

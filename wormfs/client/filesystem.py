@@ -72,7 +72,7 @@ class FileSystem:
         self.keys = keys = Keyring(session)
         stripes = StripeReader(self.peers, pool, options)
         self.stripe_content = StripeContent(stripes, keys, pool, nursery, options)
-        self.reader = FileReader(self.stripe_content, nursery, options)
+        self.reader = FileReader(self.stripe_content, options)
         self.maps = FileMaps(session, self.reader, keys)
         self.writer = writer = FileWriter(session, self.maps, pool, nursery, options)
         self.stripe_writer, self.merger, self.commits = writer.stripes, writer.merger, writer.commits
@@ -86,7 +86,7 @@ class FileSystem:
         self.reservations = files.reservations
         self.delegated = DelegatedOperations(files, caches, self.pack_builder, nursery, options)
 
-        known = KnownAnswers(files, caches, nursery)
+        known = KnownAnswers(files, caches, nursery, options)
         uploads = UploadPacks(self.shared_packs, writer)
         self._offer_names(files, known, uploads)
         self._offer_content(files, known, uploads, options)
@@ -183,7 +183,7 @@ class FileSystem:
         self._nursery.start_soon(self.peers.keep_fresh, lambda: self.session.link.connection)
         self._nursery.start_soon(self.write_back.run)
         self._nursery.start_soon(self.delegated.grants.run)
-        self._nursery.start_soon(self.stripe_content.packs.run)
+        self._nursery.start_soon(self.stripe_content.cache.run)
         task_status.started()
 
 

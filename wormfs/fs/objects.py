@@ -84,11 +84,9 @@ async def read_object(client: FileSystem, found: FindObjectReply, wanted: range,
             return
     before = found.attributes
     async with released(client, await client.open(before.inode, os.O_RDONLY)) as handle:
+        handle.pattern.expect(wanted.start, wanted.stop)
         for step in split_range(wanted.start, len(wanted), STEP_BYTES):
             offset_bytes = step.index * STEP_BYTES + step.start_bytes
-            if handle.state.leases.open_count == 1 and offset_bytes >= before.stripe_size_bytes:
-                # The next stripe reuses the buffer of the last one: fresh memory is slow.
-                client.reader.drop(before.inode, offset_bytes // before.stripe_size_bytes - 1)
             data = await client.read(handle, offset_bytes, step.length_bytes)
             check_unchanged(before, handle.state.attributes)
             await send(data)

@@ -211,19 +211,19 @@ async def test_parts_and_their_unnamed_sum_weigh_once_on_a_quota(tmp_path: Path)
         await check_free(3)
 
 
-async def test_a_scan_reads_ahead_and_each_stripe_once(tmp_path: Path) -> None:
+async def test_a_scan_reads_ahead_and_each_byte_once(tmp_path: Path) -> None:
     async with world_in(tmp_path) as world:
         slices, data = await parts(world, 30)
         handle = await joined(world, slices)
         start = len(data) - 100_000
         assert bytes(await world.one.read(handle, start, 100)) == data[start : start + 100]
         assert world.stripes.read_bytes == 16384
-        world.stripes.reads = 0
+        world.stripes.read_bytes = 0
         handle = await world.one.open(handle.inode, os.O_RDONLY)
-        await world.one.read(handle, 0, STRIPE_BYTES)
-        await until(lambda: world.stripes.reads > 3, "the next stripes are fetched")
-        assert await in_steps(world.one, handle) == data
-        assert world.stripes.reads == len(world.stripes.kept)
+        assert await world.one.read(handle, 0, 2 << 20) == data[: 2 << 20]
+        await until(lambda: world.stripes.read_bytes > 9 << 18, "the next stripes are fetched")
+        assert await in_steps(world.one, handle, 2 << 20) == data[2 << 20 :]
+        assert world.stripes.read_bytes <= 1.03 * len(data)  # a stripe that is nearly all missing comes whole
 
 
 async def test_a_copy_by_parts_has_the_stripes_of_its_source(tmp_path: Path) -> None:

@@ -11,8 +11,8 @@ from tests.support.clusters.live_files import chunks_under, files_under
 from tests.support.waiting import until
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
-from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.pieces import pieces_of
+from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
@@ -149,7 +149,8 @@ async def test_the_chunks_of_a_long_file_are_read_at_the_same_time(tmp_path, mon
 
     monkeypatch.setattr(StripeReader, "read_range", counted)
     async with mounted(tmp_path, encrypted=encrypted) as world:
-        await photos(world, 1, 900_000)  # the pack has two chunks of half this length
+        await photos(world, 1, 900_000)  # it reaches into both chunks of the pack
+        await photos(world, 1, 300_000)
         await world.one.sync()
         await world.check()
     assert max(counts) == 2
@@ -600,7 +601,8 @@ async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, 
             await mount.write(handle, 5, b"new")
             assert mount.read_now(handle, 0, 1 << 20, bool) is None
             await mount.flush(handle)
-            assert mount.read_now(handle, 0, 1 << 20, bool) is None
+            changed = world.files[inode][:5] + b"new" + world.files[inode][8:]
+            assert mount.read_now(handle, 0, 1 << 20, bool) == (None if how else changed)
             await mount.release(handle)
 
 
@@ -687,10 +689,16 @@ async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tm
 
 
 @pytest.mark.parametrize(
-    ("step", "long_bytes", "is_fetched"), [(1, 70_001, True), (2, 70_001, False), (1, 70_000, False)]
+    ("step", "long_bytes", "read_bytes", "is_fetched"),
+    [
+        (1, 70_001, 1 << 20, True),
+        (2, 70_001, 1 << 20, False),
+        (1, 70_000, 1 << 20, False),
+        (1, 70_001, 4096, False),
+    ],
 )
 async def test_a_program_that_reads_short_files_in_order_finds_the_next_pack_fetched(
-    tmp_path, monkeypatch, step, long_bytes, is_fetched
+    tmp_path, monkeypatch, step, long_bytes, read_bytes, is_fetched
 ):
     monkeypatch.setattr("wormfs.client.caches.next_files.LONG_READ_BYTES", long_bytes)
     monkeypatch.setattr("wormfs.client.requests.known_answers.PAGE_WAIT_S", 3600)
@@ -700,15 +708,16 @@ async def test_a_program_that_reads_short_files_in_order_finds_the_next_pack_fet
             made += await photos(world, 20, 70_000)
             await world.one.sync()
         pack_ids = [world.stripe(inode).stripe_id for inode in made[::20]]
+        expected, expect = [], SegmentReader.expect
+        monkeypatch.setattr("wormfs.client.content.packs_ahead.LONG_READ_BYTES", 0)  # no pack earns itself
+        monkeypatch.setattr(
+            SegmentReader, "expect", lambda *args: expected.append(args[2].stripe_id) or expect(*args)
+        )
         async with open_filesystem(world.addresses, label="reader", options=OPTIONS, kernel=Kernel()) as fs:
-            expected, expect = [], PacksAhead.expect
-            monkeypatch.setattr(
-                PacksAhead, "expect", lambda *args: expected.append(args[1].stripe_id) or expect(*args)
-            )
             for inode in made[::step]:
                 await fs.lookup(*world.names[inode])
                 handle = await fs.open(inode, os.O_RDONLY)
-                assert bytes(await fs.read(handle, 0, 1 << 20)) == world.files[inode]
+                assert bytes(await fs.read(handle, 0, read_bytes)) == world.files[inode][:read_bytes]
                 await fs.release(handle)
                 assert not set(expected) & set(pack_ids[made.index(inode) // 20 + 2 :])
         assert expected[-2:] == (pack_ids[-2:] if is_fetched else [])

@@ -1,114 +1,109 @@
-"""Whole packs are fetched only where that pays, and the cache keeps its limit."""
+"""Whole packs are fetched only where that pays, and the cache keeps its limits."""
 
 import random
 
+import pytest
 import trio
 import trio.testing
 
-from wormfs.client.content import packs_ahead
-from wormfs.client.content.packs_ahead import PacksAhead
-from wormfs.core.errors import UnavailableError
-from wormfs.rpc.v1 import types_pb2
+from tests.unit.client.test_segment_reader import SIZE, Disks, empty_map
+from wormfs.client.content import packs_ahead, stripe_cache
+from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.read_ahead import ReadPattern
+from wormfs.core.errors import TooFewChunksError
+from wormfs.core.model.patches import PACK_NUMBER, overlay_index, pack
 
-FILE_BYTES, FILES_OF_PACK = 100, 24
-PACK_BYTES = FILE_BYTES * FILES_OF_PACK
-
-
-def read(cache, files):
-    """Read files by number. Returns how many single files, and how many whole packs, were fetched."""
-    singles = wholes = 0
-    for number in files:
-        pack = types_pb2.Stripe(stripe_id=number // FILES_OF_PACK, length_bytes=PACK_BYTES)
-        start = number % FILES_OF_PACK * FILE_BYTES
-        if cache.get(pack.stripe_id) is not None:
-            continue
-        if cache.missed(pack, start, start + FILE_BYTES):
-            cache.put(pack.stripe_id, memoryview(bytes(PACK_BYTES)))
-            wholes += 1
-        else:
-            singles += 1
-    return singles, wholes
+KIB = 1 << 10
 
 
-def shuffled(packs):
-    return random.Random(1).sample(range(packs * FILES_OF_PACK), packs * FILES_OF_PACK)
+class Tree:
+    """Files of one length in full packs."""
 
+    def __init__(self, nursery, packs, file_bytes, pack_bytes=SIZE, **options):
+        self.disks, self.files, self.pack_bytes = Disks(nursery, **options), [], pack_bytes
+        for _ in range(packs):
+            stripe, data = self.disks.stripe(overlay_index(0, PACK_NUMBER), pack_bytes)
+            for at in range(0, pack_bytes - file_bytes + 1, file_bytes):
+                reply = empty_map(len(self.files) + 1, file_bytes)
+                reply.stripes.append(stripe)
+                reply.patches.add(packed=pack([(0, file_bytes, PACK_NUMBER, at)]))
+                self.files.append((InodeState.of_map(reply, ()), data[at : at + file_bytes]))
 
-def test_shuffled_reads_fetch_each_pack_once_if_all_fit():
-    singles, wholes = read(PacksAhead(30 * PACK_BYTES), shuffled(30))
-    assert wholes == 30
-    assert singles < 3 * 30
-
-
-def test_shuffled_reads_of_more_packs_fetch_little_more_than_their_files():
-    singles, wholes = read(PacksAhead(30 * PACK_BYTES), shuffled(60))
-    assert singles + wholes * FILES_OF_PACK < 1.1 * 60 * FILES_OF_PACK
-
-
-def test_a_sample_of_more_packs_than_fit_fetches_hardly_any_whole():
-    samples = [random.Random(seed).sample(range(50 * FILES_OF_PACK), 200) for seed in range(20)]
-    assert sum(read(PacksAhead(35 * PACK_BYTES), each)[1] for each in samples) < 10
-
-
-def test_a_scan_gets_whole_packs_and_keeps_no_more_than_the_limit():
-    cache = PacksAhead(2 * PACK_BYTES)
-    assert read(cache, range(10 * FILES_OF_PACK)) == (28, 10)
-    assert [pack for pack in range(10) if cache.get(pack) is not None] == [8, 9]
-
-
-def test_a_pack_larger_than_the_cache_is_never_fetched():
-    assert read(PacksAhead(PACK_BYTES - 1), range(FILES_OF_PACK)) == (FILES_OF_PACK, 0)
-
-
-def test_long_files_never_fetch_their_pack():
-    cache, size = PacksAhead(1 << 30), packs_ahead.LONG_READ_BYTES
-    pack = types_pb2.Stripe(stripe_id=1, length_bytes=10 * size)
-    assert not any(cache.missed(pack, number * size, (number + 1) * size) for number in range(10))
-
-
-async def test_an_idle_cache_is_emptied(nursery, autojump_clock):
-    cache = PacksAhead(PACK_BYTES)
-    nursery.start_soon(cache.run)
-    read(cache, range(FILES_OF_PACK))
-    for _ in range(10):
-        await trio.sleep(packs_ahead.IDLE_S * 0.7)
-        assert cache.get(0) is not None
-    await trio.sleep(packs_ahead.IDLE_S * 2.1)
-    assert cache.get(0) is None
-
-
-async def test_prefetches_are_limited_and_a_failed_one_wakes_its_readers(nursery, autojump_clock):
-    async def fail():
-        await trio.sleep(1)
-        raise UnavailableError("no answer")
-
-    cache, most = PacksAhead(PACK_BYTES), packs_ahead.PREFETCHES_MAX
-    assert not cache.prefetch(0, fail)
-    nursery.start_soon(cache.run)
-    await trio.sleep(1)
-    assert [cache.prefetch(each, fail) for each in (0, *range(most + 1))] == [
-        True,
-        False,
-        *[True] * (most - 1),
-        False,
-    ]
-    waits = list(cache.prefetches.values())
-    await trio.sleep(2)
-    assert [each.is_set() for each in waits] == [True] * most
-    assert cache.prefetch(0, fail)
-
-
-async def test_an_expected_pack_is_fetched_once_and_only_into_a_cache_with_room(nursery):
-    pack = types_pb2.Stripe(stripe_id=1, length_bytes=PACK_BYTES)
-    for packs, is_fetched in ((4, True), (3, False)):
-        cache, fetches = PacksAhead(packs * PACK_BYTES), []
-
-        async def fetch(cache=cache, fetches=fetches):
-            fetches.append(cache.put(1, memoryview(bytes(PACK_BYTES))))
-
-        nursery.start_soon(cache.run)
-        for _ in range(3):
+    async def read(self, files, length=SIZE):
+        for state, data in files:
+            assert await self.disks.read(state, ReadPattern(), 0, length) == data[:length]
+            self.disks.cache.closed(state.inode)
             await trio.testing.wait_all_tasks_blocked()
-            cache.expect(pack, fetch)
-        assert len(fetches) == is_fetched
-        assert read(cache, [FILES_OF_PACK]) == (int(not is_fetched), 0)
+
+    @property
+    def wholes(self):
+        return [each for each, length in self.disks.requests if length == self.pack_bytes]
+
+    def shuffled(self, count=None):
+        return random.Random(1).sample(self.files, count or len(self.files))
+
+
+async def test_a_scan_gets_whole_packs_and_keeps_no_more_than_the_limit(nursery):
+    tree = Tree(nursery, 10, 32 * KIB, pack_cache_bytes=2 * SIZE)
+    await tree.read(tree.files)
+    assert tree.wholes == list(range(1, 11))
+    assert len(tree.disks.requests) == 10 * (3 + 1)
+    assert [each for each in range(1, 11) if tree.disks.cache.get(each, 0, SIZE)] == [9, 10]
+
+
+async def test_shuffled_reads_of_short_files_fetch_each_pack_once_if_all_fit(nursery):
+    tree = Tree(nursery, 8, 8 * KIB)
+    await tree.read(tree.shuffled())
+    assert sorted(tree.wholes) == list(range(1, 9))
+    assert len(tree.disks.requests) <= 8 * (4 + 1)
+
+
+@pytest.mark.parametrize(("file_bytes", "count"), [(8 * KIB, 300), (64 * KIB, 200), (64 * KIB, None)])
+async def test_shuffled_reads_of_more_packs_than_fit_cost_about_their_files(
+    nursery, monkeypatch, file_bytes, count
+):
+    monkeypatch.setattr(packs_ahead, "CREDIT_MAX_BYTES", SIZE)
+    tree = Tree(nursery, 48, file_bytes)
+    files = tree.shuffled(count)
+    await tree.read(files)
+    assert tree.disks.read_bytes <= len(files) * (2 * file_bytes + packs_ahead.REQUEST_BYTES) + 2 * SIZE
+
+
+async def test_the_headers_of_files_earn_no_pack(nursery):
+    tree = Tree(nursery, 2, 32 * KIB, 2 * SIZE)
+    await tree.read(tree.files, 4 * KIB)
+    assert tree.disks.read_bytes == (len(tree.files) + 4) * 16 * KIB  # the first four were fetched whole
+
+
+async def test_a_pack_larger_than_the_cache_is_never_fetched(nursery):
+    tree = Tree(nursery, 1, 32 * KIB, pack_cache_bytes=SIZE - 1)
+    await tree.read(tree.files)
+    assert not tree.wholes
+
+
+async def test_long_files_never_fetch_their_pack(nursery):
+    tree = Tree(nursery, 1, packs_ahead.LONG_READ_BYTES, 8 * SIZE)
+    await tree.read(tree.files)
+    assert not tree.wholes
+
+
+async def test_idle_packs_are_freed(nursery, autojump_clock):
+    tree = Tree(nursery, 1, 32 * KIB)
+    nursery.start_soon(tree.disks.cache.run)
+    await tree.read(tree.files)
+    for _ in range(10):
+        await trio.sleep(stripe_cache.IDLE_S * 0.7)
+        assert tree.disks.cache.get(1, 0, SIZE) is not None
+    await trio.sleep(stripe_cache.IDLE_S * 2.1)
+    assert tree.disks.cache.packs.used_bytes == 0
+
+
+async def test_the_files_of_a_pack_that_cannot_be_read_whole_are_read_singly(nursery, autojump_clock):
+    async def fail(*_):
+        await trio.sleep(1)
+        raise TooFewChunksError("a block of another file is damaged")
+
+    tree = Tree(nursery, 1, 32 * KIB)
+    tree.disks.read_full = fail
+    await tree.read(tree.files)
+    assert len(tree.disks.requests) == len(tree.files)

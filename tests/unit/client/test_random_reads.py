@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from tests.support.waiting import until
 from tests.unit.client.test_mount_packs import mounted, photos, read_now_from_disks
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 
@@ -26,10 +27,24 @@ async def test_random_reads_fetch_little_more_than_their_bytes(tmp_path, monkeyp
             await world.other.release(handle)
 
 
+async def test_files_are_read_and_closed_while_their_stripes_are_being_fetched_ahead(tmp_path, monkeypatch):
+    read_now_from_disks(tmp_path, monkeypatch)
+    async with mounted(tmp_path) as world:
+        mount, step = world.one, 256 << 10
+        for inode, length in zip(await photos(world, 4, 6 * MIB), [6 * MIB] * 3 + [step], strict=True):
+            handle = await mount.open(inode, os.O_RDONLY)
+            for at in range(0, length, step):
+                found = mount.read_now(handle, at, step, bool) or await mount.read(handle, at, step)
+                assert found == world.files[inode][at : at + step]
+            assert mount.stripe_content.cache.streams.used_bytes >= 4 * MIB
+            await mount.release(handle)
+            await until(lambda: not mount.stripe_content.cache.streams.used_bytes, "the memory is free")
+
+
 async def test_a_range_of_one_chunk_is_read_without_a_task(tmp_path, monkeypatch):
     read_now_from_disks(tmp_path, monkeypatch)
     async with mounted(tmp_path) as world:
         (inode,) = await photos(world, 1, 12 * MIB)
         handle, at = await world.one.open(inode, os.O_RDONLY), 5 * MIB + 20_001
-        assert world.one.read_now(handle, 5 * MIB - 1, 100_000, bool) is None
+        assert world.one.read_now(handle, 7 * MIB - 1, 100_000, bool) is None
         assert world.one.read_now(handle, at, 100_000, bool) == world.files[inode][at : at + 100_000]

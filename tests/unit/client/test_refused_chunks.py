@@ -28,7 +28,7 @@ async def test_a_refused_read_is_tried_again(tmp_path: Path) -> None:
         assert bytes(await two.fs.read(reader, 0, len(content))) == content
         assert stripes.refusals == 0
         stripes.refusals = 99
-        two.fs.reader.drop(handle.inode)
+        two.fs.stripe_content.cache.clear()
         with pytest.raises(DataLossError, match="can be read"):
             await two.fs.read(reader, 0, len(content))
 

@@ -6,8 +6,9 @@ import pytest
 import trio.testing
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.file_reader import FileReader, ReadPattern
+from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.read_ahead import ReadPattern
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.options import ClientOptions
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
@@ -23,11 +24,15 @@ K, SIZE = 2, 512 << 10
 class Disks:
     """Stripes in memory, below a real reader."""
 
-    def __init__(self, nursery):
+    def __init__(self, nursery, **options):
         self.kept, self.requests, self.random = {}, [], Random(1)
-        options = ClientOptions(cache_bytes=16 * SIZE, block_cache_bytes=0, pack_cache_bytes=16 * SIZE)
+        options = ClientOptions(**{"cache_bytes": 16 * SIZE, "pack_cache_bytes": 16 * SIZE, **options})
         content = StripeContent(self, None, BytesPool(16 * SIZE), nursery, options)
-        self.reader = FileReader(content, nursery, options)
+        self.reader, self.cache = FileReader(content, options), content.cache
+
+    @property
+    def read_bytes(self):
+        return sum(length for _, length in self.requests)
 
     def stripe(self, index, length=SIZE):
         chunk = chunk_length_bytes(length, K)
@@ -50,11 +55,9 @@ class Disks:
         async def have_map(*_):
             pass
 
-        sequential, found = pattern.note(offset, length), bytearray()
+        found = bytearray()
         for part in split_range(offset, length, SIZE):
-            found += await self.reader.read_part(
-                state, part, pattern, have_map, sequential=sequential, tries=1
-            )
+            found += await self.reader.read_part(state, part, pattern, have_map, tries=1)
         return found
 
 
@@ -89,8 +92,12 @@ def random_file(disks, inode):
     return InodeState.of_map(reply, inline), content
 
 
-async def test_random_and_sequential_reads_of_any_layers_match_a_bytearray(nursery):
-    disks = Disks(nursery)
+@pytest.mark.parametrize("limit", [0, SIZE // 4, 16 * SIZE])
+async def test_random_and_sequential_reads_of_any_layers_match_a_bytearray(nursery, limit):
+    async def check(start, length):
+        assert await disks.read(state, ReadPattern(), start, length) == content[start : start + length]
+
+    disks = Disks(nursery, cache_bytes=limit, block_cache_bytes=limit)
     for inode in range(1, 50):
         state, content = random_file(disks, inode)
         for _ in range(3):
@@ -101,6 +108,9 @@ async def test_random_and_sequential_reads_of_any_layers_match_a_bytearray(nurse
         reused = bytearray(b"x" * (SIZE + 100))
         await disks.reader.fill_base(state, 0, reused)
         assert reused == content + bytes(100)
+        async with trio.open_nursery() as readers:
+            for _ in range(6):
+                readers.start_soon(check, disks.random.randrange(SIZE), 1 << disks.random.randrange(20))
         pattern, step = ReadPattern(), SIZE // 4
         read = [await disks.read(state, pattern, start, step) for start in range(0, SIZE, step)]
         assert b"".join(read) == content
@@ -116,21 +126,26 @@ async def test_a_packed_tail_is_read_ahead_with_one_request_and_without_its_pack
         reply.stripes.extend([stripe, packed])
         reply.patches.add(index=first + 1, packed=pack([(0, tail, PACK_NUMBER, number * tail)]))
         state, pattern, content = InodeState.of_map(reply, ()), ReadPattern(), data + tails[number * tail :]
+        before = len(disks.requests)
         for start in range(0, SIZE + tail, step):
-            if start == SIZE:
+            if start == SIZE and number > 1:  # the first two files have earned it
                 await trio.testing.wait_all_tasks_blocked()
-                assert disks.requests[-1] == (packed.stripe_id, tail)
+                assert (packed.stripe_id, tail) in disks.requests[before:]
             assert await disks.read(state, pattern, first * SIZE + start, step) == content[start:][:step]
-    assert [length for each, length in disks.requests if each == packed.stripe_id] == [tail] * 5
+    assert [length for each, length in disks.requests if each == packed.stripe_id] == [step] * 6 + [tail] * 3
 
 
-async def test_readers_that_share_the_cache_fetch_each_stripe_once(nursery, autojump_clock):
+async def test_readers_that_share_the_cache_fetch_each_byte_once(nursery, autojump_clock):
     disks, count, step, fetched = Disks(nursery), 24, SIZE // 4, []
     shape = {"k": K, "chunk_length_bytes": SIZE // K, "length_bytes": SIZE, "valid_bytes": SIZE}
 
-    async def read_full(_inode, stripe, _out):
-        fetched.append(stripe.stripe_id)
+    async def read_full(_inode, _stripe, out):
+        fetched.append(len(out))
         await trio.sleep(disks.random.expovariate(30))
+
+    async def read_range(inode, stripe, _chunk, start, end):
+        await read_full(inode, stripe, out := bytearray(end - start))
+        return out
 
     async def read_film(inode):
         reply, pattern = empty_map(inode, count * SIZE), ReadPattern()
@@ -140,8 +155,77 @@ async def test_readers_that_share_the_cache_fetch_each_stripe_once(nursery, auto
             await disks.read(state, pattern, start, step)
             await trio.sleep(0.0005)
 
-    disks.read_full = read_full
+    disks.read_full, disks.read_range = read_full, read_range
     async with trio.open_nursery() as readers:
         for inode in range(1, 5):
             readers.start_soon(read_film, inode)
-    assert len(fetched) == 4 * count
+    assert sum(fetched) == 4 * count * SIZE
+    assert fetched.count(SIZE) > 2 * count
+
+
+def patched_file(disks, patch_bytes, count):
+    """A file that has grown by `count` patches, each in an overlay of its own."""
+    reply, content = empty_map(1, count * patch_bytes), b""
+    for number in range(1, count + 1):
+        overlay, data = disks.stripe(overlay_index(0, number), patch_bytes)
+        reply.stripes.append(overlay)
+        for part in split_range(len(content), patch_bytes, SIZE):
+            at = part.index * SIZE + part.start_bytes - len(content)
+            reply.patches.add(
+                index=part.index, packed=pack([(part.start_bytes, part.length_bytes, number, at)])
+            )
+        content += data
+    return reply, content
+
+
+async def test_a_file_of_patches_is_read_ahead_and_costs_what_it_holds_across_recalls(nursery):
+    disks, pattern, step, waits = Disks(nursery), ReadPattern(), SIZE // 4, 0
+    reply, content = patched_file(disks, 100_032, 120)
+    state = InodeState.of_map(reply, ())
+    for start in range(0, len(content), step):
+        index, within = divmod(start, SIZE)
+        waits += disks.reader.in_memory(state, state.segments(index, within, within + step)) is None
+        assert await disks.read(state, pattern, start, step) == content[start : start + step]
+        state.drop_map()
+        state.adopt_map(reply)
+        again = max(0, start - 2 * step)  # the kernel has lost its pages
+        assert await disks.read(state, pattern, again, step) == content[again : again + step]
+        await trio.testing.wait_all_tasks_blocked()
+    assert disks.read_bytes <= 1.02 * len(content)
+    assert waits <= (2 << 20) // step
+
+
+async def test_remembered_pieces_are_merged_without_a_read_after_a_close_and_a_scan(nursery):
+    disks = Disks(nursery)
+    reply, content = patched_file(disks, SIZE // 4, 4)
+    for overlay in reply.stripes:
+        disks.reader.segments.remember(1, overlay, memoryview(disks.kept[overlay.stripe_id]))
+    film = empty_map(2, 40 * SIZE)
+    film.stripes.extend(disks.stripe(index)[0] for index in range(40))
+    await disks.read(InodeState.of_map(film, ()), ReadPattern(), 0, 40 * SIZE)
+    disks.cache.closed(1)
+    disks.requests.clear()
+    await disks.reader.fill_base(InodeState.of_map(reply, ()), 0, merged := bytearray(SIZE))
+    assert (merged, disks.requests) == (content, [])
+    assert disks.cache.streams.used_bytes <= 16 * SIZE
+
+
+async def test_a_read_outlives_the_cancelled_read_whose_fetch_it_shared(nursery, autojump_clock):
+    disks, reply = Disks(nursery), empty_map(1, SIZE)
+    stripe, data = disks.stripe(0)
+    reply.stripes.append(stripe)
+    state, read_full = InodeState.of_map(reply, ()), disks.read_full
+
+    async def slowly(*args):
+        await trio.sleep(10)
+        await read_full(*args)
+
+    async def impatient():
+        with trio.move_on_after(2):
+            await disks.read(state, ReadPattern(), 0, SIZE)
+
+    disks.read_full = slowly
+    nursery.start_soon(impatient)
+    await trio.sleep(1)
+    assert await disks.read(state, ReadPattern(), 5, 100) == data[5:105]
+    assert trio.current_time() == 2

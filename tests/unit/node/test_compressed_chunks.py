@@ -36,7 +36,7 @@ async def test_repair_keeps_a_stripe_compressed(tmp_path: Path, encrypted: bool)
             assert (header.compressed, header.stripe_length_bytes) == (True, before.compressed_bytes)
 
 
-async def test_reads_without_a_task_decompress(tmp_path: Path) -> None:
+async def test_reads_without_a_task_decompress(tmp_path: Path, monkeypatch) -> None:
     data, far = Random(1).randbytes(STRIPE_BYTES).translate(b"abcdef" * 42 + b"abcd"), 100 * STRIPE_BYTES
     async with space_world(tmp_path) as world:
         inode = await world.make(data, await world.directory(b"d", compression="zstd"))
@@ -45,16 +45,16 @@ async def test_reads_without_a_task_decompress(tmp_path: Path) -> None:
         await world.one.release(writing)
         stripe = world.node.stripes(inode)[1]
         assert stripe.chunk_length_bytes > BLOCK  # so a frame lies across blocks and chunks
+
+        def from_disk(_link, _inode, _stripe, chunk, start, length_bytes, _patience_ms):
+            path = world.node.store.chunk_path(stripe.disks[chunk], ChunkKey(inode, stripe.stripe_id, chunk))
+            return bytearray(path.read_bytes()[HEADER_BYTES + start :][:length_bytes])
+
+        # The node runs in this loop, so it cannot answer in time.
+        monkeypatch.setattr("wormfs.client.requests.quick_reading.get_block_now", from_disk)
         for start in (0, 65536 - 4096, 70_000, STRIPE_BYTES - 4096):
             async with open_filesystem(world.addresses, label="cold") as fs:
                 handle = await fs.open(inode, os.O_RDONLY)
-                # The node runs in this loop, so it cannot answer in time: the blocks come from the cache.
-                for chunk in range(stripe.k):
-                    key = ChunkKey(inode, stripe.stripe_id, chunk)
-                    held = world.node.store.chunk_path(stripe.disks[chunk], key).read_bytes()[HEADER_BYTES:]
-                    for block, at in enumerate(range(0, len(held), BLOCK)):
-                        fs.stripe_content.cache.put_block(
-                            stripe.stripe_id, chunk, block, bytearray(held[at : at + BLOCK])
-                        )
+                await fs.read(handle, 0, STRIPE_BYTES)  # connects to the node
                 found = fs.read_now(handle, far + start, 4096, lambda: False)
                 assert bytes(found or b"") == data[start : start + 4096]

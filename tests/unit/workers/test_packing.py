@@ -11,7 +11,7 @@ import trio
 from tests.support.waiting import until
 from tests.unit.node.space_world import POLICY, STRIPE_BYTES, World, space_world
 from wormfs.client.content import chunk_calls, stripe_reader
-from wormfs.client.content.packs_ahead import FETCH_SCORE
+from wormfs.client.content.packs_ahead import FETCH_SCORE, SHORT_SCORE
 from wormfs.core.auth.access import Principal
 from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.content.packs import FILES_MIN, PACK_INDEX
@@ -83,9 +83,9 @@ async def test_a_file_costs_one_request_and_a_scan_few(
         inodes = await world.make_many(14, size_bytes=9000)
         await world.pack()
         assert len(world.stripe_ids()) == 1
-        for inode in reversed(inodes):
+        for inode in inodes[::-5]:
             assert await world.read(inode) == world.files[inode]
-        assert len(requests) == len(inodes)
+        assert len(requests) == 3
         requests.clear()
         for inode in inodes:
             assert await world.read(inode, world.one) == world.files[inode]
@@ -96,7 +96,7 @@ async def test_a_random_reader_does_not_wait_for_the_pack_that_it_has_earned(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path) as world:
-        inodes = await world.make_many(FETCH_SCORE + 2)
+        inodes = await world.make_many(18)
         await world.pack()
         content, arrives = world.other.stripe_content, trio.Event()
         read_whole = content.read_whole
@@ -109,9 +109,9 @@ async def test_a_random_reader_does_not_wait_for_the_pack_that_it_has_earned(
             assert await world.read(inode) == world.files[inode]
 
         monkeypatch.setattr(content, "read_whole", slowly)
-        for inode in reversed(inodes[2:]):
+        for inode in reversed(inodes[-FETCH_SCORE // SHORT_SCORE :]):
             await check(inode)
-        (prefetch,) = content.packs.prefetches.values()
+        (prefetch,) = [entry.fetching for entry in content.cache.packs.entries]
         monkeypatch.setattr(content, "read_range", None)  # later reads use the pack
         async with trio.open_nursery() as nursery:
             nursery.start_soon(check, inodes[1])

@@ -12,7 +12,7 @@ from tests.unit.node.space_world import STRIPE_BYTES
 from tests.unit.workers.mirror_world import SHARE, mirrored, mock_connection, records_sent
 from tests.unit.workers.test_inline_drain import _inline_only  # noqa: F401 - a fixture
 from wormfs.core.errors import TooFewChunksError
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.limits import CHECKSUM_BLOCK_BYTES, FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.records import Span
 from wormfs.fs.replication.base_file import BaseFile
 from wormfs.master.snapshots import comparing
@@ -164,7 +164,7 @@ async def test_of_a_replaced_range_only_samples_of_the_old_bytes_are_read(tmp_pa
         await it.world.write(it.inode, 0, os.urandom(STRIPES * STRIPE_BYTES))
         await it.round()
         assert it.data_bytes == STRIPES * STRIPE_BYTES
-        assert sum(it.read_bytes[each] for each in old) == STRIPE_BYTES + (STRIPES - 1) * 4096
+        assert sum(it.read_bytes[each] for each in old) == STRIPE_BYTES + (STRIPES - 1) * CHECKSUM_BLOCK_BYTES
 
 
 @pytest.mark.usefixtures("_pieces_are_stripes")

@@ -7,8 +7,8 @@ from itertools import groupby
 from operator import attrgetter
 
 from wormfs.client.caches.fetched_ahead import Fetched, FetchedPage
-from wormfs.client.content.packs_ahead import LONG_READ_BYTES
-from wormfs.client.content.stripe_content import StripesAhead, coded_bytes
+from wormfs.client.content.packs_ahead import LONG_READ_BYTES, PacksAhead
+from wormfs.client.content.stripe_content import coded_bytes
 from wormfs.core.lru import LruDict
 from wormfs.rpc.v1 import filesystem_pb2, types_pb2
 
@@ -20,6 +20,8 @@ FILE_MAX_BYTES = 1 << 20
 PACK_RUN_MIN = 8
 """A pack is fetched ahead if so many files in a row lie in it, and a program has opened as many in order."""
 PACK_AHEAD_FILES = 128
+_PACKS_CACHED_MIN = 4
+"""A pack is fetched ahead only if the cache has space for so many."""
 _PAGES_MAX = 8
 _NAME = attrgetter("name")
 
@@ -56,9 +58,13 @@ def _pack_runs(entries: Sequence[filesystem_pb2.DirEntry]) -> Iterator[int]:
 class NextFiles:
     """Prefetches the stripes of the files that a program will read next."""
 
-    def __init__(self, stripes: StripesAhead, expect_pack: Callable[[int, types_pb2.Stripe], None]) -> None:
-        self._stripes = stripes
-        self._expect_pack = expect_pack
+    def __init__(
+        self, packs: PacksAhead, expect: Callable[[int, types_pb2.Stripe], None], limit_bytes: int
+    ) -> None:
+        """`expect(inode, stripe)` fetches a stripe. `limit_bytes`: for the short stripes of one window."""
+        self._packs = packs
+        self._expect = expect
+        self._limit_bytes = limit_bytes
         self._entries_in_order = 0
         self._walks = LruDict[FetchedPage, _PageWalk](_PAGES_MAX)
         self._in_order = 0
@@ -73,16 +79,20 @@ class NextFiles:
         position = bisect_right(walk.names, found.entry.name)
         self._in_order = self._in_order + 1 if 0 <= position - walk.position <= 1 else 0
         walk.position = position
-        if self._in_order < IN_ORDER_MIN or walk.fetched == len(walk.files):
+        if (
+            self._in_order < IN_ORDER_MIN
+            or not self._packs.reads_whole_files
+            or walk.fetched == len(walk.files)
+        ):
             return
         window = min(self._in_order, FILES_MAX)
         if walk.fetched > position + window // 2:  # fetch several at once: then each node wakes once
             return
-        available_bytes = self._stripes.limit_bytes // 2
+        available_bytes = self._limit_bytes
         for at, entry in enumerate(walk.files[position : position + window], position):
             available_bytes -= coded_bytes(entry.stripes[0])
             if available_bytes >= 0 and at >= walk.fetched:
-                self._stripes.fetch(entry.inode, entry.stripes[0])
+                self._expect(entry.inode, entry.stripes[0])
                 walk.fetched = at + 1
 
     def _follow_packs(self, walk: _PageWalk, found: Fetched) -> None:
@@ -98,7 +108,9 @@ class NextFiles:
         if runs and runs[-1] < position + min(self._entries_in_order, PACK_AHEAD_FILES):
             walk.expected = runs.pop()
             first = entries[walk.expected]
-            self._expect_pack(first.inode, first.stripes[0])
+            fits = _PACKS_CACHED_MIN * first.stripes[0].length_bytes <= self._packs.limit_bytes
+            if fits and self._packs.reads_whole_files:
+                self._expect(first.inode, first.stripes[0])
 
     def _begin(self, page: FetchedPage) -> _PageWalk:
         files = [

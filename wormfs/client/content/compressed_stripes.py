@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import trio
 
-from wormfs.client.content.stripe_cache import StripeCache
+from wormfs.client.content.stripe_cache import Cached, StripeCache
 from wormfs.codec import compression
 from wormfs.codec.compression import FRAME_BYTES
 from wormfs.core.errors import FramesBrokenError
@@ -16,7 +16,6 @@ from wormfs.rpc.v1 import types_pb2
 
 IN_LOOP_MAX_BYTES = 2 * FRAME_BYTES
 """Longer stripes go to a thread. For shorter ones the way there and back would cost as much as the work."""
-_TABLE, _FRAMES = -1, -2  # in the cache of blocks, in place of the index of a chunk
 
 T = TypeVar("T")
 ReadPayload = Callable[[int, int, memoryview], Awaitable[None]]
@@ -42,7 +41,7 @@ async def decompress_stripe(compressed: memoryview, out: memoryview) -> None:
 
 
 class FrameReader:
-    """Reads small ranges of compressed stripes. Tables and decompressed frames go to the cache of blocks."""
+    """Reads small ranges of compressed stripes. Their tables are cached under the negative stripe id."""
 
     def __init__(self, cache: StripeCache) -> None:
         self._cache = cache
@@ -57,11 +56,11 @@ class FrameReader:
 
     def read_now(
         self, stripe: types_pb2.Stripe, start: int, end: int, read: Callable[[int, int, memoryview], bool]
-    ) -> memoryview | None:
+    ) -> bytearray | None:
         """The same without a task. None if `read` returns False, or the frames are broken."""
-        out = memoryview(bytearray(end - start))
+        out = bytearray(end - start)
         try:
-            return out if all(starmap(read, self._steps(stripe, start, end, out))) else None
+            return out if all(starmap(read, self._steps(stripe, start, end, memoryview(out)))) else None
         except FramesBrokenError:
             return None
 
@@ -70,34 +69,24 @@ class FrameReader:
         if start >= end:
             return
         numbers = range(start // FRAME_BYTES, -(-end // FRAME_BYTES))
-        cached = [self._cache.get_block(stripe.stripe_id, _FRAMES, number) for number in numbers]
-        frames = [frame for frame in cached if frame is not None]
-        if len(frames) < len(numbers):
-            frames = yield from self._fetch(stripe, numbers)
-        for number, frame in zip(numbers, frames, strict=True):
-            base = number * FRAME_BYTES
+        borders = yield from self._borders(stripe)
+        first, last = borders[numbers.start], borders[numbers.stop]
+        compressed = memoryview(bytearray(last - first))
+        yield first, last, compressed
+        for number in numbers:
+            packed = compressed[borders[number] - first : borders[number + 1] - first]
+            frame, base = self._decompressor.frame(packed, number, stripe.length_bytes), number * FRAME_BYTES
             low, high = max(start, base), min(end, base + FRAME_BYTES)
             out[low - start : high - start] = memoryview(frame)[low - base : high - base]
 
-    def _fetch(self, stripe: types_pb2.Stripe, numbers: range) -> Generator[_Wanted, None, list[bytearray]]:
-        borders = yield from self._borders(stripe)
-        first, end = borders[numbers.start], borders[numbers.stop]
-        compressed = memoryview(bytearray(end - first))
-        yield first, end, compressed
-        frames = []
-        for number in numbers:
-            frame = compressed[borders[number] - first : borders[number + 1] - first]
-            frames.append(bytearray(self._decompressor.frame(frame, number, stripe.length_bytes)))
-            self._cache.put_block(stripe.stripe_id, _FRAMES, number, frames[-1])
-        return frames
-
     def _borders(self, stripe: types_pb2.Stripe) -> Generator[_Wanted, None, memoryview]:
         """The frames' borders. The cache keeps them as unsigned 32-bit numbers."""
-        packed = self._cache.get_block(stripe.stripe_id, _TABLE, 0)
-        if packed is None:
-            end = stripe.compressed_bytes
-            table = memoryview(bytearray(min(end, compression.table_bytes(stripe.length_bytes))))
-            yield end - len(table), end, table
-            packed = bytearray(array("I", compression.frame_borders(table, stripe.length_bytes, end)))
-            self._cache.put_block(stripe.stripe_id, _TABLE, 0, packed)
+        for entry in self._cache.find(-stripe.stripe_id, 0, 1):
+            self._cache.used(entry, 0)
+            return memoryview(entry.buffer).cast("I")
+        end = stripe.compressed_bytes
+        table = memoryview(bytearray(min(end, compression.table_bytes(stripe.length_bytes))))
+        yield end - len(table), end, table
+        packed = bytearray(array("I", compression.frame_borders(table, stripe.length_bytes, end)))
+        self._cache.add(Cached(-stripe.stripe_id, 0, len(packed), packed), self._cache.blocks)
         return memoryview(packed).cast("I")

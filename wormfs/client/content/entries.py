@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Protocol, cast, runtime_checkable
 
-from wormfs.client.content.file_reader import ReadPattern
 from wormfs.client.content.inode_state import InodeState
+from wormfs.client.content.read_ahead import ReadPattern
 from wormfs.core.errors import CallerGoneError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES
 from wormfs.core.model.records import Inode

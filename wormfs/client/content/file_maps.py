@@ -65,8 +65,6 @@ class FileMaps:
         if _same_stripes(state, message):
             pass  # so reads under way may go on
         elif message.attributes.change > state.attributes.change or not self.trusted(state):
-            if not state.has_dirty:
-                self.reader.drop(state.inode)
             state.drop_map()
         state.adopt_attributes(message.attributes)
         if not _same_stripes(state, message):
@@ -95,8 +93,6 @@ class FileMaps:
             trusted = self.trusted(state)
             if state.has_map(index) and (trusted or attempt >= MAP_UNTRUSTED_TRIES):
                 return
-            if not trusted and not state.has_dirty:
-                self.reader.drop(state.inode)
             await self.fetch(state, index)
             # Recalls keep overtaking the replies: use the last reply, which was correct when the master sent
             # it.

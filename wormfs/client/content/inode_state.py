@@ -1,8 +1,8 @@
 """What a client knows of one inode it has open or dirty: map, inline ranges, uncommitted bytes.
 
 Invariants, kept by everyone who changes a state:
-- `map_version` grows whenever stripes, patches or inline ranges change or are dropped: committed content that
-  was read under an older version must not be cached.
+- `map_version` grows whenever stripes, patches or inline ranges change or are dropped: a recall waits for
+  the reads that began under an older version.
 - `version` grows with `map_version` and with every local write: a read that began under an older
   one is done again, since bytes may have moved from dirty to the map meanwhile.
 - `dirty` and `storing` are filled only while the write lease is held (inode_leases.py).

@@ -1,17 +1,25 @@
-"""Reads committed bytes by their segments (core/layout/segments.py): for mounts, S3, workers and rescue."""
+"""Reads committed bytes by their segments (core/layout/segments.py): for mounts, S3, workers and rescue.
 
-from collections.abc import Sequence
+Every read takes the same steps, whatever the form of the content: it groups its segments by stripe, plans the
+fetches of what the cache lacks (fetch_plan.py), and waits for those and for the fetches of other reads.
+"""
+
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import accumulate, chain, groupby, pairwise
 from operator import attrgetter
 
+import trio
+
+from wormfs.client.content.fetch_plan import Range, is_nearly_whole, plan_fetches
 from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.parallel_reads import read_each
-from wormfs.client.content.pieces import Piece
+from wormfs.client.content.pieces import Buffer, Piece
+from wormfs.client.content.stripe_cache import Cached, Quota, overlapping
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.codec.buffers import mapped_memory
-from wormfs.core.errors import DataLossError
+from wormfs.core.errors import ChunksOfflineError, WormError
 from wormfs.core.layout.segments import Segment
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.model.patches import is_pack
@@ -19,37 +27,19 @@ from wormfs.core.model.records import Span
 from wormfs.core.model.stripes import split_range
 from wormfs.rpc.v1 import types_pb2
 
-GAP_MAX_BYTES = 4 * CHECKSUM_BLOCK_BYTES
-"""Reading so many needless bytes between two segments is cheaper than a second request."""
-_NEEDLESS_SHARE = 8
-"""A stripe is read whole if at most its length divided by this is needless."""
+SHORT_RANGE_BYTES = 8 * CHECKSUM_BLOCK_BYTES
+"""Up to this length a part of a stripe counts as blocks, and stays cached when its file is closed."""
 
-_Part = tuple[int, int, int]
-"""Bytes to copy from a stripe: their offset in it, their length, and their offset in the output."""
+_Fetch = tuple[types_pb2.Stripe, Cached]
+_Needed = dict[int, tuple[types_pb2.Stripe, list[Range]]]
 
 
-def bare_place(inode: int, stripe: types_pb2.Stripe) -> tuple[int, int, int]:
-    """Where the stripe cache keeps a stripe with nothing laid over it. It is valid under every map."""
-    return inode, -stripe.stripe_id, 0
-
-
-def _runs(parts: list[_Part]) -> list[list[_Part]]:
-    """Groups of sorted parts that lie close together: one read fetches each."""
-    runs = [[parts[0]]]
-    for part in parts[1:]:
-        at, length, _ = runs[-1][-1]
-        if 0 <= part[0] - at - length <= GAP_MAX_BYTES:
-            runs[-1].append(part)
-        else:
-            runs.append([part])
-    return runs
-
-
-def _is_read_in_place(stripe: types_pb2.Stripe, parts: list[_Part], space_bytes: int) -> bool:
-    needless_bytes = stripe.length_bytes - (parts[-1][0] + parts[-1][1] - parts[0][0])
-    if needless_bytes * _NEEDLESS_SHARE > stripe.length_bytes or whole_bytes(stripe) > space_bytes:
-        return False
-    return all(at == to for at, _, to in parts)
+def _by_stripe(segments: Sequence[MapSegment]) -> _Needed:
+    needed: _Needed = {}
+    for _, length, source, at in segments:
+        if isinstance(source, types_pb2.Stripe):
+            needed.setdefault(source.stripe_id, (source, []))[1].append((at, at + length))
+    return needed
 
 
 class SegmentReader:
@@ -60,6 +50,8 @@ class SegmentReader:
         self._packs = stripes.packs
         self._cache = stripes.cache
 
+    # --- from memory ------------------------------------------------------------------------------
+
     def in_memory(self, inode: int, segment: MapSegment) -> bytes | memoryview | None:
         """The bytes of a segment, valid until the next await. None: they must be fetched."""
         _, length, source, at = segment
@@ -67,27 +59,73 @@ class SegmentReader:
             return bytes(length)
         if isinstance(source, Piece):
             return source.data[at : at + length]
-        whole = self._whole_in_memory(inode, source)
-        return None if whole is None else whole[at : at + length]
+        return self._cache.get(source.stripe_id, at, at + length)
 
     def remember(self, inode: int, stripe: types_pb2.Stripe, data: memoryview) -> None:
         """Cache a copy of the plain bytes of a stripe or overlay that this client has just stored."""
-        place = bare_place(inode, stripe)
-        self._cache.fill(place[:2], self._cache.begin(*place), bytearray(data))
+        if length := min(len(data), stripe.length_bytes):
+            self._cache.add(
+                Cached(stripe.stripe_id, 0, length, bytearray(data[:length])), self._cache.streams
+            )
 
-    def _whole_in_memory(self, inode: int, stripe: types_pb2.Stripe) -> memoryview | None:
-        if (pack := self._packs.get(stripe.stripe_id)) is not None:
-            return pack
-        entry = self._cache.get(*bare_place(inode, stripe))
-        return None if entry is None or entry.buffer is None else memoryview(entry.buffer)
+    def keep(self, inode: int, stripe: types_pb2.Stripe, start: int, data: bytearray) -> None:
+        """Cache bytes of a stripe that a read has fetched by itself. They end at the borders of blocks."""
+        entry = Cached(stripe.stripe_id, start, min(start + len(data), stripe.length_bytes), data)
+        self._add(inode, stripe, entry, self._cache.streams)
+
+    def _add(self, inode: int, stripe: types_pb2.Stripe, entry: Cached, long_ranges: Quota | None) -> None:
+        length = entry.end_bytes - entry.start_bytes
+        if length <= SHORT_RANGE_BYTES and (length < stripe.length_bytes or is_pack(stripe.index)):
+            self._cache.add(entry, self._cache.blocks)
+        elif long_ranges is not None:
+            entry.inode = inode
+            self._cache.add(entry, long_ranges)
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    async def read(
+        self, inode: int, segments: Sequence[MapSegment], missed: Callable[[int], None]
+    ) -> bytes | bytearray | memoryview:
+        """The bytes of segments, valid until the next await. `missed` learns how many had to be fetched.
+
+        Raises as StripeContent.read_whole.
+        """
+        views = list(chain.from_iterable(await self._gather(inode, segments, self._cache.streams, missed)))
+        return views[0] if len(views) == 1 else b"".join(views)
 
     async def read_range(self, state: InodeState, index: int, start: int, end: int, out: memoryview) -> None:
         """Copy the bytes [start, end) of a stripe's range to the start of `out`, by the map as it is now.
 
         The rest of `out` may change, too: with STRIPE_SLACK_BYTES to spare, a whole stripe needs no copy.
-        Raises as StripeContent.read_whole.
+        Long ranges are not cached. Raises as StripeContent.read_whole.
         """
-        await self._read_segments(state.inode, state.segments(index, start, end), start, out, not index)
+        segments = state.segments(index, start, end)
+        await self._copy(state.inode, await self._read_in_place(state.inode, segments, out), start, out)
+        if not index and not start and end >= state.size_bytes:
+            self.note_whole_file(state.inode, state.size_bytes, segments[0])
+
+    async def _read_in_place(
+        self, inode: int, segments: list[MapSegment], out: memoryview
+    ) -> list[MapSegment]:
+        """Read one stripe straight into `out`, if it has most of the bytes. Returns the other segments."""
+        needed = _by_stripe(segments).values()
+        if not needed:
+            return segments
+        stripe, ranges = max(needed, key=lambda each: sum(end - start for start, end in each[1]))
+        mine = [each for each in segments if each.source is stripe]
+        first, end = mine[0].source_offset_bytes, mine[-1].source_offset_bytes + mine[-1].length_bytes
+        to = mine[0].offset_bytes - segments[0].offset_bytes
+        if any(at - first != offset - mine[0].offset_bytes for offset, _, _, at in mine):
+            return segments
+        if len(plan_fetches(stripe, ranges, ())) > 1 or self._cache.find(stripe.stripe_id, first, end):
+            return segments
+        if to == first and is_nearly_whole(stripe, first, end) and whole_bytes(stripe) <= len(out):
+            await self._stripes.read_whole(inode, stripe, out[: whole_bytes(stripe)])
+        elif end - first > SHORT_RANGE_BYTES:
+            await self._stripes.read_range(inode, stripe, first, end, out[to : to + end - first])
+        else:
+            return segments
+        return [each for each in segments if each.source is not stripe]
 
     async def read_scattered(self, state: InodeState, spans: Sequence[Span]) -> list[bytes] | None:
         """The bytes of ranges that are in order, by the map as it is now. None: it lacks one of their pages.
@@ -106,70 +144,171 @@ class SegmentReader:
                 to += length
         borders = list(accumulate([span.length_bytes for span in spans], initial=0))
         out = memoryview(bytearray(borders[-1]))
-        await self._read_segments(state.inode, segments, 0, out, is_head=False)
+        await self._copy(state.inode, segments, 0, out)
         return [bytes(out[start:end]) for start, end in pairwise(borders)]
 
-    async def _read_segments(
-        self, inode: int, segments: list[MapSegment], start: int, out: memoryview, is_head: bool
-    ) -> None:
-        """`start`: the offset that belongs at the start of `out`. `is_head`: they are of the first stripe."""
-        needed: dict[int, tuple[types_pb2.Stripe, list[_Part]]] = {}
-        for offset, length, source, at in segments:
-            if isinstance(source, types_pb2.Stripe):
-                needed.setdefault(source.stripe_id, (source, []))[1].append((at, length, offset - start))
-        for stripe, parts in needed.values():
-            if _is_read_in_place(stripe, parts, len(out)) and self._whole_in_memory(inode, stripe) is None:
-                # Before the rest, which lies over it.
-                await self._stripes.read_whole(inode, stripe, out[: whole_bytes(stripe)])
-                del needed[stripe.stripe_id]
-                break
+    async def _copy(self, inode: int, segments: Sequence[MapSegment], start: int, out: memoryview) -> None:
+        """`start`: the offset that belongs at the start of `out`."""
+        for segment, views in zip(segments, await self._gather(inode, segments, None), strict=True):
+            to = segment.offset_bytes - start
+            for view in views:
+                out[to : to + len(view)] = view
+                to += len(view)
+
+    async def _gather(
+        self,
+        inode: int,
+        segments: Sequence[MapSegment],
+        long_ranges: Quota | None,
+        missed: Callable[[int], None] | None = None,
+    ) -> list[list[Buffer]]:
+        """The bytes of each segment, in parts that are valid until the next await."""
+        needed = _by_stripe(segments)
+        found = await self._hold(inode, needed, long_ranges, missed, shares=True)
+        failed = [each for entries in found.values() for each in entries if each.has_failed]
+        for entry in failed:
+            if isinstance(entry.error, ChunksOfflineError):  # a second fetch would wait as long
+                raise entry.error.copy() from entry.error
+        if failed:  # that fetch was cancelled, or it took more bytes, or followed an older map
+            found = await self._hold(inode, needed, long_ranges, None, shares=False)
+        gathered: list[list[Buffer]] = []
         for segment in segments:
-            offset, length, source, _ = segment
+            _, length, source, at = segment
             if not isinstance(source, types_pb2.Stripe):
-                out[offset - start : offset - start + length] = self.in_memory(inode, segment) or b""
-        runs = [(stripe, run) for stripe, parts in needed.values() for run in _runs(sorted(parts))]
-        await read_each(partial(self._read_run, inode, is_head, out), runs)
+                gathered.append([self.in_memory(inode, segment) or b""])
+                continue
+            entries = overlapping(found[source.stripe_id], at, at + length)
+            gathered.append([each.view(at, at + length) for each in entries])
+            for entry in entries:
+                self._cache.used(entry, at + length)
+        return gathered
 
-    async def _read_run(
-        self, inode: int, is_head: bool, out: memoryview, run: tuple[types_pb2.Stripe, list[_Part]]
+    async def _hold(
+        self,
+        inode: int,
+        needed: _Needed,
+        long_ranges: Quota | None,
+        missed: Callable[[int], None] | None,
+        *,
+        shares: bool,
+    ) -> dict[int, list[Cached]]:
+        """For each stripe, sorted and disjoint entries with the needed bytes, valid until the next await.
+
+        `shares`: wait for the fetches of other tasks. Their entries may have failed then.
+        """
+        found: dict[int, list[Cached]] = {}
+        fetches: list[_Fetch] = []
+        for stripe_id, (stripe, ranges) in needed.items():
+            held = [each for each in self._held(stripe, ranges) if shares or each.fetching is None]
+            new = self._new_entries(stripe, ranges, held)
+            held = [each for each in held if not overlapping(new, each.start_bytes, each.end_bytes)]
+            found[stripe_id] = sorted([*held, *new], key=attrgetter("start_bytes"))
+            fetches += [(stripe, each) for each in new]
+        entries = list(chain.from_iterable(found.values()))
+        for entry in entries:
+            entry.users += 1
+        try:
+            for stripe, entry in fetches:
+                self._add(inode, stripe, entry, long_ranges)
+            if missed is not None and fetches:
+                missed(sum(entry.end_bytes - entry.start_bytes for _, entry in fetches))
+            await read_each(partial(self._fetch, inode), fetches)
+            for entry in entries:
+                if entry.fetching is not None:
+                    await entry.fetching.wait()
+        finally:
+            for _, entry in fetches:
+                self._cache.ended(entry, has_failed=True)
+            for entry in entries:
+                entry.users -= 1
+        return found
+
+    def _held(self, stripe: types_pb2.Stripe, ranges: list[Range]) -> list[Cached]:
+        """The cache's entries with bytes of these ranges, in order."""
+        found = {
+            each: None for start, end in ranges for each in self._cache.find(stripe.stripe_id, start, end)
+        }
+        return sorted(found, key=attrgetter("start_bytes"))
+
+    def _new_entries(self, stripe: types_pb2.Stripe, ranges: list[Range], held: list[Cached]) -> list[Cached]:
+        """Empty entries for the fetches of what `held` lacks."""
+        made = []
+        for start, end in plan_fetches(stripe, ranges, [(each.start_bytes, each.end_bytes) for each in held]):
+            length = whole_bytes(stripe) if end - start == stripe.length_bytes else end - start
+            is_long = length > SHORT_RANGE_BYTES
+            step = 1 << max(0, length.bit_length() - 3)  # few different lengths, so the pool can reuse them
+            buffer = self._stripes.pool.acquire(length + -length % step) if is_long else bytearray(length)
+            made.append(Cached(stripe.stripe_id, start, end, buffer, trio.Event(), is_pooled=is_long))
+        return made
+
+    async def _fetch(self, inode: int, fetch: _Fetch) -> None:
+        stripe, entry = fetch
+        start, end, out = entry.start_bytes, entry.end_bytes, memoryview(entry.buffer)
+        try:
+            if end - start == stripe.length_bytes:
+                await self._stripes.read_whole(inode, stripe, out[: whole_bytes(stripe)])
+            else:
+                await self._stripes.read_range(inode, stripe, start, end, out[: end - start])
+        except WormError as error:
+            self._cache.ended(entry, has_failed=True, error=error)
+            raise
+        self._cache.ended(entry)
+
+    # --- fetching ahead ---------------------------------------------------------------------------
+
+    def prefetch(
+        self, inode: int, segments: Sequence[MapSegment], took: Callable[[float], None] | None
     ) -> None:
-        stripe, parts = run
-        first, end = parts[0][0], parts[-1][0] + parts[-1][1]
-        data, base = self._whole_in_memory(inode, stripe), 0
-        # The tail of a long file says nothing about the other files in its pack.
-        if data is None and is_head and is_pack(stripe.index):
-            data = await self._whole_pack(inode, stripe, first, end)
-        if data is None and len(parts) == 1:
-            await self._stripes.read_range(inode, stripe, first, end, out[parts[0][2] :][: end - first])
+        """Fetch the missing bytes of segments in the background. `took` gets the time of each long fetch."""
+        fetches: list[_Fetch] = []
+        for stripe, ranges in _by_stripe(segments).values():
+            for entry in self._new_entries(stripe, ranges, self._held(stripe, ranges)):
+                entry.inode = inode
+                self._cache.add(entry, self._cache.streams)
+                fetches.append((stripe, entry))
+        if fetches:
+            self._stripes.nursery.start_soon(self._fetch_ahead, inode, fetches, took)
+
+    def note_whole_file(self, inode: int, size_bytes: int, last: MapSegment) -> None:
+        """A program has read a whole file. It may have earned the pack of `last`, its last read's segment."""
+        self._packs.earn(size_bytes)
+        offset, _, pack, at = last
+        if not isinstance(pack, types_pb2.Stripe) or not is_pack(pack.index) or self._has_whole(pack):
             return
-        if data is None:
-            data, base = memoryview(bytearray(end - first)), first
-            await self._stripes.read_range(inode, stripe, first, end, data)
-        for at, length, to in parts:
-            out[to : to + length] = data[at - base : at - base + length]
+        if self._packs.is_due(pack.stripe_id, pack.length_bytes, at - offset, size_bytes):
+            self.expect(inode, pack)
 
-    async def _whole_pack(
-        self, inode: int, pack: types_pb2.Stripe, start: int, end: int
-    ) -> memoryview | None:
-        """All bytes of a pack, if they are worth waiting for."""
-        packs = self._packs
-        if pack.stripe_id in packs.prefetches:
-            await packs.prefetches[pack.stripe_id].wait()
-        found, is_in_order = packs.get(pack.stripe_id), packs.is_in_order(pack.stripe_id, start)
-        if found is not None or not packs.missed(pack, start, end):
-            return found
-        fetch = partial(self._fetch_pack, inode, pack)
-        # A random reader's next file is in another pack, so it need not wait for this one.
-        return None if not is_in_order and packs.prefetch(pack.stripe_id, fetch) else await fetch()
+    def expect(self, inode: int, stripe: types_pb2.Stripe) -> None:
+        """Fetch a pack, or the stripe of a short file, in the background, if programs have earned it."""
+        quota = self._cache.packs if is_pack(stripe.index) else self._cache.streams
+        length = whole_bytes(stripe)
+        if length > quota.limit_bytes or self._has_whole(stripe) or not self._packs.spend(length):
+            return
+        entry = Cached(stripe.stripe_id, 0, stripe.length_bytes, bytearray(), trio.Event())
+        if is_pack(stripe.index):
+            entry.buffer = mapped_memory(length)
+        else:
+            entry.buffer, entry.inode = bytearray(length), inode
+        self._cache.add(entry, quota)
+        self._stripes.nursery.start_soon(self._fetch_ahead, inode, [(stripe, entry)], None)
 
-    def expect_pack(self, inode: int, pack: types_pb2.Stripe) -> None:
-        """Fetch a pack of this file in the background."""
-        self._packs.expect(pack, partial(self._fetch_pack, inode, pack))
+    def _has_whole(self, stripe: types_pb2.Stripe) -> bool:
+        return any(each.end_bytes == stripe.length_bytes for each in self._cache.find(stripe.stripe_id, 0, 1))
 
-    async def _fetch_pack(self, inode: int, pack: types_pb2.Stripe) -> memoryview | None:
-        data = mapped_memory(whole_bytes(pack))
-        with suppress(DataLossError):  # the blocks of the wanted file may be sound
-            await self._stripes.read_whole(inode, pack, data)
-            self._packs.put(pack.stripe_id, data)
-            return data
-        return None
+    async def _fetch_ahead(
+        self, inode: int, fetches: list[_Fetch], took: Callable[[float], None] | None
+    ) -> None:
+        async def fetch_one(fetch: _Fetch) -> None:
+            began_s, entry = trio.current_time(), fetch[1]
+            if entry.quota is None and not entry.users:  # it was dropped while it waited for its turn
+                return
+            with suppress(WormError):  # a program that needs these bytes gets the error from its own read
+                await self._fetch(inode, fetch)
+            if took is not None and entry.is_pooled:
+                took(trio.current_time() - began_s)
+
+        try:
+            await read_each(fetch_one, fetches)
+        finally:
+            for _, entry in fetches:
+                self._cache.ended(entry, has_failed=True)

@@ -1,100 +1,177 @@
-"""Caches decoded stripes and single checksum blocks for reads. Drops the least recently used first."""
+"""The client's one cache of stored bytes: plain ranges of stripes, by stripe id and position.
 
+Stored bytes never change, so no lease is needed and no recall drops them. A reader finds them only if its own
+map names the stripe. Only metadata that goes back in time can give a stripe id to other bytes: see `clear`.
+"""
+
+from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import NoReturn
 
 import trio
 
 from wormfs.client.content.buffers import BytesPool
+from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
-from wormfs.core.lru import SizedLru
+
+IDLE_S = 30.0
+"""The memory of packs is freed after a period of this length in which none was read."""
+_ENTRY_BYTES = 512
+"""The least memory that an entry takes."""
+_SPENT_SHARE = 4
+"""Entries that were read to their end may keep this fraction of a limit: a recall has them read again."""
+_START, _END = attrgetter("start_bytes"), attrgetter("end_bytes")
 
 
-@dataclass(slots=True)
-class CachedStripe:
-    """One stripe's content, inline ranges included. It is being fetched until `ready` is set."""
+@dataclass(slots=True, eq=False)
+class Quota:
+    """The entries that count against one of the settings, the least recently used first."""
 
-    map_version: int
-    ready: trio.Event = field(default_factory=trio.Event)
-    buffer: bytearray | None = None
-    error: WormError | None = None
+    limit_bytes: int
+    least: int = 0  # so many entries stay, whatever the limit
+    used_bytes: int = 0
+    entries: "OrderedDict[Cached, None]" = field(default_factory=OrderedDict)
+    spent_bytes: int = 0
+    spent: "OrderedDict[Cached, None]" = field(default_factory=OrderedDict)  # these are evicted first
+    was_read: bool = False
+
+
+@dataclass(slots=True, eq=False)
+class Cached:
+    """The bytes [start, end) of a stripe, at the start of `buffer`."""
+
+    stripe_id: int
+    start_bytes: int
+    end_bytes: int
+    buffer: bytearray | memoryview
+    fetching: trio.Event | None = None  # until its fetch has ended
+    inode: int = 0  # it is dropped when this file is closed; 0: it stays
+    is_pooled: bool = False
+    users: int = 0  # tasks that need the buffer after an await
+    has_failed: bool = False
+    error: WormError | None = None  # of the failure; None: the fetch was cancelled
+    quota: Quota | None = None  # None: it is not in the cache
+
+    def view(self, start_bytes: int, end_bytes: int) -> memoryview:
+        """Those of the stripe's bytes [start, end) that are here."""
+        base = self.start_bytes
+        return memoryview(self.buffer)[max(0, start_bytes - base) : min(end_bytes, self.end_bytes) - base]
+
+
+def overlapping(entries: list[Cached], start_bytes: int, end_bytes: int) -> list[Cached]:
+    """Those of these sorted, disjoint entries that have bytes of [start, end)."""
+    first = bisect_right(entries, start_bytes, key=_END)
+    return entries[first : bisect_left(entries, end_bytes, first, key=_START)]
 
 
 class StripeCache:
-    """Stripes by (inode, index). The buffers of dropped stripes return to the pool.
+    """A view of cached bytes is valid until the next await: afterwards the pool may reuse its buffer."""
 
-    A view of a cached buffer is valid until the next await: afterwards the pool may reuse the buffer.
-    """
-
-    def __init__(self, pool: BytesPool, limit_bytes: int, block_limit_bytes: int) -> None:
+    def __init__(self, pool: BytesPool, options: ClientOptions) -> None:
         self._pool = pool
-        self._limit_bytes = limit_bytes
-        self._used_bytes = 0
-        self._stripes: OrderedDict[tuple[int, int], CachedStripe] = OrderedDict()
-        self._blocks = SizedLru[tuple[int, int, int], bytearray](block_limit_bytes, len)
+        self.streams = Quota(options.cache_bytes, least=1)
+        self.blocks = Quota(options.block_cache_bytes)
+        self.packs = Quota(options.pack_cache_bytes)
+        self._stripes: dict[int, list[Cached]] = {}  # sorted and disjoint; no list is empty
+        self._of_inode: dict[int, dict[Cached, None]] = {}
 
-    def get(self, inode: int, index: int, map_version: int) -> CachedStripe | None:
-        """Return the entry of that version, fetched or being fetched."""
-        entry = self._stripes.get((inode, index))
-        if entry is None or entry.map_version != map_version:
+    def find(self, stripe_id: int, start_bytes: int, end_bytes: int) -> list[Cached]:
+        """The entries with bytes of [start, end), fetched or being fetched."""
+        entries = self._stripes.get(stripe_id)
+        return overlapping(entries, start_bytes, end_bytes) if entries else []
+
+    def get(self, stripe_id: int, start_bytes: int, end_bytes: int) -> bytes | memoryview | None:
+        """The bytes [start, end) of a stripe, if all are here."""
+        views = []
+        for entry in self.find(stripe_id, start_bytes, end_bytes):
+            if entry.fetching is not None:
+                return None
+            views.append(entry.view(start_bytes, end_bytes))
+            self.used(entry, end_bytes)
+        if sum(map(len, views)) < end_bytes - start_bytes:
             return None
-        self._stripes.move_to_end((inode, index))
-        return entry
+        return views[0] if len(views) == 1 else b"".join(views)
 
-    def begin(self, inode: int, index: int, map_version: int) -> CachedStripe:
-        """Announce a fetch; the caller ends it with `fill` or `fail`."""
-        self.drop(inode, index)
-        entry = CachedStripe(map_version)
-        self._stripes[inode, index] = entry
-        return entry
-
-    def fill(self, key: tuple[int, int], entry: CachedStripe, buffer: bytearray) -> None:
-        """The fetch succeeded; the cache owns `buffer` now."""
-        entry.buffer = buffer
-        entry.ready.set()
-        if self._stripes.get(key) is not entry:  # dropped meanwhile; tasks that waited still read it
+    def used(self, entry: Cached, end_bytes: int) -> None:
+        """An entry was read up to this position."""
+        quota = entry.quota
+        if quota is None or entry in quota.spent:
             return
-        self._used_bytes += len(buffer)
-        while self._used_bytes > self._limit_bytes and len(self._stripes) > 1:
-            oldest = next(iter(self._stripes))
-            if oldest == key:
-                break
-            self.drop(*oldest)
+        quota.was_read = True
+        if entry.inode and end_bytes >= entry.end_bytes:
+            quota.spent[entry] = quota.entries.pop(entry)
+            quota.spent_bytes += _size_bytes(entry)
+        else:
+            quota.entries.move_to_end(entry)
 
-    def fail(self, key: tuple[int, int], entry: CachedStripe, error: WormError | None) -> None:
-        """The fetch failed: waiting tasks get the error. None: it was cancelled, and they fetch again."""
-        entry.error = error
-        if self._stripes.get(key) is entry:
-            del self._stripes[key]
-        entry.ready.set()
+    def add(self, entry: Cached, quota: Quota) -> None:
+        """Cache an entry, in the place of those that it overlaps."""
+        for other in self.find(entry.stripe_id, entry.start_bytes, entry.end_bytes):
+            self.drop(other)
+        entries = self._stripes.setdefault(entry.stripe_id, [])
+        entries.insert(bisect_left(entries, entry.start_bytes, key=_START), entry)
+        if entry.inode:
+            self._of_inode.setdefault(entry.inode, {})[entry] = None
+        entry.quota, quota.entries[entry], quota.was_read = quota, None, True
+        quota.used_bytes += _size_bytes(entry)
+        while quota.used_bytes > quota.limit_bytes and len(quota.entries) + len(quota.spent) > quota.least:
+            has_many_spent = quota.spent_bytes * _SPENT_SHARE > quota.limit_bytes or len(quota.entries) <= 1
+            self.drop(next(iter(quota.spent if quota.spent and has_many_spent else quota.entries)))
 
-    def drop(self, inode: int, index: int) -> None:
-        """Forget a stripe."""
-        entry = self._stripes.pop((inode, index), None)
-        if entry is not None and entry.buffer is not None:
-            buffer, entry.buffer = entry.buffer, None  # a task that was woken for this entry looks again
-            self._used_bytes -= len(buffer)
-            self._pool.release(buffer)
+    def ended(self, entry: Cached, *, has_failed: bool = False, error: WormError | None = None) -> None:
+        """The fetch of an entry has ended, unless it had before."""
+        if entry.fetching is None:
+            return
+        if has_failed:
+            entry.has_failed, entry.error = True, error
+            self.drop(entry)
+        entry.fetching.set()
+        entry.fetching = None
 
-    def passed(self, inode: int, index: int) -> None:
-        """A sequential reader has left a stripe behind: evict it before those that were read ahead."""
-        entry = self._stripes.get((inode, index))
-        if entry is not None and entry.buffer is not None:
-            self._stripes.move_to_end((inode, index), last=False)
+    def drop(self, entry: Cached) -> None:
+        """Take an entry out of the cache. Its users can still read it."""
+        quota, entry.quota = entry.quota, None
+        if quota is None:
+            return
+        quota.used_bytes -= _size_bytes(entry)
+        if entry in quota.spent:
+            quota.spent_bytes -= _size_bytes(entry)
+            del quota.spent[entry]
+        else:
+            del quota.entries[entry]
+        entries = self._stripes[entry.stripe_id]
+        del entries[bisect_left(entries, entry.start_bytes, key=_START)]
+        if not entries:
+            del self._stripes[entry.stripe_id]
+        if entry.inode:
+            del self._of_inode[entry.inode][entry]
+            if not self._of_inode[entry.inode]:
+                del self._of_inode[entry.inode]
+        is_idle = not entry.users and entry.fetching is None
+        if is_idle and entry.is_pooled and isinstance(entry.buffer, bytearray):
+            self._pool.release(entry.buffer)
 
-    def drop_inode(self, inode: int) -> None:
-        """Forget all stripes of an inode."""
-        for key in [key for key in self._stripes if key[0] == inode]:
-            self.drop(*key)
+    def closed(self, inode: int) -> None:
+        """Free the long ranges that a file's readers have fetched: the kernel has them, or the program."""
+        for entry in list(self._of_inode.get(inode, ())):
+            self.drop(entry)
 
-    def get_block(self, stripe_id: int, chunk: int, block: int) -> bytearray | None:
-        """Return a cached checksum block; stripes never change, so neither do their blocks."""
-        key = (stripe_id, chunk, block)
-        data = self._blocks.get(key)
-        if data is not None:
-            self._blocks.move_to_end(key)
-        return data
+    def clear(self) -> None:
+        """Forget everything, also what is being fetched."""
+        for entry in [entry for entries in self._stripes.values() for entry in entries]:
+            self.drop(entry)
 
-    def put_block(self, stripe_id: int, chunk: int, block: int, data: bytearray) -> None:
-        """Keep a checksum block, or replace it."""
-        self._blocks.put((stripe_id, chunk, block), data)
+    async def run(self) -> NoReturn:
+        """Free the memory of packs whenever they are idle, until cancelled."""
+        while True:
+            self.packs.was_read = False
+            await trio.sleep(IDLE_S)
+            if not self.packs.was_read:
+                for entry in list(self.packs.entries):
+                    self.drop(entry)
+
+
+def _size_bytes(entry: Cached) -> int:
+    return max(len(entry.buffer), _ENTRY_BYTES)

@@ -36,6 +36,9 @@ from wormfs.security.encryption import ShareKey
 
 log = logging.getLogger(__name__)
 
+LONE_CALL_MAX_BYTES = 256 << 10
+"""A longer range is hedged instead of asked for again: a slow link would carry it twice."""
+
 
 @dataclass(slots=True)
 class _Gather:
@@ -93,7 +96,8 @@ class StripeReader:
         out = bytearray(end - start)
         chunk = self._peers.nearest_copy(stripe, chunk)
         disk, hedge_s = stripe.disks[chunk], self._options.hedge_s
-        if self._peers.connection_of_disk(disk):  # the usual case: one call, without a nursery or a scope
+        # The usual case: one call, without a nursery or a scope.
+        if len(out) <= LONE_CALL_MAX_BYTES and self._peers.connection_of_disk(disk):
             try:
                 peer = self._peers.peer_of_disk(disk)
                 await get_chunk(peer, inode, stripe, chunk, start, memoryview(out), timeout_s=hedge_s)

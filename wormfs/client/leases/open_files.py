@@ -12,7 +12,6 @@ import trio
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import KernelCache, QuickKernelCache, check_heard
 from wormfs.client.content.file_maps import FileMaps
-from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.leases.file_locks import FileLocks
 from wormfs.client.leases.lost_changes import LOST, LostChanges
@@ -39,14 +38,12 @@ class RecallHandler:
         inodes: OpenInodes,
         pages: PageLeases,
         caches: Caches,
-        reader: FileReader,
         locks: FileLocks,
         kernel: KernelCache,
     ) -> None:
         self._inodes = inodes
         self._pages = pages
         self._caches = caches
-        self._reader = reader
         self._locks = locks
         self._kernel = kernel
         self._quick = kernel if isinstance(kernel, QuickKernelCache) else None
@@ -88,8 +85,6 @@ class RecallHandler:
         state = self._inodes.states.get(recall.inode)
         has_no_pages = state is not None and recall.write_lease and await self._pages.give_back(state)
         if state is not None and recall.data:
-            if not state.has_dirty:
-                self._reader.drop(state.inode)
             state.drop_map()
             await state.gate.wait_readers_before(state.map_version)
         for name in self._cached_names(recall):
@@ -153,7 +148,7 @@ class OpenFiles:
         self.locks = locks = FileLocks(session.link, nursery, deadline_s=options.patience_s)
         self.pages = PageLeases(leases, locks, kernel, nursery, deadline_s=options.patience_s)
         self.reservations = reservations = Reservations(session, inodes, writer, nursery)
-        recalls = RecallHandler(inodes, self.pages, caches, maps.reader, locks, kernel)
+        recalls = RecallHandler(inodes, self.pages, caches, locks, kernel)
 
         # These parts of SessionOwner need no call in between.
         self.before_commit = leases.before_commit
@@ -255,6 +250,7 @@ class OpenFiles:
         """As SessionOwner."""
         self._distrust(frozenset())
         self.inodes.page_changes.clear()
+        self.maps.reader.stripes.cache.clear()  # restored metadata may give out a stripe id again
         for state in self.inodes.states.values():
             state.attributes.change = 0
             state.drop_map()
@@ -262,6 +258,8 @@ class OpenFiles:
     def on_lost(self, inodes: frozenset[int] | None, *, in_log: bool = True) -> None:
         """As SessionOwner."""
         self.losses.add(inodes)
+        if in_log:  # so may be the allocation of a stripe id
+            self.maps.reader.stripes.cache.clear()
         self.inodes.page_changes.clear()
         states = [state for inode, state in self.inodes.states.items() if in_log or inode in (inodes or ())]
         for state in states:

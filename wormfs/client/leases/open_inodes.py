@@ -12,7 +12,6 @@ import trio
 
 from wormfs.client.content.entries import Entry, Handle
 from wormfs.client.content.file_maps import FileMaps
-from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.journal.records import JournalKind, Marks
@@ -70,9 +69,8 @@ class LeaseReturns:
 class Resizes:
     """The size changes that are under way, by inode."""
 
-    def __init__(self, states: dict[int, InodeState], reader: FileReader) -> None:
+    def __init__(self, states: dict[int, InodeState]) -> None:
         self._states = states
-        self._reader = reader
         self._under_way: dict[int, list[trio.Event]] = {}
 
     def __contains__(self, inode: int) -> bool:
@@ -96,7 +94,6 @@ class Resizes:
             if state is not None:
                 state.leases.read_ended()
                 state.drop_map()
-                self._reader.drop(inode)
             ended.set()
 
     async def wait(self, inode: int) -> None:
@@ -130,13 +127,13 @@ class OpenInodes:
         self._losses = losses
         self._session = session
         self._maps = maps
-        self._reader = maps.reader
+        self._cache = maps.reader.stripes.cache
         self._writer = writer
         self.states: dict[int, InodeState] = {}
         self.returns = LeaseReturns()
         self.unreported = Marks(JournalKind.LOST_BYTES)
         self.reports = OpenReports(session, self.let_go_if_unused)
-        self.resizes = Resizes(self.states, maps.reader)
+        self.resizes = Resizes(self.states)
         self.page_changes = LruDict[int, int](REMEMBERED_CHANGES)
         """The `change` of closed files whose pages the kernel may still have."""
 
@@ -232,7 +229,7 @@ class OpenInodes:
             self.page_changes.pop(inode, None)
         self.give_back_placements(inode)
         self._writer.let_go(state)
-        self._reader.drop(inode)
+        self._cache.closed(inode)
         del self.states[inode]
         if state.lost is not None:
             self.unreported.discard(inode)

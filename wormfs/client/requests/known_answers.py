@@ -18,8 +18,9 @@ from wormfs.client.content.entries import Entry, Handle, held_entry
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.leases.open_inodes import only_appends
+from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError, WormError
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, JOINED_PATCHES_MAX, NAME_MAX_BYTES
 from wormfs.core.model.mirrors import SET_ASIDE_LINK
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import BY_TIME_NAME, LIST_NAME
@@ -39,7 +40,9 @@ OPEN_LEFT_S = 1.0
 class KnownAnswers:
     """The synchronous fast path of lookups, attributes and opens."""
 
-    def __init__(self, files: OpenFiles, caches: Caches, nursery: trio.Nursery) -> None:
+    def __init__(
+        self, files: OpenFiles, caches: Caches, nursery: trio.Nursery, options: ClientOptions
+    ) -> None:
         self._session = files.session
         self._inodes = files.inodes
         self._states = files.inodes.states
@@ -54,9 +57,8 @@ class KnownAnswers:
         self._locks = files.locks
         self._kernel = files.kernel
         self._nursery = nursery
-        reader = files.maps.reader
-        self._next_files = NextFiles(reader.stripes.ahead, reader.segments.expect_pack)
-        self._in_memory = reader.segments.in_memory
+        self._reader = reader = files.maps.reader
+        self._next_files = NextFiles(reader.stripes.packs, reader.segments.expect, options.ahead_bytes // 2)
 
     # --- answers ----------------------------------------------------------------------------------
 
@@ -173,7 +175,7 @@ class KnownAnswers:
         return _unopened_state(shown, [InlineRange(0, data)], trio.current_time() + left_s)
 
     def known_read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> bytes | None:
-        """Read a clean file from its inline ranges, or from a pack in memory. Fewer bytes only at the end."""
+        """Read a clean file from its inline ranges, or from cached patches. Fewer bytes only at the end."""
         state = handle.state
         if not handle.open or handle.flags & os.O_ACCMODE == os.O_WRONLY:
             return None
@@ -188,14 +190,16 @@ class KnownAnswers:
             return b""
         if end > size or index in state.stripes or not state.has_map(index):
             return None
-        if state.patch_pages and state.size_bytes > size:  # it may need readahead
+        if state.patches(index).count > JOINED_PATCHES_MAX:  # they are slow to resolve twice
             return None
-        found = []
-        for segment in state.segments(index, start, end):
-            if (data := self._in_memory(state.inode, segment)) is None:
-                return None
-            found.append(data)
-        return b"".join(found)
+        segments = state.segments(index, start, end)
+        if (found := self._reader.in_memory(state, segments)) is None:
+            return None
+        found = bytes(found)
+        self._reader.end(
+            state, self._reader.begin(state, handle.pattern, offset_bytes, end - start), segments
+        )
+        return found
 
     def known_flush(self, handle: Handle) -> bool:
         """Whether closing a descriptor needs no work: no byte is dirty, and no error must be reported."""

@@ -77,10 +77,7 @@ class ReadRequests:
     async def _read_range(self, handle: Handle, offset_bytes: int, length_bytes: int) -> Buffer:
         """Read a range that began within the file a moment ago."""
         state = handle.state
-        sequential = handle.pattern.note(
-            offset_bytes, min(length_bytes, max(0, state.size_bytes - offset_bytes))
-        )
-        read = partial(self._read_parts, handle, offset_bytes, length_bytes, sequential=sequential)
+        read = partial(self._read_parts, handle, offset_bytes, length_bytes)
         refused = False
         for attempt in range(READ_TRIES):
             if refused:
@@ -121,14 +118,12 @@ class ReadRequests:
         raise AssertionError("unreachable")
 
     async def _read_parts(
-        self, handle: Handle, offset_bytes: int, length_bytes: int, *, tries: int, sequential: bool
+        self, handle: Handle, offset_bytes: int, length_bytes: int, *, tries: int
     ) -> Buffer | None:
         """Return the range up to the end of the file; None if the file changed too often meanwhile."""
         state, out = handle.state, bytearray()
         for part in split_range(offset_bytes, length_bytes, state.stripe_size_bytes):
-            answer = await self._reader.read_part(
-                state, part, handle.pattern, self._maps.ensure, sequential=sequential, tries=tries
-            )
+            answer = await self._reader.read_part(state, part, handle.pattern, self._maps.ensure, tries=tries)
             if answer is None:
                 return None
             is_last = len(out) + len(answer) >= min(length_bytes, state.size_bytes - offset_bytes)
