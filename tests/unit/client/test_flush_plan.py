@@ -4,6 +4,7 @@ import os
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from random import Random
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,6 +14,7 @@ from tests.unit.node import serving
 from wormfs.client.content import flush_plan
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
+from wormfs.core.errors import NoSpaceError
 from wormfs.core.features import Feature
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
@@ -203,6 +205,21 @@ async def test_a_page_never_gets_too_many_overlays(world_with, monkeypatch):
         for number in range(80):
             await world.write(file, number * 70 * KIB, 70 * KIB)
             assert len(world.overlays(file)) <= 21
+
+
+async def test_full_disks_are_tried_once_and_the_next_flush_is_a_patch_again(world_with, monkeypatch):
+    async with world_with() as world:
+        file = await world.file(2 * STRIPE)
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                world.fs.stripe_writer, "store", store := AsyncMock(side_effect=NoSpaceError("full"))
+            )
+            await world.write(file, STRIPE + 5, 100, sync=False)
+            with pytest.raises(NoSpaceError):
+                await world.write(file, 5, 100 * KIB)
+        assert (store.await_count, world.made.machine.counts().inline_bytes) == (1, 100)
+        await world.fs.fsync(file)
+        assert (world.stripes.put_bytes, world.stripes.read_bytes) == (100 * KIB, 0)
 
 
 async def test_encrypted_inline_data_is_joined_although_the_map_is_dropped(world_with, monkeypatch):

@@ -330,10 +330,11 @@ class FileWriter:
             log.info("inode %d: an overlay could not be written: %s", state.inode, error.message)
             if overlay is not None:
                 self.stripes.give_up(overlay)
-            # An older master answers TooLargeError. Inline ranges need no space on the disks of stripes.
-            if isinstance(error, NotSupportedError | TooLargeError | NoSpaceError | TooFewDisksError):
+            if isinstance(error, NotSupportedError | TooLargeError):  # an older master answers the latter
                 self._overlays_from_s = trio.current_time() + OVERLAYS_PAUSE_S
-                await self._store_without_overlay(state, begun)
+                await self._store_without_overlay(state, begun, None)
+            elif isinstance(error, NoSpaceError | TooFewDisksError):  # inline data needs none of these disks
+                await self._store_without_overlay(state, begun, error)
             else:
                 self._failed(state, begun, error)
         except trio.Cancelled:
@@ -347,7 +348,10 @@ class FileWriter:
             for index in begun:
                 self._flushed(state, index)
 
-    async def _store_without_overlay(self, state: InodeState, begun: dict[int, StripeInFlight]) -> None:
+    async def _store_without_overlay(
+        self, state: InodeState, begun: dict[int, StripeInFlight], no_stripes: WormError | None
+    ) -> None:
+        """Plan the flush of these ranges again. `no_stripes`: why a stripe would fail, too."""
         for index in [index for index, storing in begun.items() if not storing.dirty.end_bytes]:
             del begun[index]
             self._flushed(state, index)
@@ -360,7 +364,10 @@ class FileWriter:
             return
         dirty = {index: storing.dirty for index, storing in begun.items()}
         plan = plan_flush(state, dirty, Reason.COMMIT, self._conditions(state)._replace(has_overlays=False))
-        self._start(state, plan, Reason.COMMIT)
+        if no_stripes is None:
+            self._start(state, plan, Reason.COMMIT)
+        else:
+            self._failed(state, {each.index: begun[each.index] for each in plan.stripes}, no_stripes)
         await self._commit_behind(state, plan.inline)
 
     async def _commit_behind(self, state: InodeState, small: Sequence[Range]) -> None:
