@@ -336,7 +336,7 @@ scrub_every: 30d
 # Threads that encrypt, decrypt and copy chunks on their way to and from clients; 0: the node's main thread does it.
 # Default: two fewer than the server has cores, and at most 16.
 # link_threads: 6
-# Read on the master. When a file has not changed for so long, its overlays (random writes) are compacted into its stripes.
+# Read on the master. A range of a file that has not changed for so long is rewritten if it wastes space or has many pieces.
 compact_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.
 # In an upgraded cluster it may wait for `wormfs upgrade finalize`.

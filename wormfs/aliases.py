@@ -436,7 +436,8 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.core.content.packs": {"decide_own_pack": "decide_mount_pack"},
     "wormfs.core.content.writing": {
         "Placement": "AllocatedPlacement",
-        "decide_fold": "decide_compact",
+        "decide_fold": "wormfs.core.content.compaction:decide_compact",
+        "decide_compact": "wormfs.core.content.compaction:decide_compact",
         "WrittenStripe": "wormfs.core.layout.file_map:WrittenStripe",
     },
     "wormfs.core.events": {"Upkeep": "Maintenance"},
@@ -730,7 +731,10 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.web.files.places": {"Places": "VisitorPaths", "Place": "VisitorPath"},
     "wormfs.web.live.journal": {"Event": "JournalEvent", "Journal": "EventJournal"},
     "wormfs.web.services": {"Services": "WebServices"},
-    "wormfs.workers.compaction": {"Folding": "Compactor", "fold_stripes": "compact_stripes"},
+    "wormfs.workers.compaction": {
+        "Folding": "Compactor",
+        "would_decrypt": "wormfs.workers.rewriter:would_decrypt",
+    },
     "wormfs.workers.jobs": {"Progress": "JobProgress"},
     "wormfs.workers.marked_out": {"Pending": "PendingDisk", "GivenUp": "MarkedOutDisks"},
     "wormfs.workers.mover": {"Mover": "ChunkMover"},

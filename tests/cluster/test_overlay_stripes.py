@@ -54,6 +54,8 @@ class Table:
 def test_overlays_survive_sigkill_and_are_folded_when_cold(cluster: ClusterFactory) -> None:
     one = cluster(nodes=1, disks=6)
     table = Table(one, encrypted=True)
+    for _ in range(7):  # then each new stripe frees more than a quarter of its length
+        table.scatter()
     table.scatter(1)  # an inline range over the patches
     chunks = [Path(chunk["path"]) for chunk in table.overlays()[0]["chunks"]]
     before = table.path.stat()

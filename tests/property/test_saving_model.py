@@ -1,4 +1,4 @@
-"""Random changes, copies and snapshots, while the drain, packing, dedup and the mover keep working."""
+"""Random changes, copies and snapshots, while compaction, dedup and the mover keep working."""
 
 import os
 from collections.abc import Awaitable, Callable
@@ -34,7 +34,7 @@ class Model:
         world, random = self.world, self.world.random
         inode = random.choice(list(world.files))
         size_bytes = len(world.files[inode])
-        match random.randrange(10):
+        match random.randrange(11):
             case 0:
                 await world.make_many(4, self.folder)
             case 1:
@@ -50,6 +50,8 @@ class Model:
                 await self.copy(inode, random.choice([0, STRIPE_BYTES]))
             case 8:
                 await self.snapshot(random.choice("ab"))
+            case 9 if size_bytes:
+                await world.punch(inode, random.randrange(size_bytes), random.choice([9000, 100_000]))
         if inode in world.files:
             assert await world.read(inode, random.choice([world.one, world.other])) == world.files[inode]
 
@@ -109,7 +111,7 @@ async def test_all_files_and_snapshots_keep_their_bytes(
         async with trio.open_nursery() as nursery:
             for work in (lambda: world.packing.look(1e-6), lambda: world.dedup.look(0), move):
                 nursery.start_soon(_repeat, work, stop)
-            for work in (lambda: world.drain.look(0), world.repacker.look):
+            for work in (lambda: world.drain.look(0), world.repacker.look, world.compactor.look):
                 nursery.start_soon(_repeat, work, stop)
             for _ in range(STEPS):
                 await model.step()

@@ -334,6 +334,8 @@ def _content_changed(state: State, change: ContentChange) -> None:
     if change.patches:
         state.content.put_patches(inode, change.patches)
     state.inodes.put(change.inode)
+    if state.content.on_change is not None:
+        state.content.on_change(change)
 
 
 @_applies(ev.FileWritten)

@@ -409,6 +409,7 @@ class PatchesFolded(ContentEvent):
     patches: tuple[
         RangePatches, ...
     ] = ()  # with these, `stripes` is their overlay; they replace their ranges
+    keeps_stripes: bool = False  # they replace only the patches of their ranges
 
 
 @dataclass(frozen=True, slots=True)

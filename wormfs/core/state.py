@@ -1,6 +1,6 @@
 """The port between the namespace rules and whatever holds the state (SQLite in wormfs/metadata)."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from wormfs.core.auth.accounts import Account, Login
@@ -188,6 +188,9 @@ class ContentView(Protocol):
 
 class ContentTable(ContentView, Protocol):
     """What files hold, as `apply` may change it."""
+
+    on_change: Callable[["ContentChange"], None] | None
+    """Gets each change of a file's content after it is made."""
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:
         """Make or replace the stripe at its index."""

@@ -403,7 +403,7 @@ class MasterService:
         await self._maintain(content.MOVE_CHUNKS, request)
 
     async def compact_patches(self, request: metadata_pb2.FoldPatchesRequest) -> None:
-        """Replace a stripe and its patches by a new stripe. Raises StaleError if the file has changed."""
+        """Let ranges use a new stripe, overlay or pack, except those that have changed meanwhile."""
         await self._maintain(content.COMPACT_PATCHES, request)
 
     async def pack_files(self, request: metadata_pb2.PackFilesRequest) -> None:

@@ -331,7 +331,6 @@ class MasterRole:
         nursery.start_soon(cluster.savings.run)
         nursery.start_soon(OldInline(machine, master, partial(replica_digests, cluster)).run)
         nursery.start_soon(Lifecycle(machine, master, parts.config.s3.lifecycle_day_s).run)
-        nursery.start_soon(Compactor(machine, master, parts.seeds).run, lambda: self._config.fold_after_s)
         nursery.start_soon(Routine(machine, nodes, cluster.jobs, lambda: self._config.scrub_every_s).run)
         collector = Collector(
             machine,
@@ -370,6 +369,8 @@ class MasterRole:
         dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
         jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
         nursery.start_soon(packing.run, lambda: self._config.pack_after_s)
+        compactor = Compactor(machine, self.nodes, master, connect)
+        nursery.start_soon(compactor.run, lambda: self._config.fold_after_s)
         repacker = Repacker(machine, self.nodes, master, connect)
         assert cluster.trash is not None
         cluster.trash.hurry_repacker = repacker.hurry

@@ -1,143 +1,237 @@
-"""Compacts the patches of cold files into their stripes. That frees the overlays, and makes reads cheaper.
+"""Finds the cold ranges that waste space or lie in many pieces, and has them moved (docs/use/space.md).
 
-Mounts compact the stripes that get many patches. The master compacts what they leave behind. It reads and
-stores stripes as a client does, because they may be encrypted. It takes no write lease: a new stripe counts
-only if the file has not changed meanwhile.
+The state reports each change of a file's content, so a round costs what was written. A scan finds what an
+earlier master or release has left. core/layout/compaction.py decides what is worth a move.
 """
 
 import logging
-import os
-from collections.abc import Mapping, Sequence
+import threading
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
+from math import inf
 from typing import NamedTuple
 
 import trio
 
-from wormfs.client.content.pieces import DirtyStripe
-from wormfs.client.filesystem import FileSystem, open_filesystem
-from wormfs.client.options import ClientOptions
-from wormfs.core.errors import NotFoundError, StaleError, WormError
-from wormfs.core.layout.overlays import worth_compacting
-from wormfs.core.model.patches import OVERLAY_PAGES, overlay_index, page_of
+from wormfs.core.content.compaction import read_page
+from wormfs.core.content.packs import is_weakened
+from wormfs.core.layout.compaction import (
+    Gain,
+    MoveTarget,
+    Page,
+    RangeMove,
+    contents_of,
+    needs_a_look,
+    plan,
+    total,
+)
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack, overlay_index, page_of
 from wormfs.core.model.records import Inode
-from wormfs.core.shares.share_keys import newest_key
-from wormfs.master.mirror_gate import COMPACTION_LABEL
+from wormfs.core.state import ContentChange
+from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.rpc.v1 import metadata_pb2
-from wormfs.system.worker import Seconds, Worker, item
+from wormfs.system.worker import Seconds, Worker, is_due, item, seconds_of
+from wormfs.workers.rewriter import Batches, PackLoad, Rewriter, may_pack, pack_kind, would_decrypt
+from wormfs.workers.space_work import NOTED_MAX, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)
 
-WORTH_SHARE = 64
-"""Patches stay if the stripes to write are over so many times as long as the overlays that this frees."""
-REST = 4.0
-"""After each stripe, compaction rests so many times as long as the stripe took: users come first."""
-SETTLED_MAX = 250_000
-"""So many files with nothing to compact are remembered, so that their maps are not read again."""
-_OPTIONS = ClientOptions(
-    cache_bytes=16 << 20, block_cache_bytes=0, pack_cache_bytes=16 << 20, early_answers=False
-)
+SCANNED_AT_ONCE = 2000
+_WHOLE_PAGE = -1
+_SNAPSHOTS = 0
+_Key = tuple[int, int]
+"""An inode, and the index of a stripe."""
 
 
-class _Page(NamedTuple):
-    """A page of a file's map that has patches."""
+class _Place(NamedTuple):
+    """A page of a file's map."""
 
     inode: int
-    number: int
-    change: int  # of the file
-    to_compact: tuple[int, ...]  # indexes of stripes
-    is_settled: bool = False  # nothing can be gained until the file changes
+    page: int
 
 
-def would_decrypt(state: SqliteState, row: Inode) -> bool:
-    """Whether rewriting a file would decrypt it. Release 0.5.0 let encrypted files into plain shares."""
-    is_plain = state.share_keys.all and not newest_key(state, row.share)
-    return bool(is_plain) and state.content.has_encrypted(row.inode)
+class _Small(NamedTuple):
+    """A move that waits for others to share a pack with."""
+
+    row: Inode
+    move: RangeMove
+    headers_bytes: int
 
 
-def _page_after(state: SqliteState, last: _Page, settled: Mapping[int, int]) -> _Page | None:
-    place = state.content.next_overlay(last.inode, overlay_index(last.number + 1))
-    row = state.inodes.get(place[0]) if place else None
-    if place is None or row is None:
-        return None
-    number = page_of(place[1])
-    if settled.get(row.inode) == row.change or would_decrypt(state, row):
-        return _Page(row.inode, OVERLAY_PAGES, row.change, (), True)
-    indexes, overlays = worth_compacting(state, row.inode, number)
-    # Compacting a shared overlay frees nothing, and the copies would stop sharing their stripes.
-    own = [each for each in overlays if not each.file or len(state.content.owners(each.stripe_id, 2)) == 1]
-    is_worth = WORTH_SHARE * sum([each.length_bytes for each in own]) >= len(indexes) * row.stripe_size_bytes
-    return _Page(row.inode, number, row.change, indexes if is_worth and row.nlink else (), not overlays)
+async def planned_moves(page: Page, hot: Collection[int] = ()) -> list[RangeMove]:
+    """What the rule wants for a page: moves of whole ranges, else of their patches alone."""
+    for keeps_stripes in (False, True):
+        contents = []
+        for content in contents_of(page, hot, keeps_stripes=keeps_stripes):
+            contents.append(content)
+            await trio.lowlevel.checkpoint()
+        if moves := plan(page, contents, keeps_stripes=keeps_stripes):
+            return moves
+    return []
 
 
 class Compactor:
-    """The worker that merges patches into their stripes."""
+    """The worker that lets the space of files follow their live data."""
 
-    def __init__(self, machine: Machine, master: MasterService, addresses: Sequence[str]) -> None:
-        """`addresses`: where a client finds the cluster."""
+    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
         self._machine = machine
+        self._nodes = nodes
         self._master = master
-        self._addresses = addresses
-        self._seen: set[_Page] = set()
-        self._settled: dict[int, int] = {}  # `change`, by inode
+        self._connect = connect
+        self._thread = threading.get_ident()
+        self._watched: SqliteState | None = None
+        self._watched_s = self._scan_s = -inf
+        self._scan_after: _Key | None = None  # None: no scan is under way
+        self._changed: dict[_Place, dict[int, float]] = {}  # when, by the index of the range
+        # Pages that would gain if nothing were shared, by the inode that names the shared chunks.
+        self._held = defaultdict[int, set[_Place]](set)
+        self._snapshots: set[int] = set()
 
     async def run(self, after_s: Seconds) -> None:
-        """Compact files that have not changed for `after_s`, until cancelled or no longer master."""
-        await Worker("compaction", "merges the overlays of cold files into their stripes", log).run(
-            self.look, after_s
-        )
+        """Compact ranges that have not changed for `after_s`, until cancelled or no longer master."""
+        worker = Worker("compaction", "rewrites cold ranges that waste space or lie in many pieces", log)
+        try:
+            self.watch()
+            await worker.run(lambda: self.look(seconds_of(after_s)), lambda: seconds_of(after_s) / 2)
+        finally:
+            if self._watched is not None and self._watched.content.on_change == self._note:
+                self._watched.content.on_change = None
 
-    async def look(self) -> None:
-        """Compact the files that have not changed since the last look. Raises UnavailableError."""
-        before, self._seen = self._seen, set()
-        last = _Page(0, 0, 0, ())
-        settled: dict[int, int] = {}
-        while page := self._machine.read(partial(_page_after, last=last, settled=self._settled)):
-            if not page.is_settled:
-                settled.pop(page.inode, None)
-            elif page.inode != last.inode and len(settled) < SETTLED_MAX:
-                settled[page.inode] = page.change
-            last = page
-            if page.to_compact:
-                self._seen.add(page)
-            await trio.lowlevel.checkpoint()
-        self._settled = settled
-        cold = sorted(before & self._seen)
-        if not cold:
+    # --- finding --------------------------------------------------------------------------------
+
+    def watch(self) -> None:
+        """Have the state report changes. What it had before needs a scan."""
+        if self._watched is not self._machine.keeper.state:
+            self._watched, self._watched_s = self._machine.keeper.state, trio.current_time()
+            self._watched.content.on_change, self._scan_s = self._note, -inf
+
+    def _note(self, change: ContentChange) -> None:
+        if threading.get_ident() != self._thread:  # a helper applies entries again, which were noted
             return
-        async with open_filesystem(self._addresses, label=COMPACTION_LABEL, options=_OPTIONS) as fs:
-            for page in cold:
-                try:
-                    with item(f"inode {page.inode}", passes=(WormError,)):
-                        await compact_stripes(fs, self._master, page.inode, page.change, page.to_compact)
-                except (NotFoundError, StaleError):
-                    continue  # a program removed or changed the file
-                except WormError as error:
-                    log.info("the patches of inode %d are not compacted now: %s", page.inode, error.message)
-
-
-async def compact_stripes(
-    fs: FileSystem, master: MasterService, inode: int, change: int, indexes: Sequence[int]
-) -> None:
-    """Write stripes of a file anew with their patches, as long as the file has this `change`.
-
-    Raises NotFoundError or StaleError if a program removes or changes the file meanwhile.
-    """
-    handle = await fs.open(inode, os.O_RDONLY)
-    try:
+        row = change.inode
+        for stripe in change.freed if self._held else ():
+            self._look_again(self._held.pop(stripe.file or -1, ()))
+        is_packed = row.allocated_bytes <= row.size_bytes and any(is_pack(s.index) for s in change.stripes)
+        if is_packed or not row.allocated_bytes:
+            return
+        indexes = [each.index for each in change.patches]
+        indexes += [s.index for s in change.stripes if s.index < OVERLAY_FIRST_INDEX and needs_a_look(s, b"")]
         for index in indexes:
-            began_s = trio.current_time()
-            await fs.maps.ensure(handle.state, index)
-            if handle.state.attributes.change != change:
+            self._mark(_Place(row.inode, index // FILE_MAP_PAGE_DEFAULT), index, trio.current_time())
+        for each in change.inline if self._changed else ():  # it brings no work, but keeps a range hot
+            index = each.offset_bytes // row.stripe_size_bytes
+            if (times := self._changed.get(_Place(row.inode, index // FILE_MAP_PAGE_DEFAULT))) is not None:
+                times[index] = trio.current_time()
+
+    def _mark(self, place: _Place, index: int, time_s: float) -> None:
+        if place in self._changed or len(self._changed) < NOTED_MAX:
+            self._changed.setdefault(place, {})[index] = time_s
+        else:
+            self._scan_s = -inf
+
+    def _look_again(self, places: Iterable[_Place]) -> None:
+        for place in places:
+            self._mark(place, _WHOLE_PAGE, self._watched_s)  # every later change is known
+
+    async def _find(self, work: Shift) -> None:
+        """Note the pages that no change has reported."""
+        snapshots = self._machine.read(
+            lambda state: {*state.snapshots.by_number, *(each.number for each in state.snapshots.deleted)}
+        )
+        if self._snapshots - snapshots:
+            self._look_again(self._held.pop(_SNAPSHOTS, ()))
+        self._snapshots = snapshots
+        if self._scan_after is None and trio.current_time() >= self._scan_s:
+            self._scan_after, self._scan_s = (0, 0), trio.current_time() + SCAN_S
+            self._held.clear()
+        while (after := self._scan_after) is not None and len(self._changed) < NOTED_MAX // 2:
+            found, self._scan_after = self._machine.read(partial(_scanned, after=after))
+            self._look_again([_Place(inode, page_of(index)) for inode, index in found])
+            await work.rest()
+
+    # --- moving ---------------------------------------------------------------------------------
+
+    async def look(self, after_s: float = 0.0) -> None:
+        """One round, for the ranges that have not changed for `after_s`.
+
+        Raises UnavailableError, NoSpaceError.
+        """
+        self.watch()
+        async with shift(self._machine, self._connect) as work:
+            await self._find(work)
+            rewriter, small = Rewriter(self._machine, self._nodes, self._master, work), Batches[_Small]()
+            for place in sorted(self._changed):
+                await trio.lowlevel.checkpoint()
+                cold_s = trio.current_time() - after_s
+                if min(self._changed[place].values()) <= cold_s and is_due(f"inode {place.inode}"):
+                    with item(f"inode {place.inode}"):
+                        await self._compact(place, cold_s, rewriter, small)
+                    await work.rest()
+            for _, parts in small.rest():
+                with item(f"inode {parts[0].row.inode}"):
+                    await _pack(parts, rewriter)
+            for place in (
+                [each for each in self._changed if each.inode in work.skipped] if work.skipped else ()
+            ):
+                del self._changed[place]  # the next scan tries again
+
+    async def _compact(
+        self, place: _Place, cold_s: float, rewriter: Rewriter, small: Batches[_Small]
+    ) -> None:
+        """A page stays noted until a look finds nothing to move in it."""
+        machine, times = self._machine, self._changed[place]
+        seen = {index: time_s for index, time_s in times.items() if time_s <= cold_s}
+        hot = times.keys() - seen.keys()
+        if found := machine.read(partial(_read, place=place)):
+            row, page = found
+            page = page._replace(takes_overlays=page.takes_overlays and may_pack(machine, self._master))
+            if moves := await planned_moves(page, hot):
+                # A new stripe must be as safe as the old ones may be.
+                if not is_weakened(self._nodes.views(), machine.cluster.policies[row.policy]):
+                    await self._move(row, page, moves, rewriter, small)
                 return
-            stripe = await fs.merger.store(handle.state, index, DirtyStripe())
-            await master.compact_patches(
-                metadata_pb2.FoldPatchesRequest(
-                    inode=inode, holder=fs.session.session_id, stripe=stripe, change=change
-                )
-            )
-            await trio.sleep(REST * (trio.current_time() - began_s))
-    finally:
-        await fs.release(handle)
+            if page.shared and await planned_moves(page._replace(shared=frozenset()), hot):
+                self._hold(place, page)
+        self._changed[place] = {index: time_s for index, time_s in times.items() if seen.get(index) != time_s}
+        if not self._changed[place]:
+            del self._changed[place]
+
+    async def _move(
+        self, row: Inode, page: Page, moves: Sequence[RangeMove], rewriter: Rewriter, small: Batches[_Small]
+    ) -> None:
+        for move in moves:
+            if move.target is MoveTarget.PACK:
+                kind = self._machine.read(lambda state: pack_kind(state, row))
+                load = PackLoad(move.length_bytes, sum([len(each.spans) for each in move.contents]))
+                await _pack(small.add(kind, _Small(row, move, page.headers_bytes), load), rewriter)
+            else:
+                await rewriter.move([(row, move)])
+
+    def _hold(self, place: _Place, page: Page) -> None:
+        stripes = [each for layers in page.ranges for each in (layers.stripe, *layers.overlays) if each]
+        holders = {each.file for each in stripes if each.file and each.stripe_id in page.shared}
+        for holder in holders | ({_SNAPSHOTS} if page.ranges[0].in_snapshot else set()):
+            if max(len(self._held), len(self._held.get(holder, ()))) < NOTED_MAX:
+                self._held[holder].add(place)
+
+
+def _scanned(state: SqliteState, after: _Key) -> tuple[list[_Key], _Key | None]:
+    return state.content.uneven_after(after, SCANNED_AT_ONCE)
+
+
+def _read(state: SqliteState, place: _Place) -> tuple[Inode, Page] | None:
+    row = state.inodes.get(place.inode)
+    if row is None or not row.nlink or would_decrypt(state, row):
+        return None
+    if pack := state.content.stripe(row.inode, overlay_index(place.page)):
+        state.stripe_notes.note_released(pack.stripe_id)  # the file may have cut off or punched its part
+    return row, read_page(state, row, place.page)
+
+
+async def _pack(parts: Sequence[_Small], rewriter: Rewriter) -> None:
+    if parts and total([Gain(0, parts[0].headers_bytes), *(each.move.gain for each in parts)]).is_worth:
+        await rewriter.move([(each.row, each.move) for each in parts])

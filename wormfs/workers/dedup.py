@@ -44,7 +44,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.compaction import compact_stripes, would_decrypt
+from wormfs.workers.rewriter import Rewriter, would_decrypt
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
@@ -224,7 +224,9 @@ class Dedup:
         return []
 
     async def _unpack(self, tail: PackedTail, work: Shift) -> None:
-        await compact_stripes(await work.client(), self._master, tail.inode, tail.change, [tail.range_index])
+        row = self._machine.read(lambda state: existing_inode(state, tail.inode))
+        rewriter = Rewriter(self._machine, self._nodes, self._master, work)
+        await rewriter.rewrite(row, [tail.range_index], as_stripes=True)
         if stripe := self._machine.read(lambda state: state.content.stripe(tail.inode, tail.range_index)):
             await self._share(FileStripe(tail.inode, stripe), work)
 

@@ -18,9 +18,10 @@ import trio
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import MOVED_PIECES_MAX, MovedPage, decide_move_inline
+from wormfs.core.content.relocation import MovedPage, decide_move_inline
 from wormfs.core.errors import DataLossError
 from wormfs.core.features import Feature
+from wormfs.core.layout.compaction import MOVED_PIECES_MAX
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import MADE_UP, real_inode
@@ -35,7 +36,8 @@ from wormfs.metadata.state.convert import inline_messages
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.inline_plan import DrainPart, Way, page_around, plan_file, plan_kept
-from wormfs.workers.packing import may_pack, pack_kind, pack_whole_files
+from wormfs.workers.packing import pack_whole_files
+from wormfs.workers.rewriter import may_pack, pack_kind
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, Shift, shift
 
 log = logging.getLogger(__name__)

@@ -6,13 +6,14 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import MOVED_PIECES_MAX, is_free, takes_overlay, takes_patches
+from wormfs.core.content.relocation import is_free, takes_overlay, takes_patches
+from wormfs.core.layout.compaction import MOVED_PIECES_MAX
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import Inode, Span
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.workers.compaction import would_decrypt
+from wormfs.workers.rewriter import would_decrypt
 
 OVERLAY_MIN_BYTES = 4 << 10
 """Fewer bytes take less space in the metadata than in k+m chunks of their own."""

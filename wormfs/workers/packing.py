@@ -6,7 +6,6 @@ at most a stripe that is allocated to the session of this work, and that becomes
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
@@ -19,8 +18,6 @@ from wormfs.core.content import packs
 from wormfs.core.errors import (
     DataLossError,
     NoKeyError,
-    NotFoundError,
-    StaleError,
     UnavailableError,
     WormError,
 )
@@ -30,7 +27,6 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX, ROOT_INODE
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.patches import PACK_NUMBER, overlays_in, page_of
 from wormfs.core.model.records import Inode, Stripe
-from wormfs.core.namespace.space_settings import OFF, settings_for
 from wormfs.master.capabilities import WorkQueue
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -39,7 +35,7 @@ from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.compaction import compact_stripes, would_decrypt
+from wormfs.workers.rewriter import Rewriter, may_pack, pack_kind, would_decrypt
 from wormfs.workers.space_work import Connect, FilesBelow, Shift, read_by_map, shift
 from wormfs.workers.tally import JobTally
 
@@ -59,24 +55,6 @@ class _Candidate(NamedTuple):
     kind: PackKind
     is_worn: bool  # it is in a pack that it should leave
     to_compact: tuple[int, ...] = ()  # if no pack can take it: its stripes that have patches in such a pack
-
-
-def may_pack(machine: Machine, master: MasterService) -> bool:
-    """Whether the master may write packs by itself: that must not be what prevents a downgrade.
-
-    Not while old inline data gets its checksums: a pack would make this replica's damage permanent.
-    """
-    if machine.keeper.identity.old_inline.are_left:
-        return False
-    return machine.cluster.has(Feature.PACKS) and master.formats.allows(Feature.PACKS)
-
-
-def pack_kind(state: SqliteState, row: Inode) -> PackKind:
-    """The kind of pack that takes bytes of a file."""
-    compresses = settings_for(state, row).compression != OFF
-    return PackKind(
-        row.policy, row.share, state.policies.all[row.policy].k, row.stripe_size_bytes, compresses
-    )
 
 
 class _Chooser:
@@ -147,10 +125,11 @@ class _Pass:
     """Collects files into packs, and writes these."""
 
     def __init__(
-        self, machine: Machine, master: MasterService, work: Shift, nodes: Nodes | None = None
+        self, machine: Machine, master: MasterService, work: Shift, nodes: Nodes, *, urgent: bool
     ) -> None:
-        """With `nodes`, a pack that would be less safe than usual raises UnavailableError."""
+        """Unless it is `urgent`, a pack that would be less safe than usual raises UnavailableError."""
         self._nodes = nodes
+        self._urgent = urgent
         self._machine = machine
         self._master = master
         self._work = work
@@ -178,17 +157,13 @@ class _Pass:
                 await self._write(group)
 
     async def _compact(self, row: Inode, indexes: tuple[int, ...]) -> None:
-        try:
-            with suppress(NotFoundError, StaleError):  # a program removed or changed the file
-                await compact_stripes(await self._work.client(), self._master, row.inode, row.change, indexes)
-        except (DataLossError, NoKeyError) as error:
-            self._work.skip(row.inode, error.message)
+        await Rewriter(self._machine, self._nodes, self._master, self._work).rewrite(row, indexes)
         self._work.advance(min(row.size_bytes, packs.FILE_MAX_BYTES))
 
     async def _write(self, group: _Group) -> None:
         self._master.formats.require(Feature.PACKS)
         policy = self._machine.cluster.policies[group.kind.policy]
-        if self._nodes is not None and packs.is_weakened(self._nodes.views(), policy):
+        if not self._urgent and packs.is_weakened(self._nodes.views(), policy):
             raise UnavailableError(
                 f"disks are offline or full, so packs would be weaker than policy {policy}: "
                 "bring disks back, or add some"
@@ -270,7 +245,7 @@ class Packer:
             await self._pack_below(top, chooser, work)
 
     async def _pack_below(self, top: int, chooser: _Chooser, work: Shift, *, urgent: bool = False) -> None:
-        packing = _Pass(self._machine, self._master, work, None if urgent else self._nodes)
+        packing = _Pass(self._machine, self._master, work, self._nodes, urgent=urgent)
         async for inodes in FilesBelow(self._machine, top):
             await packing.take(self._machine.read(partial(chooser.choose, inodes=inodes)))
             await work.rest()
@@ -328,7 +303,7 @@ class Packer:
             files = [owner.inode for each in foreign for owner in owners_of(state, inode, each)]
             return self._chooser(_NEVER_NS).choose(state, dict.fromkeys(files))
 
-        packing = _Pass(self._machine, self._master, work)
+        packing = _Pass(self._machine, self._master, work, self._nodes, urgent=True)
         await packing.take(self._machine.read(choose))
         await packing.finish()
 

@@ -20,9 +20,10 @@ from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
-from wormfs.core.content.relocation import MOVED_PIECES_MAX, is_worn, needed_runs
+from wormfs.core.content.relocation import is_worn, needed_runs
 from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError
 from wormfs.core.features import Feature
+from wormfs.core.layout.compaction import MOVED_PIECES_MAX
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Span, Stripe
 from wormfs.core.placement.new_stripes import new_k
@@ -36,7 +37,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.packing import may_pack
+from wormfs.workers.rewriter import may_pack
 from wormfs.workers.space_work import Connect, Shift, shift
 
 log = logging.getLogger(__name__)

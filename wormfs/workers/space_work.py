@@ -30,6 +30,10 @@ REST = 4.0
 PROBE_REST = 0.1
 """A job always rests so many times as long as it worked, to see whether requests of users arrive."""
 FOUND_MAX = 20
+NOTED_MAX = 250_000
+"""So many places that have changed are remembered. A scan finds the others."""
+SCAN_S = 86400.0
+"""So often everything is looked at, for what no change has reported."""
 _OPTIONS = ClientOptions(
     cache_bytes=16 << 20,
     block_cache_bytes=0,
@@ -101,6 +105,7 @@ class Shift:
         self._goes_on = goes_on
         self._client: FileSystem | None = None
         self._began_s = trio.current_time()
+        self.skipped: set[int] = set()
 
     async def client(self) -> FileSystem:
         """A client, because stripes may be encrypted. The first call connects; it must be in no nursery."""
@@ -117,6 +122,7 @@ class Shift:
         """Report that a file stays as it is."""
         line = f"inode {inode} is left as it is: {why}"
         log.warning("%s", line)
+        self.skipped.add(inode)
         tally = self._tally
         if tally is not None and len(tally.found) < FOUND_MAX and line not in tally.found:
             tally.found += (line,)

@@ -13,6 +13,7 @@ from tests.unit.node.serving import POLICY
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import StaleError
+from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.patches import is_pack
@@ -27,6 +28,7 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import usage
+from wormfs.workers.compaction import Compactor
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.inline_drain import InlineDrain
 from wormfs.workers.packing import Packer
@@ -50,6 +52,7 @@ class World:
     dedup: Dedup
     drain: InlineDrain
     repacker: Repacker
+    compactor: Compactor
     random: Random = field(default_factory=lambda: Random(1))
     files: dict[int, bytes] = field(default_factory=dict)
     names: dict[int, tuple[int, bytes]] = field(default_factory=dict)
@@ -97,6 +100,14 @@ class World:
     async def truncate(self, inode: int, size_bytes: int) -> None:
         await self.one.setattr(inode, size_bytes=size_bytes)
         self.files[inode] = self.files[inode][:size_bytes].ljust(size_bytes, b"\0")
+
+    async def punch(self, inode: int, offset_bytes: int, length_bytes: int) -> None:
+        handle = await self.one.open(inode, os.O_WRONLY)
+        await self.one.allocate(handle, PUNCH_HOLE | KEEP_SIZE, offset_bytes, length_bytes)
+        await self.one.release(handle)
+        old = self.files[inode]
+        new = old[:offset_bytes] + bytes(length_bytes) + old[offset_bytes + length_bytes :]
+        self.files[inode] = new[: len(old)]
 
     async def remove(self, *inodes: int) -> None:
         for inode in inodes:
@@ -202,8 +213,9 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
         dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
         drain = InlineDrain(node.machine, node.nodes, node.master, connector(addresses))
         repacker = Repacker(node.machine, node.nodes, node.master, connector(addresses))
+        compactor = Compactor(node.machine, node.nodes, node.master, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,
             open_filesystem(addresses, label="other", options=OPTIONS) as other,
         ):
-            yield World(node, addresses, one, other, packing, dedup, drain, repacker)
+            yield World(node, addresses, one, other, packing, dedup, drain, repacker, compactor)

@@ -12,6 +12,7 @@ from tests.unit.rescue.catalogued import catalogued
 from wormfs.client.calls import Target
 from wormfs.core.errors import DataLossError, UnavailableError, WormError
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
+from wormfs.core.model.jobs import Job
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.objects import inline_content
 from wormfs.fs.replication.sender import SnapshotSender, empty_spool
@@ -24,8 +25,9 @@ from wormfs.rpc.inline_ranges import inline_checksum, new_inline_message
 from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
 from wormfs.rpc.v1.snapshots_pb2 import PathChange
-from wormfs.workers import old_inline
-from wormfs.workers.compaction import compact_stripes
+from wormfs.workers import old_inline, rewriter
+from wormfs.workers.space_work import connector, shift
+from wormfs.workers.tally import JobTally
 
 pytestmark = pytest.mark.timeout(120)
 DATA = bytes(range(200)) * 50
@@ -61,7 +63,13 @@ async def clone(world, inode):
 
 
 async def compact(world, inode):
-    await compact_stripes(world.other, world.node.master, inode, world.row(inode).change, [0])
+    node, tally = world.node, JobTally.of(Job(1, 0))
+    async with shift(node.machine, connector(world.addresses), tally) as work:
+        await rewriter.Rewriter(node.machine, node.nodes, node.master, work).rewrite(
+            world.row(inode), [0], as_stripes=True
+        )
+    if tally.found:
+        raise DataLossError(*tally.found)
     assert world.stripe(inode).length_bytes == len(DATA)
 
 
@@ -146,7 +154,8 @@ async def test_nothing_is_copied_that_has_changed_on_its_way(tmp_path, monkeypat
         await world.closed()
         with monkeypatch.context() as faulty:
             sound = replies.inline_messages
-            faulty.setattr(replies, "inline_messages", lambda each: flip_messages(sound(each)))
+            for module in (replies, rewriter):
+                faulty.setattr(module, "inline_messages", lambda each: flip_messages(sound(each)))
             with pytest.raises(DataLossError, match="checksum"):
                 await (compact(world, inode) if move == "compact" else send(world, inode, output))
         assert not world.node.stripes(inode)

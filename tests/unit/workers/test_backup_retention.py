@@ -24,7 +24,6 @@ from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import use
 from wormfs.security.offline import give_identity
 from wormfs.workers import backup_retention
-from wormfs.workers.compaction import Compactor
 
 pytestmark = pytest.mark.timeout(120)
 CONTENT = Random(5).randbytes(2 * 2 * CHUNK_BYTES)
@@ -52,9 +51,7 @@ async def scrub_and_repair(world, upkeep):
 
 
 async def fold(world, _):
-    folding = Compactor(world.node.machine, world.node.master, world.addresses)
-    await folding.look()
-    await folding.look()
+    await world.compactor.look()
 
 
 CHANGES = {
@@ -78,7 +75,9 @@ async def test_the_backup_restores_whole_after_its_stripes_were_replaced(tmp_pat
             await world.pack()
             await world.remove(*small[4:])
         if change == "fold":
-            await scatter(world, await world.make(Random(6).randbytes(3 * STRIPE_BYTES)))
+            inode = await world.make(Random(6).randbytes(3 * STRIPE_BYTES))
+            for _ in range(3):
+                await scatter(world, inode)
         await world.closed()
         upkeep, files, stripe_ids = Maintenance(world.node), dict(world.files), world.stripe_ids()
         await upkeep.back_up(tmp_path)

@@ -37,14 +37,13 @@ async def test_compaction_rewrites_only_what_frees_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path) as world:
-        compactor = compaction.Compactor(world.node.machine, world.node.master, world.addresses)
-        monkeypatch.setattr(compaction, "worth_compacting", scans := Mock(wraps=compaction.worth_compacting))
+        monkeypatch.setattr(compaction, "read_page", scans := Mock(wraps=compaction.read_page))
 
         async def rewritten() -> int:
             await world.closed()
             before = world.stripe_ids()
             for _ in range(4):
-                await compactor.look()
+                await world.compactor.look()
             return len(world.stripe_ids() - before)
 
         hole, part = await world.make(b""), await world.make(world.random.randbytes(12 * STRIPE_BYTES))

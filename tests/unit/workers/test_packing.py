@@ -30,7 +30,6 @@ from wormfs.master.capabilities import Capabilities
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
-from wormfs.workers.compaction import Compactor
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -226,9 +225,7 @@ async def test_the_mover_switches_all_files_in_one_entry_and_folding_leaves_pack
         assert new != old.stripe_id
         assert world.node.machine.read(lambda state: state.stripe_notes.pack(new))
         await world.remove(*inodes[1:])
-        folding = Compactor(world.node.machine, world.node.master, world.addresses)
-        await folding.look()
-        await folding.look()
+        await world.compactor.look()
         assert world.stripe_ids() == {new}
         await world.check()
 

@@ -20,6 +20,7 @@ from wormfs.core.content.packs import PACK_INDEX, pieces_in_pack
 from wormfs.core.errors import DataLossError, InvalidError
 from wormfs.core.events import InlineMoved, NewFormatUsed, PacksMerged
 from wormfs.core.layout import owners
+from wormfs.core.layout.compaction import MOVED_PIECES_MAX, Gain
 from wormfs.core.layout.file_map import WrittenStripe, complete_stripe
 from wormfs.core.limits import PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.patches import (
@@ -38,12 +39,7 @@ from wormfs.core.model.relocation import PatchRow
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.core.model.stripe_notes import Pack
 from wormfs.core.shares.share_keys import check_encrypted
-from wormfs.core.state import Decision, State, StateView, Touch
-
-WORN_SHARE = 5
-"""A pack is worn when more than its length divided by this is not needed. Padding alone is always less."""
-MOVED_PIECES_MAX = 8192
-"""One event moves so many inline ranges or runs. It must fit into a log entry; all requests wait for it."""
+from wormfs.core.state import ContentChange, Decision, State, StateView, Touch
 
 
 class MovedPage(NamedTuple):
@@ -54,7 +50,7 @@ class MovedPage(NamedTuple):
     offset_bytes: int  # in the stripe
 
 
-def _new_stripe(view: StateView, row: Inode, holder: int, stripe: WrittenStripe) -> Stripe:
+def new_stripe(view: StateView, row: Inode, holder: int, stripe: WrittenStripe) -> Stripe:
     """The record of a stripe that was written as a pack: the file that names its chunks may be gone."""
     allocation = view.allocations.get(stripe.stripe_id)
     if allocation is None:
@@ -148,7 +144,7 @@ def decide_move_inline(
     if not taken:
         return Decision(())
     rows, patches = zip(*taken, strict=True)
-    whole = _new_stripe(view, rows[0], holder, stripe)
+    whole = new_stripe(view, rows[0], holder, stripe)
     event = InlineMoved(tuple([row.inode for row in rows]), patches, (whole,), share)
     return Decision((NewFormatUsed(), event))
 
@@ -187,6 +183,8 @@ def apply_inline_moved(state: State, event: InlineMoved) -> None:
         ]
         overlays = [stripe._replace(index=overlay_index(page, number)) for page in pages]
         state.relocation.replace_inline(inode, spans, overlays, laid)
+        if content.on_change is not None and (row := state.inodes.get(inode)):
+            content.on_change(ContentChange(row, (), tuple(overlays), tuple(spans), (), patches=tuple(laid)))
     state.allocations.delete(stripe.stripe_id)
     if number == PACK_NUMBER:
         content_bytes = sum([patched_bytes(each.packed) for each in event.patches])
@@ -210,8 +208,7 @@ def needed_runs(uses: Iterable[PatchRow]) -> list[Span]:
 
 def is_worn(stripe: Stripe, runs: Iterable[Span]) -> bool:
     """Whether a pack of which these parts are needed should be written anew."""
-    needless_bytes = stripe.length_bytes - sum([run.length_bytes for run in runs])
-    return WORN_SHARE * needless_bytes > stripe.length_bytes
+    return Gain(stripe.length_bytes, sum([run.length_bytes for run in runs])).is_worth
 
 
 def _moved_uses(view: StateView, stripe_id: int, runs: bytes) -> list[PatchRow] | None:
@@ -258,7 +255,7 @@ def decide_merge_packs(
             touched += owners.tell_owners(view, inode, old)
     if row is None:
         return Decision(())
-    whole = _new_stripe(view, row._replace(share=share), holder, stripe)
+    whole = new_stripe(view, row._replace(share=share), holder, stripe)
     event = PacksMerged(tuple(taken), tuple(taken.values()), (whole,), share)
     return Decision((event,), touched=tuple(dict.fromkeys(touched)))
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from wormfs.core.errors import InvalidError, SessionExpiredError, StaleError, TooLargeError
+from wormfs.core.errors import InvalidError, SessionExpiredError, TooLargeError
 from wormfs.core.events import (
     ChunksCollected,
     DiskForgotten,
@@ -15,7 +15,6 @@ from wormfs.core.events import (
     NewerProgramNeeded,
     NewFormatUsed,
     OrphanFreed,
-    PatchesFolded,
     SessionClosed,
     SessionOpened,
     StripeReplaced,
@@ -27,7 +26,6 @@ from wormfs.core.layout.file_map import (
     WrittenStripe,
     check_inline_data,
     complete_stripe,
-    plan_compact,
     plan_write,
 )
 from wormfs.core.layout.holes import plan_punch, whole_blocks
@@ -126,38 +124,6 @@ def _complete_stripes(
     ):
         raise InvalidError.at(row.inode, "a stripe is named twice in one write")
     return complete
-
-
-def decide_compact(
-    view: StateView,
-    at: At,
-    *,
-    inode: int,
-    holder: int,
-    stripe: WrittenStripe,
-    change: int,
-    patches: tuple[RangePatches, ...] = (),
-) -> Decision:
-    """Put a stripe with all bytes of its range in the place of the old stripe, its patches and inline data.
-
-    With `patches`, the stripe is their overlay, and they replace their ranges.
-    `change`: of the file when the bytes were read. Raises StaleError if the file has changed since,
-    InvalidError if the stripe is not allocated to the session `holder`.
-    """
-    row = existing_inode(view, inode)
-    if row.change != change:
-        raise StaleError(f"inode {inode} changed while its patches were compacted")
-    check_encrypted(view, row, [stripe.encryption], ())
-    event = PatchesFolded(inode, (complete_stripe(view, row, holder, stripe),), patches)
-    if patches and check_patches(view, row, event.stripes[0], patches, replace=True) > row.size_bytes:
-        raise InvalidError.at(inode, "patches reach past its end")
-    planned = plan_compact(view, row, event, at)
-    return Decision(
-        (NewFormatUsed(), event) if patches else (event,),
-        planned.inode,
-        (Touch(inode, (), True, True),),
-        change=planned,
-    )
 
 
 def decide_truncate(view: StateView, at: At, *, inode: int) -> Decision:

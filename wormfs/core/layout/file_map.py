@@ -12,7 +12,7 @@ from typing import NamedTuple
 from wormfs.core.errors import InvalidError, TooLargeError
 from wormfs.core.events import FileTruncated, FileWritten, PatchesFolded
 from wormfs.core.layout.holes import check_holes, cut_stripe
-from wormfs.core.layout.overlays import add_patches, cut_patches, replace_patches
+from wormfs.core.layout.overlays import add_patches, cut_patches, replace_patches, swap_patches
 from wormfs.core.limits import (
     FILE_MAP_PAGE_DEFAULT,
     FILE_SIZE_MAX_BYTES,
@@ -28,7 +28,7 @@ from wormfs.core.model.encryption import (
     coded_length_bytes,
 )
 from wormfs.core.model.inline_xattrs import without_capability
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, patches_end_bytes
 from wormfs.core.model.records import InlineRange, Inode, Span, Stripe
 from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.state import At, ContentChange, ContentView, StateView
@@ -146,7 +146,11 @@ def _check_inline_data_left(
             continue
         pages.add(index // FILE_MAP_PAGE_DEFAULT)
         stripe = view.content.stripe(before.inode, index)
-        if edit.total_bytes > inline_limit_bytes(stripe.valid_bytes if stripe is not None else 0):
+        # Compaction may have replaced the stripe that the writer knows by patches.
+        patched_bytes = patches_end_bytes(
+            view.content.patches(before.inode, index, index + 1).get(index, b"")
+        )
+        if edit.total_bytes > inline_limit_bytes(max(patched_bytes, stripe.valid_bytes if stripe else 0)):
             raise InvalidError.at(before.inode, f"{edit.total_bytes} inline bytes over stripe {index}")
     page_bytes = before.stripe_size_bytes * FILE_MAP_PAGE_DEFAULT
     for page in pages:
@@ -170,7 +174,7 @@ def plan_write(
         wiped = [stripe.index for stripe in event.stripes]
         allocated += sum([stripe.held_bytes for stripe in event.stripes])
     for index in wiped:
-        compacted |= view.content.patches(before.inode, index, index + 1)
+        compacted |= {} if event.patches else view.content.patches(before.inode, index, index + 1)
         replaced = view.content.stripe(before.inode, index)
         if replaced is not None:
             freed.append(replaced)
@@ -201,13 +205,15 @@ def plan_write(
         allocated -= span.length_bytes
     after = before.written(event.size_bytes, allocated, event.mtime_ns, at.sequence)
     change = ContentChange(after, tuple(freed), event.stripes, tuple(removed), tuple(put), scattered)
-    if event.patches and not event.replaces_ranges:
-        return add_patches(view, change, event.patches)
-    return replace_patches(view, change, compacted, dict(event.patches))
+    if event.patches:
+        return (swap_patches if event.replaces_ranges else add_patches)(view, change, event.patches)
+    return replace_patches(view, change, compacted, {})
 
 
 def plan_compact(view: StateView, before: Inode, event: PatchesFolded, at: At) -> ContentChange:
     """Compute the effect of a PatchesFolded. `change` stays: a mount without a lease must keep its bytes."""
+    if event.keeps_stripes:
+        return swap_patches(view, ContentChange(before, (), event.stripes, (), ()), event.patches)
     written = FileWritten(event.inode, event.stripes, (), before.size_bytes, 0, event.patches, True)
     change = plan_write(view, before, written, at)
     return change._replace(inode=before._replace(allocated_bytes=change.inode.allocated_bytes))

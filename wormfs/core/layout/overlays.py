@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from wormfs.core.errors import InvalidError, NotSupportedError
 from wormfs.core.features import Feature
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, JOINED_PATCHES_MAX, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.patches import (
     OVERLAY_FIRST_INDEX,
     OVERLAY_PAGES,
@@ -28,9 +28,6 @@ from wormfs.core.model.patches import (
 from wormfs.core.model.records import Inode, RangePatches, Stripe
 from wormfs.core.state import ContentChange, StateView
 
-_JOINED_CUTS_MAX = 4
-"""The borders of ranges and of slices cut a joined stripe into few patches. Scattered writes make many."""
-
 
 def check_patches(
     view: StateView, row: Inode, overlay: Stripe, patches: Sequence[RangePatches], *, replace: bool = False
@@ -43,10 +40,12 @@ def check_patches(
     if replace and not view.features.has(Feature.DENSE_OVERLAYS):
         raise NotSupportedError.at(row.inode, "patches replace no range until `wormfs upgrade finalize`")
     page, number = page_of(overlay.index), overlay_number(overlay.index)
-    if overlay.index < OVERLAY_FIRST_INDEX or len({each.index for each in patches}) < len(patches):
+    indexes = {each.index for each in patches}
+    if overlay.index < OVERLAY_FIRST_INDEX or len(indexes) < len(patches):
         raise InvalidError.at(row.inode, "patches need an overlay, and name each stripe once")
-    replaced = {each.index for each in patches} if replace else set()
-    if not has_space(view, row.inode, [overlay], replaced):
+    if not (
+        has_space(view, row.inode, [overlay]) or (replace and _frees_space(view, row.inode, overlay, indexes))
+    ):
         raise NotSupportedError.at(row.inode, f"page {page} of its map takes no more overlays")
     size, end = row.stripe_size_bytes, 0
     for index, packed in patches:
@@ -62,20 +61,20 @@ def check_patches(
     return end
 
 
-def has_space(
-    view: StateView, inode: int, overlays: Sequence[Stripe], replaced: Collection[int] = ()
-) -> bool:
-    """Whether a file can take these overlays: no page gets too many, and no other overlay has their place.
+def _frees_space(view: StateView, inode: int, overlay: Stripe, replaced: Collection[int]) -> bool:
+    """As `has_space`, for an overlay whose patches replace those of the ranges with these indexes."""
+    first = page_of(overlay.index) * FILE_MAP_PAGE_DEFAULT
+    ranges = view.content.patches(inode, first, first + FILE_MAP_PAGE_DEFAULT)
+    staying = overlays_in(b"".join([ranges[index] for index in ranges if index not in replaced]))
+    is_free = overlay_number(overlay.index) not in staying and page_of(overlay.index) < OVERLAY_PAGES
+    return is_free and len(staying) < PAGE_OVERLAYS_MAX
 
-    `replaced`: the indexes of ranges that lose their patches at the same time.
-    """
+
+def has_space(view: StateView, inode: int, overlays: Sequence[Stripe]) -> bool:
+    """Whether a file can take these overlays: no page gets too many, and no other overlay has their place."""
     pages = [page_of(overlay.index) for overlay in overlays]
     for page in set(pages):
         held = view.content.stripe_count(inode, overlay_index(page), overlay_index(page + 1))
-        if replaced and held + pages.count(page) > PAGE_OVERLAYS_MAX:
-            first = page * FILE_MAP_PAGE_DEFAULT
-            ranges = view.content.patches(inode, first, first + FILE_MAP_PAGE_DEFAULT)
-            held = len(overlays_in(b"".join([ranges[index] for index in ranges if index not in replaced])))
         if page >= OVERLAY_PAGES or held + pages.count(page) > PAGE_OVERLAYS_MAX:
             return False
     return all(
@@ -96,6 +95,16 @@ def add_patches(view: StateView, change: ContentChange, patches: Sequence[RangeP
         allocated += patched_bytes(packed)
     after = row._replace(allocated_bytes=allocated - sum([span.length_bytes for span in removed]))
     return change._replace(inode=after, removed=tuple(removed), patches=tuple(put))
+
+
+def swap_patches(view: StateView, change: ContentChange, patches: Sequence[RangePatches]) -> ContentChange:
+    """Extend a change that brings an overlay: its patches replace all others of their ranges."""
+    inode, old = change.inode.inode, dict[int, bytes]()
+    for index, _ in patches:
+        old |= view.content.patches(inode, index, index + 1)
+    change = replace_patches(view, change, old, dict(patches))
+    displaced = view.content.stripe(inode, change.stripes[0].index)  # all packs of a page have one index
+    return change._replace(freed=change.freed + ((displaced,) if displaced else ()), patches=tuple(patches))
 
 
 def replace_patches(
@@ -154,41 +163,6 @@ def copied_patches(
                 raise NotSupportedError.at(source, "two overlays of a range have one number")
     found = [(index, view.content.stripe(source, places[index])) for index in sorted(places)]
     return patches, [each._replace(index=index, file=each.file or source) for index, each in found if each]
-
-
-def worth_compacting(view: StateView, inode: int, page: int) -> tuple[tuple[int, ...], list[Stripe]]:
-    """The ranges on a page that compaction would improve, and the overlays that the page would lose by it.
-
-    An overlay that is used in full and hides no stripe, as in a joined file, is as good as a stripe. Its
-    ranges stay: writing one anew would leave the overlay half used, and so on through the whole file.
-    """
-    content = view.content
-    first, end = page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT
-    patches = content.patches(inode, first - 1, end + 1)  # an overlay may reach over the page's border
-    valid = {each.index: each.valid_bytes for each in content.stripes_from(inode, first - 1, -1, end + 1)}
-    short = {
-        index: packed for index, packed in patches.items() if len(packed) <= JOINED_PATCHES_MAX * PATCH_BYTES
-    }
-    used: dict[int, set[tuple[int, int]]] = {}  # by overlay
-    for index, packed in short.items():
-        for start, length, number, at in unpack(packed):
-            if start >= valid.get(index, 0):
-                used.setdefault(number, set()).add((at, length))
-    rows = content.stripes_from(inode, overlay_index(page), -1, overlay_index(page + 1))
-    overlays = {overlay_number(each.index): each for each in rows}
-    whole = {
-        number
-        for number in used.keys() & overlays
-        if len(used[number]) <= _JOINED_CUTS_MAX
-        and sum([length for _, length in used[number]]) >= overlays[number].length_bytes
-    }
-    kept = {
-        index: packed
-        for index, packed in short.items()
-        if first <= index < end and whole & overlays_in(packed)
-    }
-    indexes = tuple([index for index in patches if first <= index < end and index not in kept])
-    return indexes, [overlays[number] for number in unused(set(overlays), kept.values())]
 
 
 def _id_at(view: StateView, inode: int, index: int) -> int:

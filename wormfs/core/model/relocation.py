@@ -28,6 +28,9 @@ class RelocationView(Protocol):
     def last_row(self, inode: int) -> Inode | None:
         """The row of an owner of a stripe, or the newest kept one if only snapshots have the file."""
 
+    def in_newest_snapshot(self, inode: int) -> int:
+        """The number of a real inode in the newest snapshot that has it; 0: none has."""
+
     def is_purging(self, inode: int) -> bool:
         """Whether a file's undo records may not fit together: a purge hands them on table by table."""
 

@@ -4,11 +4,11 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from wormfs.core.auth.access import Permission
+from wormfs.core.content.compaction import MovedRanges, decide_compact
 from wormfs.core.content.copying import SLICES_MAX, decide_append, decide_copy
 from wormfs.core.content.packs import PACK_INDEX, decide_mount_pack, is_save
 from wormfs.core.content.writing import (
     decide_commit_write,
-    decide_compact,
     decide_punch,
     decide_replace_stripe,
     decide_truncate,
@@ -300,28 +300,23 @@ MOVE_CHUNKS = Operation(
 """Only the mover, inside the master, asks for this."""
 
 
-def _fold_patches(state: "SqliteState", at: At, request: md.FoldPatchesRequest) -> Decision:
+def _fold_patches(state: "SqliteState", _: At, request: md.FoldPatchesRequest) -> Decision:
+    files = [
+        MovedRanges(each.inode, each.digest, patch_records(each.patches), each.keeps_stripes)
+        for each in request.files
+    ]
     stripe = written_stripe(request.stripe)
-    return decide_compact(
-        state,
-        at,
-        inode=request.inode,
-        holder=request.holder,
-        stripe=stripe,
-        change=request.change,
-        patches=patch_records(request.patches),
-    )
+    return decide_compact(state, holder=request.holder, share=request.share, stripe=stripe, files=files)
 
 
 COMPACT_PATCHES = Operation(
     m.Method("FoldPatches", md.FoldPatchesRequest, types_pb2.Empty),
     Permission.SERVE,
-    inodes=("inode",),
+    inodes=("files.inode",),
     decide=_fold_patches,
-    reaches=lambda _, request: (request.inode,),
-    describes=lambda request, _: (request.inode,),
+    reaches=lambda _, request: [each.inode for each in request.files],
 )
-"""Only the compaction of cold files, inside the master, asks for this."""
+"""Only compaction, inside the master, asks for this. A mount that writes one of the files flushes first."""
 
 
 def _append_slices(state: "SqliteState", at: At, request: AppendSlicesRequest) -> Decision:

@@ -7,10 +7,11 @@ from typing import Any
 
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.model.encryption import EncryptedBytes, InlineData
-from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
 from wormfs.core.model.records import FileStripe, InlineRange, Inode, RangePatches, Span, Stripe
 from wormfs.core.model.snapshot_inodes import MADE_UP, parts_of
 from wormfs.core.model.stripes import with_parity_bytes
+from wormfs.core.state import ContentChange
 from wormfs.metadata.inline_checks import ROW, InlineDamageError, row_checksum
 from wormfs.metadata.state.cluster import SqliteFeatures
 from wormfs.metadata.state.columns import make_span, pack_disks, pack_holes, unpack_disks, unpack_holes
@@ -72,6 +73,7 @@ class SqliteContent:
         Here and in `inline_files`, the inode plus MADE_UP stands for the inline ranges that only snapshots
         keep.
         """
+        self.on_change: Callable[[ContentChange], None] | None = None
 
     def stripe(self, inode: int, index: int) -> Stripe | None:
         """The stripe at an index."""
@@ -245,15 +247,19 @@ class SqliteContent:
         )
         return dict(rows)
 
-    def next_overlay(self, inode: int, index: int) -> tuple[int, int] | None:
-        """The first (inode, index) of an overlay at this place or behind it. Skips packs of small files."""
-        found: tuple[int, int] | None = self._execute(
-            "SELECT inode, stripe_index FROM stripes INDEXED BY overlays "
-            f"WHERE (inode, stripe_index) >= (?, ?) AND stripe_index > {OVERLAY_FIRST_INDEX} "
-            "ORDER BY inode, stripe_index LIMIT 1",
-            (inode, index),
-        ).fetchone()
-        return found
+    def uneven_after(self, after: Key, limit: int) -> tuple[list[Key], Key | None]:
+        """The overlays and the cut or punched stripes among the next rows, and the next `after`."""
+        rows = self._execute(
+            "SELECT inode, stripe_index, valid_bytes < length_bytes OR holes != x'' FROM stripes "
+            "WHERE (inode, stripe_index) > (?, ?) AND inode < ? ORDER BY inode, stripe_index LIMIT ?",
+            (*after, MADE_UP, limit),
+        ).fetchall()
+        found = [
+            (inode, index)
+            for inode, index, is_cut in rows
+            if is_cut or (index >= OVERLAY_FIRST_INDEX and not is_pack(index))
+        ]
+        return found, rows[-1][:2] if len(rows) == limit else None
 
     def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
         """Replace all patches of these stripes; empty ones remove them."""

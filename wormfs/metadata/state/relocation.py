@@ -72,6 +72,11 @@ class SqliteRelocation:
         """The row of an owner of a stripe, or the newest kept one if only snapshots have the file."""
         return self._kept.last_row(real_inode(inode))
 
+    def in_newest_snapshot(self, inode: int) -> int:
+        """See the protocol."""
+        number = self._kept.needed_by(inode) if self._kept.snapshots.by_number else 0
+        return number and number_in(number, inode)
+
     def is_purging(self, inode: int) -> bool:
         """See the protocol."""
         snapshots = self._kept.snapshots

@@ -256,7 +256,8 @@ class SqliteUndoRecords:
                 return snapshot.number
         return 0
 
-    def _needed_by(self, inode: int) -> int:
+    def needed_by(self, inode: int) -> int:
+        """The number of the newest snapshot that has a real inode; 0: none."""
         if self.snapshots.last_inode < inode < MADE_UP:
             return 0
         self._prepare(inode)
@@ -291,7 +292,7 @@ class SqliteUndoRecords:
         Returns the keys that have got an undo record, except for stripes. `are_new`: no such row exists.
         """
         kept = []
-        if self.snapshots.by_number and self._keeps and (number := self._needed_by(inode)):
+        if self.snapshots.by_number and self._keeps and (number := self.needed_by(inode)):
             is_kept, keep, keep_absent = _KEEP[table]
             for key in keys:
                 if (table.name, inode, key) in self._kept_keys:

@@ -609,20 +609,34 @@ class ReplaceStripeRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., index: _Optional[int] = ..., old_stripe_id: _Optional[int] = ..., new_stripe_id: _Optional[int] = ...) -> None: ...
 
 class FoldPatchesRequest(_message.Message):
-    __slots__ = ("caller", "inode", "holder", "stripe", "change", "patches")
+    __slots__ = ("caller", "inode", "holder", "stripe", "change", "share", "files")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     STRIPE_FIELD_NUMBER: _ClassVar[int]
     CHANGE_FIELD_NUMBER: _ClassVar[int]
-    PATCHES_FIELD_NUMBER: _ClassVar[int]
+    SHARE_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     holder: int
     stripe: _types_pb2.Stripe
     change: int
+    share: int
+    files: _containers.RepeatedCompositeFieldContainer[MovedRanges]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., change: _Optional[int] = ..., share: _Optional[int] = ..., files: _Optional[_Iterable[_Union[MovedRanges, _Mapping]]] = ...) -> None: ...
+
+class MovedRanges(_message.Message):
+    __slots__ = ("inode", "digest", "patches", "keeps_stripes")
+    INODE_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    PATCHES_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_STRIPES_FIELD_NUMBER: _ClassVar[int]
+    inode: int
+    digest: bytes
     patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., holder: _Optional[int] = ..., stripe: _Optional[_Union[_types_pb2.Stripe, _Mapping]] = ..., change: _Optional[int] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ...) -> None: ...
+    keeps_stripes: bool
+    def __init__(self, inode: _Optional[int] = ..., digest: _Optional[bytes] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., keeps_stripes: _Optional[bool] = ...) -> None: ...
 
 class PackFilesRequest(_message.Message):
     __slots__ = ("caller", "holder", "share", "stripe", "files")

@@ -6,14 +6,17 @@ import pytest
 
 from tests.unit.core.content.test_writing import FileWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
-from wormfs.core.content.writing import decide_commit_write, decide_compact
-from wormfs.core.errors import InvalidError, NotSupportedError, StaleError
+from wormfs.core.content.compaction import MovedRanges, decide_compact, digest_of
+from wormfs.core.content.writing import decide_commit_write
+from wormfs.core.errors import InvalidError, NotSupportedError
 from wormfs.core.events import FeaturesEnabled
 from wormfs.core.features import Feature
 from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.limits import RANGE_PATCHES_MAX
 from wormfs.core.model.patches import overlay_index, pack, patches_over, unpack, visible, without
 from wormfs.core.model.records import InlineRange, RangePatches
+from wormfs.core.namespace.snapshots import decide_take
+from wormfs.core.state import Decision
 from wormfs.metadata.state.checks import check_namespace
 from wormfs.metadata.state.schema import NEW_FORMAT_VERSION
 
@@ -103,14 +106,22 @@ def layered() -> FileWorld:
     return world
 
 
+def moved(world: FileWorld, patches: RangePatches) -> MovedRanges:
+    digest = digest_of(world.state, world.row(world.inode), [patches.index])
+    return MovedRanges(world.inode, digest, (patches,))
+
+
+def compaction(world: FileWorld, ranges: MovedRanges) -> Decision:
+    stripe = WrittenStripe(INDEX, world.allocate()[0], 100, 100)
+    return decide_compact(world.state, holder=world.session, share=0, stripe=stripe, files=[ranges])
+
+
 @pytest.mark.parametrize("by_compactor", [False, True])
 def test_a_dense_overlay_replaces_all_layers_of_its_ranges(by_compactor: bool) -> None:
     world = layered()
     before = world.row(world.inode)
     if by_compactor:
-        stripe = WrittenStripe(INDEX, world.allocate()[0], 100, 100)
-        names = {"inode": world.inode, "holder": world.session, "change": before.change}
-        world.take(decide_compact(world.state, world.next(), stripe=stripe, patches=(GOOD,), **names))
+        world.take(compaction(world, moved(world, GOOD)))
     else:
         commit(world, GOOD, replaces=True)
     assert world.state.content.patches(world.inode, 0, 9) == dict([patch_in(3, 0), GOOD])
@@ -143,15 +154,30 @@ def test_older_programs_can_use_the_state_until_the_first_overlay() -> None:
     assert world.state.connection.execute(query).fetchone() == (NEW_FORMAT_VERSION,)
 
 
-def test_a_fold_of_old_bytes_is_refused() -> None:
-    world = FileWorld()
-    commit(world, GOOD)
-    stripe, change = WrittenStripe(1, world.allocate()[0], 110, 110), world.row(world.inode).change
-    world.truncate(STRIPE_BYTES + 50)
-    with pytest.raises(StaleError):
-        decide_compact(
-            world.state, world.next(), inode=world.inode, holder=world.session, stripe=stripe, change=change
-        )
+CHANGES = {
+    "truncate": lambda world: world.truncate(STRIPE_BYTES + 20_003),
+    "inline": lambda world: world.write(inline=[InlineRange(STRIPE_BYTES + 20_000, b"INLINE")]),
+    "patch": lambda world: commit(world, patch_in(8), index=overlay_index(0, 8)),
+    "stripe": lambda world: world.write([WrittenStripe(1, world.allocate()[0], 9000, 9000)]),
+    "snapshot": lambda world: world.take(decide_take(world.state, "s")),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_fold_of_old_bytes_is_refused(change: str) -> None:
+    world = layered()
+    read = moved(world, GOOD)
+    CHANGES[change](world)
+    assert compaction(world, read).events == ()
+
+
+def test_a_fold_of_patches_keeps_the_other_layers_while_other_ranges_change() -> None:
+    world = layered()
+    read, before = moved(world, GOOD)._replace(keeps_stripes=True), world.stripes()
+    world.write(inline=[InlineRange(0, b"elsewhere")])
+    world.take(compaction(world, read))
+    assert world.state.content.patches(world.inode, 1, 2) == dict([GOOD])
+    assert (world.stripes(), len(world.inline_ranges()), world.garbage()) == (before, 2, [2])
 
 
 @pytest.mark.parametrize(
