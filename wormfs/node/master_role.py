@@ -6,6 +6,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
+from operator import attrgetter
 
 import trio
 
@@ -72,11 +74,11 @@ from wormfs.workers.usage import ClusterSavings
 
 SWEEP_S = 0.5
 _PACED_BY = {
-    "compaction": "fold_after_s",
-    "dedup": "dedup_after_s",
-    "inline-packing": "pack_inline_after_s",
-    "packing": "pack_after_s",
-    "repacking": "pack_after_s",
+    "compaction": ("fold_after_s",),
+    "dedup": ("dedup_after_s",),
+    "inline-packing": ("pack_inline_after_s",),
+    "packing": ("pack_after_s",),
+    "repacking": ("pack_after_s", "fold_after_s"),
 }
 """Workers whose pause follows a setting. A change of it wakes them."""
 log = logging.getLogger(__name__)
@@ -290,8 +292,8 @@ class MasterRole:
         cluster.catalog.configure(config.catalog_every_s)
         cluster.disk_watch.config = config.disk_health
         cluster.master.inline.bound_bytes = config.inline_buffer_bytes if self._drain_after_s() else 0
-        for name, field in _PACED_BY.items():
-            if name in self._workers and getattr(config, field) != getattr(before, field):
+        for name, fields in _PACED_BY.items():
+            if name in self._workers and attrgetter(*fields)(config) != attrgetter(*fields)(before):
                 self._workers[name].wake()
 
     def _drain_after_s(self) -> float:
@@ -374,7 +376,9 @@ class MasterRole:
         repacker = Repacker(machine, self.nodes, master, connect)
         assert cluster.trash is not None
         cluster.trash.hurry_repacker = repacker.hurry
-        nursery.start_soon(repacker.run, lambda: self._config.pack_after_s)
+        nursery.start_soon(
+            repacker.run, lambda: min(self._config.pack_after_s or inf, self._config.fold_after_s)
+        )
         nursery.start_soon(InlineDrain(machine, self.nodes, master, connect).run, self._drain_after_s)
         nursery.start_soon(dedup.run, lambda: self._config.dedup_after_s)
 

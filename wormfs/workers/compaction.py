@@ -15,7 +15,6 @@ from typing import NamedTuple
 import trio
 
 from wormfs.core.content.compaction import read_page
-from wormfs.core.content.packs import is_weakened
 from wormfs.core.layout.compaction import (
     Gain,
     MoveTarget,
@@ -35,7 +34,7 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Seconds, Worker, is_due, item, seconds_of
-from wormfs.workers.rewriter import Batches, PackLoad, Rewriter, may_pack, pack_kind, would_decrypt
+from wormfs.workers.rewriter import Batches, Finder, PackLoad, Rewriter, may_pack, pack_kind, would_decrypt
 from wormfs.workers.space_work import NOTED_MAX, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)
@@ -74,14 +73,11 @@ async def planned_moves(page: Page, hot: Collection[int] = ()) -> list[RangeMove
     return []
 
 
-class Compactor:
+class Compactor(Finder):
     """The worker that lets the space of files follow their live data."""
 
     def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
-        self._machine = machine
-        self._nodes = nodes
-        self._master = master
-        self._connect = connect
+        super().__init__(machine, nodes, master, connect)
         self._thread = threading.get_ident()
         self._watched: SqliteState | None = None
         self._watched_s = self._scan_s = -inf
@@ -163,7 +159,7 @@ class Compactor:
         self.watch()
         async with shift(self._machine, self._connect) as work:
             await self._find(work)
-            rewriter, small = Rewriter(self._machine, self._nodes, self._master, work), Batches[_Small]()
+            rewriter, small = self._rewriter(work), Batches[_Small]()
             for place in sorted(self._changed):
                 await trio.lowlevel.checkpoint()
                 cold_s = trio.current_time() - after_s
@@ -171,7 +167,7 @@ class Compactor:
                     with item(f"inode {place.inode}"):
                         await self._compact(place, cold_s, rewriter, small)
                     await work.rest()
-            for _, parts in small.rest():
+            for parts in small.unfilled:
                 with item(f"inode {parts[0].row.inode}"):
                     await _pack(parts, rewriter)
             for place in (
@@ -190,8 +186,7 @@ class Compactor:
             row, page = found
             page = page._replace(takes_overlays=page.takes_overlays and may_pack(machine, self._master))
             if moves := await planned_moves(page, hot):
-                # A new stripe must be as safe as the old ones may be.
-                if not is_weakened(self._nodes.views(), machine.cluster.policies[row.policy]):
+                if not self._is_weakened(row.policy):
                     await self._move(row, page, moves, rewriter, small)
                 return
             if page.shared and await planned_moves(page._replace(shared=frozenset()), hot):

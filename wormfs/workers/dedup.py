@@ -9,7 +9,6 @@ If an equal stripe or tail is known, the tail gets a stripe of its own, which is
 
 import hashlib
 import logging
-import os
 from collections.abc import AsyncIterable, Awaitable, Callable
 from functools import partial
 from typing import Self
@@ -35,7 +34,7 @@ from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import Encryption
 from wormfs.core.model.jobs import Job
-from wormfs.core.model.records import FileStripe, Inode
+from wormfs.core.model.records import FileStripe, Inode, Span
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -44,7 +43,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.rewriter import Rewriter, would_decrypt
+from wormfs.workers.rewriter import Finder, map_of, would_decrypt
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
@@ -98,18 +97,7 @@ async def _content(fs: FileSystem, each: FileStripe) -> bytearray:
     return data[: message.length_bytes] if len(data) > message.length_bytes else data
 
 
-async def _tail_content(fs: FileSystem, tail: PackedTail) -> bytearray:
-    """Raises NotFoundError, DataLossError, NoKeyError."""
-    data, handle = bytearray(tail.length_bytes), await fs.open(tail.inode, os.O_RDONLY)
-    try:
-        await fs.maps.ensure(handle.state, tail.range_index)
-        await fs.reader.fill_base(handle.state, tail.range_index, data)
-    finally:
-        await fs.release(handle)
-    return data
-
-
-async def _digest(fs: FileSystem, each: FileStripe, data: bytearray) -> bytes:
+async def _digest(fs: FileSystem, each: FileStripe, data: bytes | bytearray) -> bytes:
     """The hash of a stripe. If it is encrypted, the hash needs the key: else it would confirm guesses."""
     digest = xxhash.xxh3_128_digest(data)
     if not each.stripe.encryption:
@@ -118,17 +106,14 @@ async def _digest(fs: FileSystem, each: FileStripe, data: bytearray) -> bytes:
     return hashlib.blake2b(digest, key=key.secret, person=b"wormfs dedup", digest_size=len(digest)).digest()
 
 
-class Dedup:
+class Dedup(Finder):
     """The worker that stores equal stripes once."""
 
     def __init__(
         self, machine: Machine, nodes: Nodes, master: MasterService, copier: StripeCopier, connect: Connect
     ) -> None:
-        self._machine = machine
-        self._nodes = nodes
-        self._master = master
+        super().__init__(machine, nodes, master, connect)
         self._copier = copier
-        self._connect = connect
         self._tails = LruDict[tuple[bytes, int, int], PackedTail](TAILS_MAX)  # by digest, share and policy
 
     async def work(self, job: Job, tally: JobTally, goes_on: Callable[[], bool]) -> None:
@@ -201,15 +186,23 @@ class Dedup:
         try:
             row = self._machine.read(lambda state: existing_inode(state, tail.inode))
             if not self._machine.read(lambda state: would_decrypt(state, row)):
-                digest = await _digest(fs, FileStripe(tail.inode, tail.pack), await _tail_content(fs, tail))
-                for each in self._with_twin(tail, row, digest):
-                    await self._unpack(each, work)
+                for data in await self._read_tail(row, tail, work):
+                    digest = await _digest(fs, FileStripe(tail.inode, tail.pack), data)
+                    for each in self._with_twin(tail, row, digest):
+                        await self._unpack(each, work)
         except (NotFoundError, StaleError):
             pass  # a program removed or changed the file
         except (DataLossError, NoKeyError, NoSpaceError) as error:  # merging stripes needs no space
             work.skip(tail.inode, error.message)
         work.advance(tail.length_bytes)
         await work.rest()
+
+    async def _read_tail(self, row: Inode, tail: PackedTail, work: Shift) -> list[bytes]:
+        return await self._rewriter(work).read(
+            map_of(row, 0, [tail.pack._replace(index=0)]),
+            [Span(tail.offset_bytes, tail.length_bytes)],
+            lambda: self._machine.read(partial(packed_tail, inode=tail.inode)) == tail,
+        )
 
     def _with_twin(self, tail: PackedTail, row: Inode, digest: bytes) -> list[PackedTail]:
         """The tails that should get stripes now."""
@@ -225,8 +218,7 @@ class Dedup:
 
     async def _unpack(self, tail: PackedTail, work: Shift) -> None:
         row = self._machine.read(lambda state: existing_inode(state, tail.inode))
-        rewriter = Rewriter(self._machine, self._nodes, self._master, work)
-        await rewriter.rewrite(row, [tail.range_index], as_stripes=True)
+        await self._rewriter(work).rewrite(row, [tail.range_index], as_stripes=True)
         if stripe := self._machine.read(lambda state: state.content.stripe(tail.inode, tail.range_index)):
             await self._share(FileStripe(tail.inode, stripe), work)
 

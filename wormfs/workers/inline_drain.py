@@ -7,38 +7,34 @@ What only snapshots keep of a file is listed apart from the file, under its numb
 """
 
 import logging
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
 from functools import partial
 from math import inf
 from typing import cast
 
 import trio
 
-from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
 from wormfs.core.content.relocation import MovedPage, decide_move_inline
 from wormfs.core.errors import DataLossError
 from wormfs.core.features import Feature
-from wormfs.core.layout.compaction import MOVED_PIECES_MAX
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import MADE_UP, real_inode
 from wormfs.core.placement.survival import new_stripes
 from wormfs.master.inline_buffer import FILES_MAX
 from wormfs.master.nodes import Nodes
-from wormfs.master.placing import is_outdated
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.content import written_stripe
 from wormfs.metadata.state.convert import inline_messages
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.v1 import types_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.inline_plan import DrainPart, Way, page_around, plan_file, plan_kept
-from wormfs.workers.packing import pack_whole_files
-from wormfs.workers.rewriter import may_pack, pack_kind
-from wormfs.workers.space_work import FILES_AT_ONCE, Connect, Shift, shift
+from wormfs.workers.rewriter import Batches, Finder, PackLoad, may_pack, pack_kind
+from wormfs.workers.space_work import FILES_AT_ONCE, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)
 
@@ -48,38 +44,18 @@ WATCH_S = 1.0
 RETRY_S = 10.0
 LATER_S = 300.0
 """Files whose inline data could not leave for a passing reason are tried again after this time."""
-SCAN_S = 86400.0
-"""So often all inline data is looked at again: a file may have got another policy."""
 PACK_MIN_BYTES = 256 << 10
 """Without pressure a pack is full, or holds at least so much. Else a trickle would make many tiny packs."""
 
 
-@dataclass(slots=True)
-class _Batch:
-    """The parts that wait for one new stripe."""
-
-    kind: PackKind
-    way: Way
-    parts: list[DrainPart] = field(default_factory=list)
-    length_bytes: int = 0
-    inline_count: int = 0
-
-    def has_space(self, part: DrainPart) -> bool:
-        if self.inline_count + len(part.spans) > MOVED_PIECES_MAX:
-            return False
-        return len(self.parts) < packs.FILES_MAX and packs.has_space(
-            self.length_bytes, part.length_bytes, self.kind.stripe_size_bytes, self.kind.k
-        )
+_Part = tuple[PackKind, DrainPart]
 
 
-class InlineDrain:
+class InlineDrain(Finder):
     """The worker that keeps inline data within its bound."""
 
     def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
-        self._machine = machine
-        self._nodes = nodes
-        self._master = master
-        self._connect = connect
+        super().__init__(machine, nodes, master, connect)
         self._buffer = master.inline
         self._worker = Worker("inline-packing", "moves inline data out of the metadata", log)
         self._watched: tuple[SqliteState, bool] | None = None  # with `_relocates`
@@ -146,20 +122,18 @@ class InlineDrain:
         buffer = self._buffer
         goes_on = await self._find_older(after_s, work)
         due = buffer.due(trio.current_time() - after_s)
-        batches: dict[tuple[PackKind, Way], _Batch] = {}
+        batches = Batches[_Part]()
         for at in range(0, len(due), FILES_AT_ONCE):
             for kind, part in await self._plan(due[at : at + FILES_AT_ONCE], work):
-                key = kind, part.way
-                if key in batches and (part.way is Way.OVERLAY or not batches[key].has_space(part)):
-                    await self._write(batches.pop(key), work)
-                batch = batches.setdefault(key, _Batch(kind, part.way))
-                batch.parts.append(part)
-                batch.length_bytes += part.length_bytes
-                batch.inline_count += len(part.spans)
+                load = PackLoad(part.length_bytes, len(part.spans))
+                if part.way is Way.OVERLAY:
+                    await self._write([(kind, part)], work)
+                elif full := batches.add(kind, (kind, part), load, part.way):
+                    await self._write(full, work)
             await self._rest(work)
-        for batch in batches.values():
-            is_worth = batch.length_bytes >= PACK_MIN_BYTES or len(batch.parts) == packs.FILES_MAX
-            if is_worth or batch.way is Way.OVERLAY or buffer.is_pressed:
+        for batch in batches.unfilled:
+            is_long = sum([part.length_bytes for _, part in batch]) >= PACK_MIN_BYTES
+            if is_long or len(batch) == packs.FILES_MAX or buffer.is_pressed:
                 await self._write(batch, work)
         return goes_on or buffer.is_pressed
 
@@ -204,7 +178,7 @@ class InlineDrain:
                 since_s = -inf if row.ctime_ns <= cold_ns else trio.current_time()
                 buffer.add(row.inode, min(held_bytes, buffer.start_bytes // 2), since_s)
 
-    async def _plan(self, inodes: Iterable[int], work: Shift) -> list[tuple[PackKind, DrainPart]]:
+    async def _plan(self, inodes: Iterable[int], work: Shift) -> list[_Part]:
         """What can leave of these files. The others stop counting."""
         machine, buffer, views = self._machine, self._buffer, self._nodes.views()
         lacking = {
@@ -235,9 +209,7 @@ class InlineDrain:
             found += leaving
         return found
 
-    def _plan_page(
-        self, state: SqliteState, inode: int, offset_bytes: int
-    ) -> tuple[list[tuple[PackKind, DrainPart]], int | None]:
+    def _plan_page(self, state: SqliteState, inode: int, offset_bytes: int) -> tuple[list[_Part], int | None]:
         """The parts on the page of the map that has this offset, and the next offset with inline data."""
         row, relocates = state.inodes.get(inode), self._relocates
         if row is None or (is_in_snapshot(inode) and not relocates):
@@ -261,21 +233,20 @@ class InlineDrain:
 
     # --- moving ---------------------------------------------------------------------------------
 
-    async def _write(self, batch: _Batch, work: Shift) -> None:
+    async def _write(self, batch: list[_Part], work: Shift) -> None:
         """Afterwards none of the files counts, unless the batch waits for disks to come back."""
-        machine, buffer = self._machine, self._buffer
-        policy = machine.cluster.policies[batch.kind.policy]
-        if not buffer.is_pressed and packs.is_weakened(self._nodes.views(), policy):
+        machine, buffer, kind, parts = self._machine, self._buffer, batch[0][0], [each[1] for each in batch]
+        if not buffer.is_pressed and self._is_weakened(kind.policy):
             return
-        rows = {_listed_as(part.row.inode): part.row for part in batch.parts}
+        rows = {_listed_as(part.row.inode): part.row for part in parts}
         try:
             await self._master.admit()
-            fs = await work.client()
-            with item(f"the inline data of inode {batch.parts[0].row.inode}"):
-                if batch.way is Way.WHOLE_FILE:
-                    await pack_whole_files(machine, self._master, work, batch.kind, list(rows.values()))
+            await work.client()  # if that fails, it is not the fault of an item
+            with item(f"the inline data of inode {parts[0].row.inode}"):
+                if parts[0].way is Way.WHOLE_FILE:
+                    await self._rewriter(work).pack_files(kind, rows.values())
                 else:
-                    await self._move(fs, batch, work)
+                    await self._move(kind, parts, work)
                 buffer.note_drain(works=True)
         except Exception:
             for inode in rows:
@@ -288,9 +259,10 @@ class InlineDrain:
                 buffer.forget(inode)
         await self._rest(work)
 
-    async def _move(self, fs: FileSystem, batch: _Batch, work: Shift) -> None:
+    async def _move(self, kind: PackKind, parts: list[DrainPart], work: Shift) -> None:
+        fs = await work.client()
         read: list[tuple[int, list[InlineRange], bytes]] = []
-        for part in batch.parts:
+        for part in parts:
             await trio.lowlevel.checkpoint()
             inline = self._machine.read(partial(_planned_inline, part=part))
             messages = inline_messages(inline)
@@ -302,25 +274,18 @@ class InlineDrain:
                 continue
             if inline:
                 read.append((part.row.inode, inline, b"".join([cast("bytes", each.data) for each in opened])))
-        if not read:
-            return
-        contents = [data for *_, data in read]
-        stripe, offsets = await fs.pack_builder.write(batch.kind, real_inode(read[0][0]), contents)
-        decide = partial(
-            decide_move_inline,
-            holder=fs.session.session_id,
-            share=batch.kind.share,
-            stripe=written_stripe(stripe),
-            pages=[MovedPage(*each[:2], offset) for each, offset in zip(read, offsets, strict=True)],
-            is_pack=batch.way is Way.PACK,
-        )
-        try:
+
+        async def commit(holder: int, stripe: types_pb2.Stripe, offsets: Sequence[int]) -> None:
             self._master.formats.require(Feature.PACKS)
-            if not is_outdated(self._nodes, stripe):
-                self._machine.change(decide)
-        finally:
-            fs.pack_builder.give_up(stripe)  # nothing, if files use it
-        await self._machine.log.confirm()
+            pages = [MovedPage(*each[:2], offset) for each, offset in zip(read, offsets, strict=True)]
+            decide = partial(decide_move_inline, holder=holder, share=kind.share, pages=pages)
+            self._machine.change(
+                partial(decide, stripe=written_stripe(stripe), is_pack=parts[0].way is Way.PACK)
+            )
+            await self._machine.log.confirm()
+
+        if read:
+            await self._rewriter(work).store(kind, real_inode(read[0][0]), [each[2] for each in read], commit)
 
 
 def _kind_for(state: SqliteState, part: DrainPart) -> PackKind:

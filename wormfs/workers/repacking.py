@@ -8,48 +8,41 @@ the nodes let it use their reserves.
 """
 
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import accumulate
 from math import inf
 from typing import NamedTuple
 
 import trio
 
-from wormfs.client.content.stripe_content import whole_bytes
-from wormfs.client.filesystem import FileSystem
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
 from wormfs.core.content.relocation import is_worn, needed_runs
-from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError
+from wormfs.core.errors import NoSpaceError
 from wormfs.core.features import Feature
-from wormfs.core.layout.compaction import MOVED_PIECES_MAX
 from wormfs.core.model.patches import PACK_NUMBER, pack
-from wormfs.core.model.records import Span, Stripe
+from wormfs.core.model.records import Inode, Span, Stripe
 from wormfs.core.placement.new_stripes import new_k
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.master.nodes import Nodes
-from wormfs.master.placing import is_outdated, may_stay
+from wormfs.master.placing import may_stay
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations.internal import MERGE_PACKS
-from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.rewriter import may_pack
-from wormfs.workers.space_work import Connect, Shift, shift
+from wormfs.workers.rewriter import Batches, Finder, PackLoad, map_of, may_pack
+from wormfs.workers.space_work import NOTED_MAX, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)
 
 LOOK_S = 30.0
 ROUNDS_MAX = 10
 """A pack is looked at after a round in which it lost no owner, and at the latest after so many rounds."""
-SCAN_S = 86400.0
-"""So often all packs are looked at: truncation, and what an earlier master noted, leave no report."""
 SCANNED_AT_ONCE = 200
-"""Packs of such a scan in each round."""
-NOTED_MAX = 250_000
+"""Packs of a scan in each round."""
 URGENT_S = 5.0
 
 
@@ -57,14 +50,11 @@ class _Worn(NamedTuple):
     """A pack that is to be merged."""
 
     kind: PackKind
-    inode: int  # of an owner; a real one
+    owner: Inode  # a real one
     stripe: Stripe
     runs: list[Span]
     row_count: int  # of patches
-
-    @property
-    def needed_bytes(self) -> int:
-        return sum([run.length_bytes for run in self.runs])
+    disks: frozenset[int] = frozenset()  # of the new pack; none: it is placed as any stripe is
 
 
 @dataclass(slots=True)
@@ -73,13 +63,6 @@ class _Noted:
 
     rounds: int = 0
     is_changing: bool = True
-
-
-class _Target(NamedTuple):
-    """What the packs of one merge have in common."""
-
-    kind: PackKind
-    disks: frozenset[int]  # of each of them, and of the new pack; none: it is placed as any stripe is
 
 
 def _is_purging(state: SqliteState, stripe_id: int) -> bool:
@@ -99,29 +82,17 @@ def _if_worn(state: SqliteState, stripe_id: int) -> _Worn | None:
         return None
     k = state.policies.all[stripe.policy].k
     kind = PackKind(stripe.policy, note.share, k, row.stripe_size_bytes, bool(stripe.compressed_bytes))
-    return _Worn(kind, row.inode, stripe, runs, len(uses))
+    return _Worn(kind, row, stripe, runs, len(uses))
 
 
-def _has_space(batch: list[_Worn], worn: _Worn) -> bool:
-    if sum([len(each.runs) for each in batch]) + len(worn.runs) > MOVED_PIECES_MAX:
-        return False
-    held_bytes, kind = sum([each.needed_bytes for each in batch]), worn.kind
-    return sum([each.row_count for each in batch]) + worn.row_count <= packs.FILES_MAX and packs.has_space(
-        held_bytes, worn.needed_bytes, kind.stripe_size_bytes, kind.k
-    )
-
-
-class Repacker:
+class Repacker(Finder):
     """The worker that gives back the space of removed and overwritten files in packs."""
 
     def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
-        self._machine = machine
-        self._nodes = nodes
-        self._master = master
-        self._connect = connect
+        super().__init__(machine, nodes, master, connect)
         self._watched: SqliteState | None = None
         self._noted: dict[int, _Noted] = {}  # by stripe id
-        self._refused: dict[_Target, NoSpaceError] = {}  # in this round
+        self._refused: dict[tuple[PackKind, frozenset[int]], NoSpaceError] = {}  # in this round
         self._scan_after: int | None = None  # a stripe id; None: no scan is under way
         self._scan_s = self._urgent_until_s = -inf
         self._worker = Worker("repacking", "merges packs of which much is garbage", log)
@@ -135,9 +106,9 @@ class Repacker:
         await work.rest(is_urgent=trio.current_time() < self._urgent_until_s)
 
     async def run(self, cold_s: Seconds) -> None:
-        """Work until cancelled or no longer master. Rounds are no rarer than files get cold; 0: never."""
+        """Work until cancelled or no longer master. Rounds are no rarer than files get cold."""
         try:
-            await self._worker.run(self.look, lambda: min(seconds_of(cold_s) or LOOK_S, LOOK_S))
+            await self._worker.run(self.look, lambda: min(seconds_of(cold_s), LOOK_S))
         finally:
             if self._watched is not None and self._watched.stripe_notes.on_released == self._note:
                 self._watched.stripe_notes.on_released = None
@@ -158,7 +129,7 @@ class Repacker:
         if self._watched is not machine.keeper.state:
             self._watched, self._scan_s = machine.keeper.state, -inf
             self._watched.stripe_notes.on_released = self._note
-        batches: dict[_Target, list[_Worn]] = {}
+        batches = Batches[_Worn]()
         self._refused.clear()
         async with shift(machine, self._connect) as work:
             for stripe_id in self._due():
@@ -169,13 +140,13 @@ class Repacker:
                 if worn is None:
                     self._noted.pop(stripe_id, None)
                     continue
-                disks = () if self._has_disks(worn) else worn.stripe.disks
-                target = _Target(worn.kind, frozenset(disks))
-                if target in batches and not _has_space(batches[target], worn):
-                    await self._merge(target, batches.pop(target), work)
-                batches.setdefault(target, []).append(worn)
-            for target, batch in batches.items():
-                await self._merge(target, batch, work)
+                if not self._has_disks(worn):
+                    worn = worn._replace(disks=frozenset(worn.stripe.disks))
+                load = PackLoad(sum([run.length_bytes for run in worn.runs]), len(worn.runs), worn.row_count)
+                if full := batches.add(worn.kind, worn, load, worn.disks):
+                    await self._merge(full, work)
+            for batch in batches.unfilled:
+                await self._merge(batch, work)
         if self._refused:
             raise next(iter(self._refused.values()))
 
@@ -199,56 +170,38 @@ class Repacker:
             each.rounds, each.is_changing = each.rounds + 1, False
         return sorted(due)  # packs that were written together have files that are read together
 
-    async def _merge(self, target: _Target, batch: list[_Worn], work: Shift) -> None:
-        kind = target.kind
-        has_place = may_stay(self._nodes, batch[0].stripe) if target.disks else self._has_disks(batch[0])
-        if not has_place or target in self._refused:
+    async def _merge(self, batch: list[_Worn], work: Shift) -> None:
+        kind, disks, rewriter = batch[0].kind, batch[0].disks, self._rewriter(work)
+        has_place = may_stay(self._nodes, batch[0].stripe) if disks else self._has_disks(batch[0])
+        if not has_place or (kind, disks) in self._refused:
             return
-        fs = await work.client()
+        read: list[_Worn] = []
+        contents: list[bytes] = []
+
+        async def commit(holder: int, stripe: types_pb2.Stripe, offsets: Sequence[int]) -> None:
+            request = metadata_pb2.MergePacksRequest(holder=holder, share=kind.share, stripe=stripe)
+            request.caller.SetInParent()
+            places = iter(offsets)
+            for worn in read:
+                request.stripe_ids.append(worn.stripe.stripe_id)
+                request.runs.append(pack([(*run, PACK_NUMBER, next(places)) for run in worn.runs]))
+            await self._master.perform(MERGE_PACKS, request)
+
         with item(f"pack {batch[0].stripe.stripe_id}"):
-            read = []
             for worn in batch:
-                if found := await self._read(fs, worn, work):
-                    read.append((worn, found))
+                shown = map_of(worn.owner, 0, [worn.stripe._replace(index=0)])
+                if found := await rewriter.read(shown, worn.runs, partial(self._exists, worn)):
+                    read.append(worn)
+                    contents += found
                 else:
                     del self._noted[worn.stripe.stripe_id]
             if read:
-                replaces = read[0][0].stripe.stripe_id if target.disks else 0
+                replacing = kind._replace(replaces=read[0].stripe.stripe_id if disks else 0)
                 try:  # the next round finds which of the packs are gone
-                    await self._store(fs, kind._replace(replaces=replaces), read)
+                    await rewriter.store(replacing, read[0].owner.inode, contents, commit)
                 except NoSpaceError as error:  # other disks may have space
-                    self._refused[target] = error
+                    self._refused[kind, disks] = error
         await self._rest(work)
 
-    async def _read(self, fs: FileSystem, worn: _Worn, work: Shift) -> list[memoryview]:
-        """The bytes of each run. None at all if they are lost."""
-        stripe = stripe_message(worn.stripe)
-        data = memoryview(bytearray(whole_bytes(stripe)))
-        try:
-            await fs.stripe_content.read_whole(worn.inode, stripe, data)
-        except (DataLossError, NoKeyError) as error:
-            if self._machine.read(lambda state: state.stripe_notes.pack(worn.stripe.stripe_id)):
-                work.skip(worn.inode, error.message)  # else the collector has deleted its chunks
-            return []
-        kept = memoryview(b"".join([data[run.offset_bytes : run.end_bytes] for run in worn.runs]))
-        ends = accumulate([run.length_bytes for run in worn.runs])
-        return [kept[end - run.length_bytes : end] for run, end in zip(worn.runs, ends, strict=True)]
-
-    async def _store(
-        self, fs: FileSystem, kind: PackKind, read: list[tuple[_Worn, list[memoryview]]]
-    ) -> None:
-        contents = [data for _, found in read for data in found]
-        stripe, offsets = await fs.pack_builder.write(kind, read[0][0].inode, contents)
-        request = metadata_pb2.MergePacksRequest(
-            holder=fs.session.session_id, share=kind.share, stripe=stripe
-        )
-        request.caller.SetInParent()
-        places = iter(offsets)
-        for worn, _ in read:
-            request.stripe_ids.append(worn.stripe.stripe_id)
-            request.runs.append(pack([(*run, PACK_NUMBER, next(places)) for run in worn.runs]))
-        try:
-            if not is_outdated(self._nodes, stripe):
-                await self._master.perform(MERGE_PACKS, request)
-        finally:
-            fs.pack_builder.give_up(stripe)  # nothing, if files use it
+    def _exists(self, worn: _Worn) -> bool:
+        return self._machine.read(lambda state: state.stripe_notes.pack(worn.stripe.stripe_id)) is not None

@@ -17,7 +17,7 @@ from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
 from wormfs.core.content.compaction import digest_of, layers_of, read_page
-from wormfs.core.errors import DataLossError, NoKeyError, NotFoundError, StaleError
+from wormfs.core.errors import DataLossError, NoKeyError, NotFoundError, StaleError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import MOVED_PIECES_MAX, MoveTarget, RangeMove, content_of, into_moves
 from wormfs.core.layout.holes import holes_between
@@ -30,10 +30,12 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.placing import is_outdated
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
+from wormfs.metadata.operations.replies import map_reply
 from wormfs.metadata.state.convert import attributes_message, inline_messages, patch_messages, stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
-from wormfs.workers.space_work import Shift
+from wormfs.system.worker import item
+from wormfs.workers.space_work import Connect, Shift
 
 T = TypeVar("T")
 Commit = Callable[[int, types_pb2.Stripe, Sequence[int]], Awaitable[None]]
@@ -90,11 +92,10 @@ class Batches(Generic[T]):
         self._filling[kind, group] = [part], load
         return parts
 
-    def rest(self) -> Iterator[tuple[PackKind, list[T]]]:
-        """Take the batches that are not full."""
-        while self._filling:
-            key = next(iter(self._filling))
-            yield key[0], self._filling.pop(key)[0]
+    @property
+    def unfilled(self) -> list[list[T]]:
+        """The batches that `add` has not returned."""
+        return [parts for parts, _ in self._filling.values()]
 
 
 def map_of(
@@ -113,6 +114,23 @@ def map_of(
         patches=patch_messages([each for each in patches if each[1]]),
         extents=inline_messages(inline),
     )
+
+
+class Finder:
+    """Finds one kind of work for the Rewriter."""
+
+    def __init__(self, machine: Machine, nodes: Nodes, master: MasterService, connect: Connect) -> None:
+        self._machine = machine
+        self._nodes = nodes
+        self._master = master
+        self._connect = connect
+
+    def _rewriter(self, work: Shift) -> "Rewriter":
+        return Rewriter(self._machine, self._nodes, self._master, work)
+
+    def _is_weakened(self, policy: int) -> bool:
+        """Whether a new stripe would be less safe than the old ones may be."""
+        return packs.is_weakened(self._nodes.views(), self._machine.cluster.policies[policy])
 
 
 class Rewriter:
@@ -154,6 +172,38 @@ class Rewriter:
                 await commit(fs.session.session_id, stripe, offsets)
         finally:
             fs.stripe_writer.give_up(stripe)  # nothing, if files use it
+
+    async def pack_files(self, kind: PackKind, rows: Iterable[Inode]) -> None:
+        """Put whole files into one pack, except those that change meanwhile or are lost."""
+        contents = {}
+        for row in rows:
+            with item(f"inode {row.inode}", passes=(WormError,)):
+                if data := await self._read_file(row):
+                    contents[row] = data[0]
+        different = list(dict.fromkeys(contents.values()))
+
+        async def commit(holder: int, stripe: types_pb2.Stripe, offsets: Sequence[int]) -> None:
+            request = metadata_pb2.PackFilesRequest(holder=holder, share=kind.share, stripe=stripe)
+            places = dict(zip(different, offsets, strict=True))
+            for row, data in contents.items():
+                request.files.add(inode=row.inode, change=row.change, offset_bytes=places[data])
+            await self._master.pack_files(request)
+
+        if first := next(iter(contents), None):
+            with item(f"the pack for inode {first.inode}", passes=(WormError,)):
+                await self.store(kind, first.inode, different, commit)
+
+    async def _read_file(self, row: Inode) -> list[bytes]:
+        def shown(state: SqliteState) -> metadata_pb2.FileMapReply | None:
+            now = state.inodes.get(row.inode)
+            return map_reply(state, row) if now is not None and now.change == row.change else None
+
+        def is_current() -> bool:
+            now = self._machine.read(shown)
+            return now is not None and reply is not None and now.stripes == reply.stripes
+
+        reply = self._machine.read(shown)
+        return [] if reply is None else await self.read(reply, [Span(0, row.size_bytes)], is_current)
 
     async def rewrite(self, row: Inode, indexes: Sequence[int], *, as_stripes: bool = False) -> None:
         """Write ranges anew, whatever that gains, unless they change meanwhile."""

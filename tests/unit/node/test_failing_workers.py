@@ -23,7 +23,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.settings.node import load_node_config
 from wormfs.system.worker import Worker
-from wormfs.workers import collector, packing
+from wormfs.workers import collector, rewriter
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -88,7 +88,7 @@ async def test_packing_and_the_collector_skip_a_file_that_fails(tmp_path, monkey
         bad, *_ = await world.make_many(20)
         await world.closed()
         monkeypatch.setattr(
-            packing, "map_reply", failing_if(lambda _, row: row.inode == bad, packing.map_reply)
+            rewriter, "map_reply", failing_if(lambda _, row: row.inode == bad, rewriter.map_reply)
         )
         with worker.round():
             await world.pack()

@@ -58,7 +58,7 @@ CHANGES = {
     "convert": convert,
     "repair": scrub_and_repair,
     "fold": fold,
-    "pack": lambda world, _: world.packing.look(0),
+    "pack": lambda world, _: world.repacker.look(),
     "dedup": lambda world, _: world.merge(),
     "remove": lambda world, _: world.remove(*world.files),
 }

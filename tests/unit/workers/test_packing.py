@@ -142,15 +142,16 @@ async def test_files_that_change_meanwhile_keep_their_new_bytes(
         await world.check()
 
 
-async def test_a_mostly_dead_pack_is_packed_anew(tmp_path: Path) -> None:
+@pytest.mark.usefixtures("formed_by_older_release")
+async def test_a_worn_pack_is_packed_anew_before_the_upgrade_is_final(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         inodes = await world.make_many(30)
         await world.pack()
         first = world.stripe_ids()
-        await world.remove(*inodes[:5])
+        await world.remove(*inodes[:2])
         await world.packing.look(0)
         assert world.stripe_ids() == first
-        await world.remove(*inodes[5:26])
+        await world.remove(*inodes[2:26])
         await world.write(inodes[26], 3 * STRIPE_BYTES, b"now too long for a pack")
         await world.truncate(inodes[27], 10)
         await world.closed()
@@ -158,6 +159,18 @@ async def test_a_mostly_dead_pack_is_packed_anew(tmp_path: Path) -> None:
         assert world.stripe_ids().isdisjoint(first)
         assert world.packs == (1, 3)
         await world.check()
+
+
+async def test_a_stripe_that_a_snapshot_shows_is_not_packed(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        shown = await world.make(world.random.randbytes(100_000))
+        await world.truncate(shown, 20_000)
+        await world.closed()
+        await SnapshotKeeper(world.node.machine, world.node.master).take("s")
+        before = world.stripe(shown)
+        await world.make_many(FILES_MIN)
+        await world.pack()
+        assert (world.stripe(shown), world.packs) == (before, (1, FILES_MIN))
 
 
 async def test_no_pack_mixes_shares_policies_or_compression(tmp_path: Path) -> None:

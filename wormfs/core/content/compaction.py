@@ -17,6 +17,7 @@ from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import Layers, Page, named_overlays, needs_a_look
 from wormfs.core.layout.file_map import WrittenStripe, complete_stripe
 from wormfs.core.layout.overlays import check_patches
+from wormfs.core.layout.owners import is_shared, snapshot_shows
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import (
     is_pack,
@@ -96,12 +97,9 @@ def read_page(view: StateView, row: Inode, number: int) -> Page:
 
 def _is_shared(view: StateView, row: Inode, stripe: Stripe, ranges: Sequence[Layers]) -> bool:
     """Whether the file's bytes in a stripe would stay on the disks if the file dropped it."""
-    shown = ranges[0].in_snapshot and view.content.stripe(ranges[0].in_snapshot, stripe.index)
-    if shown and shown.stripe_id == stripe.stripe_id:
-        return True
-    if not stripe.file or view.content.owner_count(stripe.stripe_id, 2) < 2:
-        return False
-    uses = view.relocation.pack_uses(stripe.stripe_id) if is_pack(stripe.index) else None
+    if not is_pack(stripe.index) or snapshot_shows(view, row.inode, stripe):
+        return is_shared(view, row.inode, stripe)
+    uses = view.relocation.pack_uses(stripe.stripe_id)
     if uses is None:
         return True
     others = needed_runs([each for each in uses if (each.inode, each.snapshot) != (row.inode, 0)])

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 from wormfs.core.events import NewFormatUsed, StripeHashed, StripesMerged
-from wormfs.core.layout.owners import is_in_snapshot, owners_of, tell_owners
+from wormfs.core.layout.owners import is_in_snapshot, owners_of, snapshot_shows, tell_owners
 from wormfs.core.limits import INLINE_MAX_BYTES
 from wormfs.core.model.encryption import Encryption
 from wormfs.core.model.patches import (
@@ -53,6 +53,8 @@ def packed_tail(view: StateView, inode: int) -> PackedTail | None:
     index, length_bytes = divmod(row.size_bytes, row.stripe_size_bytes)
     pack = view.content.stripe(inode, overlay_index(page_of(index)))
     if pack is None or length_bytes <= INLINE_MAX_BYTES or view.content.stripe(inode, index) is not None:
+        return None
+    if snapshot_shows(view, inode, pack):  # a stripe would only add to what the snapshot keeps
         return None
     patches = list(unpack(view.content.patches(inode, index, index + 1).get(index, b"")))
     if [each[:3] for each in patches] != [(0, length_bytes, PACK_NUMBER)]:

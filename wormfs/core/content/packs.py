@@ -22,11 +22,10 @@ from typing import NamedTuple
 from wormfs.core.errors import InvalidError, StaleError
 from wormfs.core.events import Event, FilesPacked, FileWritten, LongFileInlined, NewFormatUsed
 from wormfs.core.layout.file_map import WrittenStripe, check_inline_data, complete_stripe, plan_write
-from wormfs.core.layout.owners import is_in_snapshot, owners_of
+from wormfs.core.layout.owners import is_shared
 from wormfs.core.limits import (
     CHUNK_ALIGNMENT_BYTES,
     DELEGATED_STRIPES_MAX,
-    FILE_MAP_PAGE_DEFAULT,
     INLINE_MAX_BYTES,
     MOUNT_PACKED_MAX_BYTES,
     NUMBER_MAX,
@@ -38,7 +37,6 @@ from wormfs.core.model.patches import (
     is_pack,
     overlay_index,
     pack,
-    page_of,
     unpack,
 )
 from wormfs.core.model.records import InlineRange, Inode, RangePatches, Span, Stripe
@@ -120,7 +118,7 @@ def gains(view: StateView, row: Inode) -> bool:
         return bool(view.content.inline_bytes(row.inode, 0, row.size_bytes))
     if stripe.compressed_bytes and settings_for(view, row).compression == OFF:
         return False  # its pack would not be compressed
-    return not stripe.file or view.content.owner_count(stripe.stripe_id, 2) == 1
+    return not is_shared(view, row.inode, stripe)
 
 
 def is_weakened(disks: Sequence[DiskView], policy: Policy) -> bool:
@@ -157,21 +155,6 @@ def is_foreign(view: StateView, row: Inode, stripe_id: int) -> bool:
     """Whether a stripe of a file is a pack that identities of the file's share must not read."""
     found = view.stripe_notes.pack(stripe_id)
     return found is not None and share_of(view, row) not in (0, found.share)
-
-
-def is_mostly_dead(view: StateView, inode: int, stripe: Stripe) -> bool:
-    """Whether a pack of `inode` should be packed anew for its space. False while a snapshot keeps it."""
-    written, owners = view.stripe_notes.pack(stripe.stripe_id), owners_of(view, inode, stripe)
-    if written is None or any(is_in_snapshot(owner.inode) for owner in owners):
-        return False
-    needed = {  # copies of a file have the same patch
-        span
-        for owner in owners
-        for first in [page_of(owner.stripe.index) * FILE_MAP_PAGE_DEFAULT]
-        for packed in view.content.patches(owner.inode, first, first + FILE_MAP_PAGE_DEFAULT).values()
-        for span in pieces_in_pack(packed)
-    }
-    return 2 * sum([length for _, length in needed]) < (written.content_bytes or stripe.valid_bytes)
 
 
 def _offsets_in_chunks(lengths_bytes: Sequence[int], k: int, chunk_bytes: int) -> list[int] | None:

@@ -34,6 +34,19 @@ def owners_of(view: StateView, inode: int, stripe: Stripe) -> list[FileStripe]:
     return view.content.owners(stripe.stripe_id) if stripe.file else [FileStripe(inode, stripe)]
 
 
+def snapshot_shows(view: StateView, inode: int, stripe: Stripe) -> bool:
+    """Whether a snapshot would keep a stripe of a real file if the file dropped it."""
+    number = view.relocation.in_newest_snapshot(inode)
+    shown = view.content.stripe(number, stripe.index) if number else None
+    return shown is not None and shown.stripe_id == stripe.stripe_id
+
+
+def is_shared(view: StateView, inode: int, stripe: Stripe) -> bool:
+    """Whether a stripe would stay on the disks if a real file dropped it at this place."""
+    has_others = bool(stripe.file) and view.content.owner_count(stripe.stripe_id, 2) > 1
+    return has_others or snapshot_shows(view, inode, stripe)
+
+
 def tell_owners(view: StateView, inode: int, stripe: Stripe) -> tuple[Touch, ...]:
     """The file maps that sessions must drop because a stripe's chunks change, although its bytes do not."""
     files = dict.fromkeys([owner.inode for owner in owners_of(view, inode, stripe)])
