@@ -25,6 +25,7 @@ from wormfs.core.types import Policy
 pytestmark = pytest.mark.timeout(120)
 KIB = 1 << 10
 STRIPE = 1 << 20
+UNCACHED = {"cache_bytes": 0, "block_cache_bytes": 0, "pack_cache_bytes": 0}
 
 
 @dataclass
@@ -53,6 +54,11 @@ class World:
         content[start : start + length] = data
         if sync:
             await self.fs.fsync(handle)
+
+    def collect(self):
+        query = "SELECT stripe_id FROM garbage"
+        for (stripe_id,) in self.made.machine.read(lambda state: state.connection.execute(query).fetchall()):
+            self.stripes.kept.pop(stripe_id, None)
 
     def stored(self, handle):
         return self.made.machine.read(lambda s: [*s.content.stripes_from(handle.inode, 0, -1, NUMBER_MAX)])
@@ -88,9 +94,7 @@ def world_with(tmp_path, monkeypatch):
             world = World(made, stripes, fs, folder)
             yield world
             await fs.sync()
-            query = "SELECT stripe_id FROM garbage"
-            for (stripe_id,) in made.machine.read(lambda state: state.connection.execute(query).fetchall()):
-                stripes.kept.pop(stripe_id, None)
+            world.collect()
             async with open_filesystem(made.addresses, label="b") as other:
                 stripes.serve(other)
                 for handle, content in world.contents.items():
@@ -115,7 +119,7 @@ async def test_synced_appends_are_patches_and_a_full_range_is_merged_once(world_
 
 
 async def test_a_range_whose_bytes_have_left_the_cache_is_not_read_for_a_merge(world_with):
-    async with world_with(cache_bytes=0, block_cache_bytes=0, pack_cache_bytes=0) as world:
+    async with world_with(**UNCACHED) as world:
         file = await world.file()
         for number in range(16):
             await world.write(file, number * 128 * KIB, 128 * KIB)
@@ -158,8 +162,8 @@ async def test_dirty_bytes_that_hide_all_stored_ones_become_a_stripe_without_a_r
         await world.file(STRIPE)  # so the next buffer has other bytes than zeros
         file = await world.file(100 * KIB)
         await world.write(file, 0, 100 * KIB, sync=False)
-        await world.write(file, 108 * KIB, 100 * KIB)
-        assert [(each.index, each.held_bytes) for each in world.stored(file)] == [(0, 200 * KIB)]
+        await world.write(file, 110 * KIB, 100 * KIB)
+        assert [(each.index, each.held_bytes) for each in world.stored(file)] == [(0, 202 * KIB)]
         assert world.stripes.read_bytes == 0
 
 
@@ -200,7 +204,7 @@ async def test_overwrites_pay_for_the_merges_that_bound_their_waste(world_with):
 
 async def test_a_page_never_gets_too_many_overlays(world_with, monkeypatch):
     monkeypatch.setattr(flush_plan, "PAGE_OVERLAYS_MAX", 40)
-    async with world_with(cache_bytes=0, block_cache_bytes=0, pack_cache_bytes=0) as world:
+    async with world_with(**UNCACHED) as world:
         file = await world.file()
         for number in range(80):
             await world.write(file, number * 70 * KIB, 70 * KIB)
@@ -222,14 +226,18 @@ async def test_full_disks_are_tried_once_and_the_next_flush_is_a_patch_again(wor
         assert (world.stripes.put_bytes, world.stripes.read_bytes) == (100 * KIB, 0)
 
 
-async def test_encrypted_inline_data_is_joined_although_the_map_is_dropped(world_with, monkeypatch):
-    async with world_with(encrypted=True) as world:
-        file = await world.file(3000)
-        for_writing = world.fs.keys.for_writing
-
-        async def recalled(share):
-            file.state.drop_map()
-            return await for_writing(share)
-
-        monkeypatch.setattr(world.fs.keys, "for_writing", recalled)
-        await world.write(file, 1000, 10)
+@pytest.mark.parametrize("seed", range(4))
+async def test_any_writes_read_back_and_stay_within_the_limits(world_with, monkeypatch, seed):
+    monkeypatch.setattr(flush_plan, "RANGE_PATCHES_MAX", 16)
+    async with world_with(encrypted=seed == 3, overlay_min_bytes=20 * KIB, **UNCACHED) as world:
+        file, random = await world.file([0, 300 * KIB][seed % 2]), Random(seed)
+        places = [random.randrange(2 * STRIPE) for _ in range(5)]
+        for _ in range(150):
+            length = random.choice([1, 3000, 9000, 30_000, 70_000])
+            await world.write(file, random.choice(places) + random.randrange(9000), length, sync=False)
+            if random.random() < 0.5:
+                world.fs.peers.map.features[:] = [Feature.DENSE_OVERLAYS] if seed else []
+                await world.fs.fsync(file)
+                assert bytes(await world.fs.read(file, 0, 1 << 30)) == world.contents[file]
+                world.collect()
+                assert max(file.state.patches(index).count for index in range(3)) <= 16

@@ -92,18 +92,10 @@ class Commits:
         self._reader = reader
         self._keys = keys
 
-    async def send_pieces(
-        self,
-        state: InodeState,
-        pieces: list[tuple[int, Piece]],
-        committed: Mapping[int, Sequence[Piece]] | None = None,
-    ) -> None:
-        """Commit small pieces, each with the index of its stripe, as inline ranges in the metadata.
-
-        `committed`: the inline data of these stripes, in case the map is dropped meanwhile.
-        """
+    async def send_pieces(self, state: InodeState, pieces: list[tuple[int, Piece]]) -> None:
+        """Commit small pieces, each with the index of its stripe, as inline ranges in the metadata."""
         key = await self._keys.for_writing(state.attributes.share)
-        left = deque(pieces if key is None else _in_blocks(pieces, committed or state.inline))
+        left = deque(pieces if key is None else _in_blocks(pieces, state.inline))
         while left:
             batch: list[tuple[int, Piece]] = []
             inline: list[types_pb2.Extent] = []

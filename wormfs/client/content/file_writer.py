@@ -383,7 +383,7 @@ class FileWriter:
         begun = [state.storing[each.index] for each in small]
         try:
             pieces = [(each.index, piece) for each in small for piece in self._short(state, each.dirty)]
-            await self.commits.send_pieces(state, pieces, {each.index: each.inline for each in small})
+            await self.commits.send_pieces(state, pieces)
         except BaseException as error:
             why = error if isinstance(error, WormError) else UnavailableError("the commit was cancelled")
             for storing in begun:
