@@ -139,8 +139,14 @@ class Exclusive:
         """Ask readers to give way. Returns the pages to grant."""
         if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
             return []
+        reads = self._leases.sessions[request.session_id].reads
+        held = self._leases.exclusive.of(request.session_id)
+
+        def is_seen(inode: int) -> bool:
+            return inode in reads or inode in held
+
         wanted = self._machine.read(
-            lambda state: wanted_by(state, request) if _may_hold(state, request.inode) else []
+            lambda state: wanted_by(state, request, is_seen) if _may_hold(state, request.inode) else []
         )
         cached = await self._takeover.clear_way(request, wanted) if wanted else set()
         return [] if request.inode in cached else [each for each in wanted if each.inode not in cached]

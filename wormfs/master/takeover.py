@@ -5,17 +5,19 @@ One recall names all the directories, where each change there would else need it
 """
 
 from bisect import bisect_right
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
 import trio
 
 from wormfs.core.limits import EXCLUSIVE_PAGE_MAX, NAMES_END, ROOT_INODE, SMALL_DIRECTORY_MAX
+from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import share_with
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.recalls import Recalls
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.metadata.state.undo_scans import names_among
 from wormfs.rpc.v1 import metadata_pb2
 
 ANSWER_S = 0.6
@@ -46,16 +48,22 @@ class WantedPage(NamedTuple):
         return {self.inode, *[inode for _, inode in self.page]}.difference(self.subdirectories)
 
 
-def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> list[WantedPage]:
-    """The page of a request, then the directories of its tree, depth first. Empty if no page will do."""
+def wanted_by(
+    state: SqliteState, request: metadata_pb2.TakeExclusiveRequest, is_seen: Callable[[int], bool]
+) -> list[WantedPage]:
+    """The page of a request, then the directories of its tree, depth first. Empty if no page will do.
+
+    `is_seen`: whether the session has learned of an inode lately.
+    """
     first = _wanted_page(state, request)
     if not first.is_whole:
         return [first] if request.HasField("page") else []
     found = [first]
     left = min(request.tree_names_max, EXCLUSIVE_PAGE_MAX) if request.takes_over else 0
     waiting = [request.tree] if _lies_below(state, request.inode, request.tree) else []
-    while waiting and left > 0:
-        inode = waiting.pop()
+    following = _following(state, first, request.page.name, left) if request.tree == request.inode else ()
+    tops = filter(is_seen, following)
+    while left > 0 and (inode := waiting.pop() if waiting else next(tops, 0)):
         listing = state.names.listing(inode, b"", left + 1)
         below = [row.inode for _, row in listing if row.is_dir]
         if len(listing) <= left and inode != request.inode:
@@ -68,6 +76,27 @@ def wanted_by(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) ->
             left -= len(listing) + 1
         waiting += reversed(below)
     return found
+
+
+def _following(state: SqliteState, first: WantedPage, name: bytes, limit: int) -> Iterator[int]:
+    """The directories that a walk through a share enters from this name of a directory on, without subtrees.
+
+    Looks at about `limit` entries of the directories above.
+    """
+    yield from [inode for each, inode in first.page if each >= name and inode in first.subdirectories]
+    row = existing_inode(state, first.inode)
+    for _ in range(TREE_DEPTH_MAX):
+        parent = state.inodes.get(row.above)
+        if parent is None or parent.share != row.share or limit <= 0:
+            return
+        if parent.nlink > _LINKS_OF_A_LEAF + 1:  # it has further subdirectories
+            own, _ = names_among(state, "entries", parent.inode, [row.inode], b"", SMALL_DIRECTORY_MAX)
+            if not own:
+                return
+            listing = state.names.listing(parent.inode, own[0][0], limit)
+            limit -= len(listing)
+            yield from [each.inode for _, each in listing if each.is_dir]
+        row = parent
 
 
 def _wanted_page(state: SqliteState, request: metadata_pb2.TakeExclusiveRequest) -> WantedPage:

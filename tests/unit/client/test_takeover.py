@@ -1,6 +1,7 @@
 """A mount that begins to change a directory takes it over from the mounts that cache it, with one recall."""
 
 import os
+import stat
 
 import pytest
 import trio
@@ -116,3 +117,60 @@ async def test_mounts_that_take_turns_in_a_directory_do_not_take_it_from_each_ot
             await mkdir((one, two)[number // 2 % 2].fs, folder, b"%d" % number)
         assert len(one.kernel.expired) + len(two.kernel.expired) <= 3
         assert len((await one.fs.readdir(folder, b"", 1000)).entries) == 100
+
+
+async def tree_of(made, fs, name):
+    """Three groups of 15 directories, with three files each. The mount caches them, and holds none."""
+    top = await mkdir(fs, ROOT_INODE, name)
+    for group in (b"a", b"b", b"c"):
+        holder = await mkdir(fs, top, group)
+        for number in range(15):
+            await filled(fs, holder, b"%02d" % number, 3)
+    await made.service.admit_to_names()
+    await walk(fs, top)
+    return top
+
+
+async def walk(fs, folder, visit=None):
+    """Visit all that is below a folder, a directory before its entries. Returns their attributes."""
+    found = []
+    for name, entry in (await fs.readdir(folder, b"", 1000)).entries:
+        found.append(entry.attributes)
+        if visit is not None:
+            await visit(folder, name, entry.attributes)
+        if stat.S_ISDIR(entry.attributes.mode):
+            found += await walk(fs, entry.attributes.inode, visit)
+    return found
+
+
+async def test_a_walk_that_changes_attributes_takes_the_following_directories_over(tmp_path):
+    async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("changer") as changer:
+        top = await tree_of(made, maker.fs, b"top")
+        unseen = await filled(maker.fs, ROOT_INODE, b"unseen", 3)
+        await made.service.admit_to_names()
+        made.asked.clear()
+        await walk(changer.fs, top, lambda _, __, has: changer.fs.setattr(has.inode, uid=5))
+        assert made.asked["SetAttr"] + made.asked["TakeExclusive"] <= 24  # of 48 directories
+        assert unseen not in made.service.leases.exclusive.holders
+        seen = await walk(maker.fs, top)
+        assert [each.uid for each in seen] == [5] * 183
+
+
+async def test_a_single_change_after_much_other_work_takes_no_tree_over(tmp_path):
+    async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("changer") as changer:
+        top = await tree_of(made, maker.fs, b"top")
+        await filled(changer.fs, ROOT_INODE, b"own", 50)
+        seen = await walk(changer.fs, top)
+        await changer.fs.setattr(seen[2].inode, uid=5)
+        assert made.service.leases.exclusive.holders.keys().isdisjoint(each.inode for each in seen)
+
+
+async def test_links_to_the_files_of_another_mount_are_delegated(tmp_path):
+    async with masters(tmp_path) as made, made.mount("maker") as maker, made.mount("linker") as linker:
+        source = await filled(maker.fs, ROOT_INODE, b"source", 100)
+        target = await mkdir(linker.fs, ROOT_INODE, b"target")
+        made.asked.clear()
+        await walk(linker.fs, source, lambda _, name, has: linker.fs.link(has.inode, target, name))
+        assert made.asked["Link"] + made.asked["TakeExclusive"] <= 5
+        assert await contents(maker.fs, target) == await contents(maker.fs, source)
+        assert {each.nlink for each in await walk(maker.fs, source)} == {2}

@@ -29,7 +29,7 @@ class Caches:
         self.scans = Scans()
         self.sweeps = Sweeps(options.ahead_bytes)
         self.holdings = Holdings(session)
-        self.misses = Misses()
+        self.misses = Misses(self.scans.was_listed)
         self.access_times = AccessTimes(session, kept=options.access_times)
 
     def place(self, inode: int) -> tuple[int, bytes] | None:

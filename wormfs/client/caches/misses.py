@@ -3,8 +3,12 @@
 A *miss* is such a change, and a *hit* is a delegated operation. Hits earn their directory an *allowance*,
 counted in names, which pays for its pages. So pages grow while they are used, and are small and rare while
 they are not.
+
+A program that changes a whole tree, as `chmod -R` does, would miss in every directory. So changes also earn
+the mount an allowance, which pays for the directories that follow the one of a miss.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
 
@@ -32,6 +36,8 @@ LISTED_S = 10.0
 REMOVING_S = 1.0
 """For so long after an rmdir, a change below its directory counts as a part of `rm -r`."""
 TREE_NAMES_FIRST = 256
+WALK_NAMES_PER_CHANGE = 4
+"""The mount's allowance for each change. So the trees that it asks for grow fourfold while it uses them."""
 COUNTED_MAX = 1024
 
 
@@ -46,12 +52,17 @@ class _Count:
     was_held: bool = False
     is_large: bool = False  # as the master said last
     has_gained: bool = False  # the last request was worth its cost
+    is_walked: bool = False  # the last miss seems to be a part of a walk through a tree
 
 
 class Misses:
     """Decides when a directory is worth an exclusive lease. Times are in seconds of the caller's clock."""
 
-    def __init__(self) -> None:
+    def __init__(self, was_listed: Callable[[int], bool] = lambda _: False) -> None:
+        """`was_listed`: whether the walk that is under way has listed a directory."""
+        self._was_listed = was_listed
+        self._walk_allowance = 0
+        self._walked_s = -inf  # the last miss that made nothing
         self._counts = LruDict[int, _Count](COUNTED_MAX)  # by directory
         self._tree = 0  # the directory of the last rmdir
         self._removed_s = -inf
@@ -69,15 +80,25 @@ class Misses:
             count.listed = 0
         if count.listed:
             count.allowance += NAMES_PER_LISTED_MISS
+        count.is_walked = not makes and self._walks_through(directory, now_s)
         if is_held:
             if count.has_gained and count.allowance >= 2 * (PAGE_MIN + NAMES_PER_CHANGE):
                 return True
-        elif count.changes == 1 and not makes and self._tree_for(directory, now_s):
+        elif count.changes == 1 and not makes and (count.is_walked or self._tree_for(directory, now_s)):
             return True
         return count.changes in ASK_AT or count.changes % ASK_EVERY == 0
 
+    def _walks_through(self, directory: int, now_s: float) -> bool:
+        """Count a miss that makes nothing. True: enough is earned to ask for the directories that follow."""
+        if now_s > self._walked_s + LISTED_S:
+            self._walk_allowance = 0
+        self._walked_s = now_s
+        self._walk_allowance += WALK_NAMES_PER_CHANGE
+        return self._walk_allowance >= NAMES_PER_CHANGE and self._was_listed(directory)
+
     def hit(self, directory: int) -> None:
         """The mount has answered a change in a directory by itself."""
+        self._walk_allowance += WALK_NAMES_PER_CHANGE
         count = self._counts.get(directory)
         if count is not None:
             count.hits += 1
@@ -123,6 +144,9 @@ class Misses:
             INSIST_AFTER_LISTING_AT if count.listed else INSIST_AT
         )
         request.tree, request.tree_names_max = tree, self._tree_names
+        if count.is_walked and not tree and not count.was_held:
+            request.tree, request.tree_names_max = directory, min(self._walk_allowance, EXCLUSIVE_PAGE_MAX)
+            request.takes_over, self._walk_allowance = True, 0
 
     def granted(self, directory: int) -> None:
         """The mount holds a directory now."""
@@ -143,5 +167,5 @@ class Misses:
             if reply.after or reply.last:  # the work so far has paid for the other pages, too
                 count.allowance = ALLOWANCE_MAX
         count.allowance = max(0, count.allowance - names - NAMES_PER_CHANGE)
-        if reply.more:
+        if reply.more and request.tree != request.inode:
             self._tree_names = min(4 * self._tree_names, EXCLUSIVE_PAGE_MAX)

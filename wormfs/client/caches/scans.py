@@ -158,6 +158,10 @@ class Scans:
         self._judge(seen.last)
         seen.misses_needed = min(seen.misses_needed, MISSES_FIRST)
 
+    def was_listed(self, directory: int) -> bool:
+        """Whether the walk under way has listed a directory."""
+        return directory in self._listed
+
     def wants_content(self, directory: int) -> bool:
         """Whether a listing of this directory is part of a walk that reads the files."""
         return self._opened >= OPENED_ENOUGH and directory not in self._listed

@@ -60,6 +60,7 @@ class NameRequests:
         self._ahead = caches.ahead
         self._scans = caches.scans
         self._directories = caches.directories
+        self._held_rows = caches.holdings.state.rows
         self._known = known
         self._listings = listings
         self._getattr = attributes.getattr
@@ -226,9 +227,12 @@ class NameRequests:
 
     async def link(self, inode: int, parent: int, name: bytes) -> Entry:
         """Give an inode another name."""
-        if row := await self._delegated.attempt(
-            partial(self._delegated.link, inode, parent, name), (parent, name)
-        ):
+        link = partial(self._delegated.link, inode, parent, name)
+        # The inode's lease comes first: without it, that of the directory would end with this request.
+        row = None if inode in self._held_rows else await self._delegated.attempt(link, inode=inode)
+        if row is None and inode in self._held_rows:
+            row = await self._delegated.attempt(link, (parent, name))
+        if row is not None:
             return self._delegated.entry(row, self._delegated.cache_s(parent, row.inode))
         request = filesystem_pb2.LinkRequest(inode=inode, parent=parent, name=name)
         request.caller.SetInParent()
