@@ -12,11 +12,12 @@ import trio
 from wormfs.client.requests.reading import ReadRequests
 from wormfs.client.requests.writing import WriteRequests
 from wormfs.sim.costs.model import BLOCK_BYTES, ModelFile
-from wormfs.sim.costs.patterns import KIB, MIB, Order, Pattern, Program, StepKind, made_up
+from wormfs.sim.costs.patterns import KIB, MIB, NAMED, Order, Pattern, Program, StepKind, made_up
 from wormfs.sim.costs.world import simulate_costs
 from wormfs.workers.collector import Collector
 
-SEEDS = (8, 11)
+SEEDS = (3, 9, 10, 17, 23, 28, 34, 36)
+"""Quick ones that exceed a bound on release 0.6.0's data path."""
 WRITE = Program("a", StepKind.WRITE, MIB, 2)
 pytestmark = pytest.mark.timeout(300)
 
@@ -33,6 +34,11 @@ def too_high(*programs: Program) -> set[str]:
     outcome = simulate_costs(Pattern(tuple((program,) for program in programs), MIB, by_mounts=False))
     assert outcome.errors == []
     return {cost.what for cost in outcome.costs if not cost.holds}
+
+
+@pytest.mark.parametrize("name", NAMED)
+def test_named_pattern_keeps_its_bounds(name: str) -> None:
+    assert_holds(name)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
