@@ -8,6 +8,7 @@ import os
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass
 from typing import IO
 
 import trio
@@ -27,7 +28,16 @@ _TURN_S = 60.0
 _BUSY = "this server moves too many files now: try again"
 # Apart, so that downloads go on while writes wait for disks.
 _STORING, _FETCHING = trio.CapacityLimiter(2), trio.CapacityLimiter(2)
-_spools: set["Spool"] = set()
+
+
+@dataclass(slots=True)
+class _Total:
+    """The bytes of spools that share one limit."""
+
+    size_bytes: int = 0
+
+
+_ALL = _Total()
 
 
 class Spool:
@@ -37,7 +47,8 @@ class Spool:
     server's disk.
     """
 
-    def __init__(self, file: IO[bytes]) -> None:
+    def __init__(self, file: IO[bytes], total: _Total | None = None) -> None:
+        self._total = total or _Total()
         self.size_bytes = 0
         self._file = file
         self._cipher = Cipher(algorithms.AES(os.urandom(32)), modes.CTR(bytes(16)))
@@ -45,12 +56,13 @@ class Spool:
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         """Add bytes. Raises UnavailableError when all spools together are too large."""
-        if sum(each.size_bytes for each in _spools) > _SPOOLED_MAX_BYTES:
+        if self._total.size_bytes > _SPOOLED_MAX_BYTES:
             raise UnavailableError(_BUSY)
         view = memoryview(data)
         for start in range(0, len(view), _PIECE_BYTES):
             self._file.write(self._encryptor.update(view[start : start + _PIECE_BYTES]))
         self.size_bytes += len(view)
+        self._total.size_bytes += len(view)
 
     def pieces(self) -> Iterator[bytes]:
         """All bytes."""
@@ -65,11 +77,11 @@ def new_spool() -> Iterator[Spool]:
     """An empty spool. Raises NoSpaceError when the folder for temporary files cannot take the bytes."""
     try:
         with tempfile.SpooledTemporaryFile(_PIECE_BYTES) as file:
-            _spools.add(spool := Spool(file))
+            spool = Spool(file, _ALL)
             try:
                 yield spool
             finally:
-                _spools.remove(spool)
+                _ALL.size_bytes -= spool.size_bytes
     except OSError as error:
         raise NoSpaceError(
             f"this server cannot write a temporary file ({error.strerror}): free space there, or set TMPDIR"

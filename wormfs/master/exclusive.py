@@ -14,7 +14,6 @@ from wormfs.core.model.records import Inode
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.namespace.space_settings import OFF, settings_for
 from wormfs.core.placement.policies import policy_below
-from wormfs.core.quotas.subjects import uid_of
 from wormfs.core.retention.rules import may_delegate, newly_pinned, rule_below
 from wormfs.core.shares.membership import share_of, share_with
 from wormfs.core.state import Decision
@@ -232,7 +231,7 @@ class Exclusive:
 
         An identity that is bound to shares learns neither which users have quotas, nor a directory outside.
         """
-        limited = [uid_of(subject) for subject in state.quotas.all if subject < 0]
+        limited = state.quotas.limited_uids
         grants, share = self._admission.notes[session].grants, share_of(state, row)
         if grants is not None and (
             share not in grants or (limited and grants[share].uid in (None, *limited))

@@ -3,13 +3,16 @@
 import io
 import os
 import random
+from contextlib import ExitStack
 
 import pytest
 import trio
 
+from tests.support.work import Work, sizes
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import masters
 from wormfs.client.filesystem import open_filesystem
+from wormfs.core.errors import UnavailableError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.fs import spools
 
@@ -74,3 +77,17 @@ async def test_a_part_off_the_stripe_borders_moves_whole_stripes(tmp_path, monke
             await spools.fetch(spool, fs, handle, range(offset_bytes, found.size_bytes), found)
             assert b"".join(spool.pieces()) == DATA
             assert (len(lengths), max(lengths)) == (13, STRIPE_BYTES)
+
+
+def test_a_write_costs_nothing_for_other_spools_and_all_share_one_limit(monkeypatch):
+    work = Work()
+    for count in sizes(10):
+        monkeypatch.setattr(spools, "_SPOOLED_MAX_BYTES", count)
+        with ExitStack() as stack:
+            for _ in range(count):
+                (spool := stack.enter_context(spools.new_spool())).write(b"x")
+            with work.counting():
+                spool.write(b"x")
+            with pytest.raises(UnavailableError):
+                spool.write(b"x")
+    work.assert_flat()

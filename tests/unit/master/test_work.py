@@ -13,6 +13,7 @@ from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.quotas.reservations import ReservationTable
+from wormfs.core.quotas.subjects import user_subject
 from wormfs.core.state import Decision, Touch
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import metadata_pb2
@@ -54,6 +55,20 @@ async def test_an_answer_wakes_its_request_and_looks_at_no_other(tmp_path):
                 await trio.testing.wait_all_tasks_blocked()
                 assert len(nursery.child_tasks) == count - 1
                 nursery.cancel_scope.cancel()
+    work.assert_flat()
+
+
+async def test_a_grant_costs_nothing_for_the_quotas_of_other_directories(tmp_path):
+    work = Work()
+    async with serving(tmp_path) as served, served.mount() as mount:
+        state = served.machine.keeper.state
+        for count in sizes(10):
+            quotas = [ev.QuotaSet(each, 1000, 0) for each in (user_subject(5), *range(100, 100 + count))]
+            served.machine.change(lambda _, quotas=quotas: Decision(tuple(quotas)))
+            reply, root = metadata_pb2.TakeExclusiveReply(), state.inodes.get(ROOT_INODE)
+            with work.counting():
+                assert served.master._exclusive._grant_space(state, mount.session, root, reply)
+            assert reply.limited_uids == [5]
     work.assert_flat()
 
 

@@ -20,6 +20,7 @@ from typing import NamedTuple
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.records import Amount, Inode
 from wormfs.core.model.totals import Totals
+from wormfs.core.quotas.subjects import uid_of
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.inodes import SqliteInodes
 from wormfs.metadata.state.names import NameChange, SqliteNames
@@ -337,16 +338,21 @@ class QuotaRows:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute
         self.all: Mapping[int, Amount] = {}
+        self.limited_uids: Sequence[int] = ()
+        """The users that have a quota."""
+
+    def _set(self, quotas: Mapping[int, Amount]) -> None:
+        self.all, self.limited_uids = quotas, [uid_of(subject) for subject in quotas if subject < 0]
 
     def load(self) -> None:
         """Read the table."""
-        self.all = {subject: Amount(*limits) for subject, *limits in self._execute("SELECT * FROM quotas")}
+        self._set({subject: Amount(*limits) for subject, *limits in self._execute("SELECT * FROM quotas")})
 
     def put(self, subject: int, limits: Amount) -> None:
         """Replace a quota; remove it if it has no limit."""
         if any(limits):
             self._execute("INSERT OR REPLACE INTO quotas VALUES (?, ?, ?)", (subject, *limits))
-            self.all = {**self.all, subject: limits}
+            self._set({**self.all, subject: limits})
         elif subject in self.all:
             self._execute("DELETE FROM quotas WHERE subject = ?", (subject,))
-            self.all = {each: kept for each, kept in self.all.items() if each != subject}
+            self._set({each: kept for each, kept in self.all.items() if each != subject})
