@@ -55,6 +55,7 @@ from wormfs.metadata.operations import attributes, content, delegated, internal,
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.map_deltas import SentPages
 from wormfs.rpc.methods import METHODS, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
@@ -117,6 +118,7 @@ class MasterService:
         self.locks, self.removed = self.sessions.locks, self.sessions.removed
         self.clients = ClientList(admission, self.locks)
         self._requests = Requests(admission, recalls, exclusive, formats, unpaid, mirrors)
+        self._sent_pages = SentPages()
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._open_plain = self._requests.handler(content.OPEN_FILE)
         self._commit_plain = self._requests.handler(content.COMMIT_WRITE)
@@ -185,7 +187,18 @@ class MasterService:
         handler = self.inline.bounded(operation, handler)
         # In this order: the gate must see the inodes that waiting delegated commands make.
         guarded = self._delegated.in_order(operation, self._gate.guarded(operation, handler))
+        if operation in (content.GET_FILE_MAP, content.ACQUIRE_WRITE_LEASE):
+            guarded = self._with_deltas(guarded)  # last: the gates must see the whole page
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
+
+    def _with_deltas(self, handler: Any) -> Any:
+        async def handle(context: RequestContext, request: Any, data: DataBuffer | None) -> Any:
+            reply = await handler(context, request, data)
+            if request.HasField("known_digest"):
+                self._sent_pages.shorten(reply, request.known_digest)
+            return reply
+
+        return handle
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """End sessions whose time is over, until cancelled."""

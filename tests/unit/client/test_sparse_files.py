@@ -73,7 +73,7 @@ async def test_a_seek_finds_data_that_is_committed_meanwhile(tmp_path: Path) -> 
         handle = await new_file(fs)
         far = 256 * STRIPE_BYTES  # on the second page of the file map
         await fs.write(handle, far, b"x")
-        handle.state.pages.discard(1)
+        handle.state.pages.pop(1, None)
         session: Any = fs.session
         query = session.query
 

@@ -209,7 +209,7 @@ async def test_small_writes_are_saved_though_the_map_of_others_could_not_be_had(
         handle = await new_file(one.fs)
         await one.fs.write(handle, 0, b"first")
         await one.fs.write(handle, second_page, b"second")
-        handle.state.pages.discard(1)
+        handle.state.pages.pop(1, None)
 
         async def unanswered(*_: Any) -> None:
             raise UnavailableError("no master")

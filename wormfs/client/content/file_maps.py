@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from math import inf
+from typing import Any
 
 import trio
 
@@ -11,14 +12,19 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.master.session import ClientSession
 from wormfs.core.errors import InlineChecksumError, NoKeyError, UnavailableError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
+from wormfs.core.lru import SizedLru
 from wormfs.core.model.records import InlineRange
 from wormfs.rpc import methods
 from wormfs.rpc.inline_ranges import inline_records
+from wormfs.rpc.map_deltas import complete
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 MAP_TRIES = 16
 MAP_UNTRUSTED_TRIES = 3
+KNOWN_MAX_BYTES = 32 << 20
+"""The replies with pages that are kept, so that the master need only send changes. The longest one fits."""
+KNOWN_MAX = 256
 
 
 def _same_stripes(state: InodeState, reply: metadata_pb2.FileMapReply) -> bool:
@@ -28,7 +34,7 @@ def _same_stripes(state: InodeState, reply: metadata_pb2.FileMapReply) -> bool:
     """
     if reply.patches or state.patch_pages:
         return False
-    if reply.extents or state.inline or state.pages != {reply.first_index // FILE_MAP_PAGE_DEFAULT}:
+    if reply.extents or state.inline or state.pages.keys() != {reply.first_index // FILE_MAP_PAGE_DEFAULT}:
         return False
     if reply.attributes.size_bytes != state.attributes.size_bytes or len(state.stripes) != len(reply.stripes):
         return False
@@ -42,6 +48,10 @@ class FileMaps:
         self._session = session
         self.reader = reader
         self.keys = keys
+        # By inode and first stripe index: the digest and the serialized reply. They need no lease.
+        self._known = SizedLru[tuple[int, int], tuple[bytes, bytes]](
+            KNOWN_MAX_BYTES, lambda each: len(each[1]), KNOWN_MAX
+        )
 
     def trusted_s(self, state: InodeState) -> float:
         """How long the state's attributes and map may still be trusted; 0 when not at all."""
@@ -69,8 +79,10 @@ class FileMaps:
         state.adopt_attributes(message.attributes)
         if not _same_stripes(state, message):
             inline = self.decrypted(message.attributes, message.extents)
-            if inline is not None:  # else the map stays unknown: `fetch` gets it again, with the key
+            if inline is not None:
                 state.adopt_map(message, inline)
+            else:  # the map stays unknown: `fetch` gets all of it again, and the key
+                self._known.pop((state.inode, message.first_index))
         cacheable_s = self._session.cacheable_s(reply.pushes_seen, state.inode)
         state.leases.read_granted(cacheable_s, trio.current_time())
 
@@ -111,6 +123,18 @@ class FileMaps:
             await self.fetch(state, index)
         raise UnavailableError.at(state.inode, "its map changes faster than it can be read")
 
+    async def query(
+        self, method: methods.Method[Any, metadata_pb2.FileMapReply], request: Any, first_index: int
+    ) -> CallReply[metadata_pb2.FileMapReply]:
+        """Send a request whose reply has the page from a stripe index on. Only the page's changes travel."""
+        key = request.inode, first_index
+        request.known_digest, known = self._known.get(key) or (b"", b"")
+        reply = await self._session.query(method, request)
+        complete(reply.message, metadata_pb2.FileMapReply.FromString(known))
+        if reply.message.digest:
+            self._known.put(key, (reply.message.digest, reply.message.SerializeToString()))
+        return reply
+
     async def fetch(self, state: InodeState, index: int) -> None:
         """Ask the master for the map page of a stripe index."""
         request = metadata_pb2.GetFileMapRequest(
@@ -118,9 +142,9 @@ class FileMaps:
             first_index=index // FILE_MAP_PAGE_DEFAULT * FILE_MAP_PAGE_DEFAULT,
             count=FILE_MAP_PAGE_DEFAULT,
         )
-        reply = await self._session.query(methods.METADATA_GET_FILE_MAP, request)
+        reply = await self.query(methods.METADATA_GET_FILE_MAP, request, request.first_index)
         while reply.message.attributes.share and not await self.keys.have_keys(reply.message.extents):
-            reply = await self._session.query(methods.METADATA_GET_FILE_MAP, request)
+            reply = await self.query(methods.METADATA_GET_FILE_MAP, request, request.first_index)
         self.adopt(state, reply)
         if not state.has_map(index):
             inline_records(reply.message.extents)  # raises if damage is the reason

@@ -3,8 +3,8 @@
 Invariants, kept by everyone who changes a state:
 - `map_version` grows whenever stripes, patches or inline ranges change or are dropped: a recall waits for
   the reads that began under an older version.
-- `version` grows with `map_version` and with every local write: a read that began under an older
-  one is done again, since bytes may have moved from dirty to the map meanwhile.
+- `version` grows with every local write, and with `map_version` unless pages were only added or evicted: a
+  read that began under an older one is done again, since bytes may have moved from dirty to the map.
 - `dirty` and `storing` are filled only while the write lease is held (inode_leases.py).
 - a stripe index is in `storing` from the moment its bytes are frozen until they are committed; newer
   bytes of the same stripe are in `dirty`.
@@ -39,6 +39,8 @@ RETRY_S = 1.0
 RETRY_MAX_S = 30.0
 COUNTED_MAX = 64
 """At most this many dirty stripes count as allocated: some programs call stat(2) after each write."""
+PAGES_MAX = 128
+"""Pages of one file's map, besides those with dirty data. Full ones take 15 MiB, for 32,768 stripes."""
 MapSegment: TypeAlias = Segment[types_pb2.Stripe | Piece]
 _no_overlay = PatchPage().overlays.__getitem__
 
@@ -137,7 +139,7 @@ class InodeState:
         self.stripes: dict[int, types_pb2.Stripe] = {}
         self.inline: dict[int, list[Piece]] = {}
         self.patch_pages: dict[int, PatchPage] = {}  # by page of the map
-        self.pages: set[int] = set()  # map pages present, FILE_MAP_PAGE_DEFAULT stripes each
+        self.pages: dict[int, None] = {}  # of the map, oldest first; FILE_MAP_PAGE_DEFAULT stripes each
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, StripeInFlight] = {}
         # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
@@ -284,13 +286,15 @@ class InodeState:
     ) -> None:
         """Take one page of the map (starting at a page border). `inline`: None takes those of the reply."""
         first, end = reply.first_index, reply.first_index + reply.count
-        for index in _within(self.stripes, first, end):
-            del self.stripes[index]
-        for index in _within(self.inline, first, end):
-            del self.inline[index]
-        for page in range(first // FILE_MAP_PAGE_DEFAULT, -(-end // FILE_MAP_PAGE_DEFAULT)):
-            self.pages.add(page)
-            self.patch_pages.pop(page, None)
+        pages = range(first // FILE_MAP_PAGE_DEFAULT, -(-end // FILE_MAP_PAGE_DEFAULT))
+        self.version += any(page in self.pages for page in pages)  # no read under way has used a new page
+        if (excess := len(self.pages) + len(pages) - PAGES_MAX) > 0:
+            busy = {index // FILE_MAP_PAGE_DEFAULT for index in (*self.dirty, *self.storing)}
+            for page in [page for page in self.pages if page not in busy][:excess]:
+                self._drop_page(page)
+        for page in pages:
+            self._drop_page(page)
+            self.pages[page] = None
         for each in reply.patches:
             self.patch_pages.setdefault(page_of(each.index), PatchPage()).add(each.index, each.packed)
         for stripe in reply.stripes:
@@ -303,7 +307,15 @@ class InodeState:
             index, start = divmod(inline_range.offset_bytes, size)
             self.inline.setdefault(index, []).append(Piece(start, cast("bytes", inline_range.data)))
         self.map_version += 1
-        self.version += 1
+
+    def _drop_page(self, page: int) -> None:
+        first, end = page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT
+        for index in _within(self.stripes, first, end):
+            del self.stripes[index]
+        for index in _within(self.inline, first, end):
+            del self.inline[index]
+        self.patch_pages.pop(page, None)
+        self.pages.pop(page, None)
 
     @classmethod
     def of_map(

@@ -188,7 +188,7 @@ class DelegatedOperations:
 
     def _open_empty(self, row: Inode, directory: HeldDirectory, flags: int) -> Handle:
         state = self._states[row.inode] = InodeState(attributes_message(row))
-        state.pages.add(0)
+        state.pages[0] = None
         state.pack_kind, state.buffers_saves = directory.packs, directory.buffers_saves
         state.leases.opened()
         state.leases.write_granted()

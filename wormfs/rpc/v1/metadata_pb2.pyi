@@ -379,21 +379,23 @@ class CloseFilesRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., inodes: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., opened: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GetFileMapRequest(_message.Message):
-    __slots__ = ("caller", "inode", "first_index", "count", "skip_holes")
+    __slots__ = ("caller", "inode", "first_index", "count", "skip_holes", "known_digest")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     SKIP_HOLES_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_DIGEST_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     first_index: int
     count: int
     skip_holes: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ...) -> None: ...
+    known_digest: bytes
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ..., known_digest: _Optional[bytes] = ...) -> None: ...
 
 class FileMapReply(_message.Message):
-    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent", "packs", "buffers_saves")
+    __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent", "packs", "buffers_saves", "digest", "delta")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -407,6 +409,8 @@ class FileMapReply(_message.Message):
     PARENT_FIELD_NUMBER: _ClassVar[int]
     PACKS_FIELD_NUMBER: _ClassVar[int]
     BUFFERS_SAVES_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    DELTA_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     first_index: int
     count: int
@@ -420,7 +424,27 @@ class FileMapReply(_message.Message):
     parent: _types_pb2.Attributes
     packs: PackOffer
     buffers_saves: bool
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., packs: _Optional[_Union[PackOffer, _Mapping]] = ..., buffers_saves: _Optional[bool] = ...) -> None: ...
+    digest: bytes
+    delta: MapDelta
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., packs: _Optional[_Union[PackOffer, _Mapping]] = ..., buffers_saves: _Optional[bool] = ..., digest: _Optional[bytes] = ..., delta: _Optional[_Union[MapDelta, _Mapping]] = ...) -> None: ...
+
+class MapDelta(_message.Message):
+    __slots__ = ("stripes", "patches", "extents")
+    STRIPES_FIELD_NUMBER: _ClassVar[int]
+    PATCHES_FIELD_NUMBER: _ClassVar[int]
+    EXTENTS_FIELD_NUMBER: _ClassVar[int]
+    stripes: ListDelta
+    patches: ListDelta
+    extents: ListDelta
+    def __init__(self, stripes: _Optional[_Union[ListDelta, _Mapping]] = ..., patches: _Optional[_Union[ListDelta, _Mapping]] = ..., extents: _Optional[_Union[ListDelta, _Mapping]] = ...) -> None: ...
+
+class ListDelta(_message.Message):
+    __slots__ = ("dropped", "grown")
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
+    GROWN_FIELD_NUMBER: _ClassVar[int]
+    dropped: _containers.RepeatedScalarFieldContainer[int]
+    grown: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, dropped: _Optional[_Iterable[int]] = ..., grown: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PackOffer(_message.Message):
     __slots__ = ("policy", "k", "has_parity", "compress")
@@ -475,12 +499,14 @@ class PublishFileRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., new_parent: _Optional[int] = ..., new_name: _Optional[bytes] = ..., exclusive: _Optional[bool] = ..., condition: _Optional[_Union[_filesystem_pb2.EntryCondition, _Mapping]] = ..., preserve: _Optional[bool] = ..., only_check: _Optional[bool] = ..., uid: _Optional[int] = ..., groups: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AcquireWriteLeaseRequest(_message.Message):
-    __slots__ = ("caller", "inode")
+    __slots__ = ("caller", "inode", "known_digest")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_DIGEST_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ...) -> None: ...
+    known_digest: bytes
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., known_digest: _Optional[bytes] = ...) -> None: ...
 
 class AllocateStripesRequest(_message.Message):
     __slots__ = ("caller", "inode", "count", "suspect_disks", "abandoned", "pack")
