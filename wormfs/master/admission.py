@@ -2,12 +2,12 @@
 
 After a restart it serves none before the grace period is over, or all sessions have resumed.
 
-A request that meets a full cluster waits while the trash or the old data of a mirror gives way
-(workers/trash.py, workers/mirroring/old_data.py).
+A request that meets a full cluster waits while garbage is deleted, or the trash or the old data of a mirror
+gives way (workers/collector.py, workers/trash.py, workers/mirroring/old_data.py).
 """
 
 import math
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -35,6 +35,8 @@ WAIT_S = 15.0
 _ANSWER_S = 5.0
 """A mount's requests stop waiting this long before an unanswered recall would get it fenced."""
 _PAUSE_S = 0.2
+_NARROW_S = 300.0
+"""After waiting in vain for the space of wide stripes, writers take narrow ones at once for so long."""
 
 MIRROR_LABEL = "mirrors"
 """Of the sessions with which a master reads and writes for mirrors. They end with it."""
@@ -50,21 +52,44 @@ class SpaceWaits:
         self._until_s: dict[tuple[int, int], float] = {}  # by session and operation
         self.hurry: Callable[[], bool] = lambda: False
         """Has the trash give way at once. True if space is on its way."""
+        self.is_collecting: Callable[[Collection[int]], bool] = lambda _: False
+        """See Collector.is_collecting."""
+        self._narrow_until_s = -math.inf
         self.expects_old_data_freed: Callable[[], bool] = lambda: False
         """True if a mirror is about to free space on the disks, or has yet to count what it could free."""
         self.are_disks_nearly_full: Callable[[], bool] = lambda: False
-        """Only then can old data be what leaves the metadata no space."""
+        """Only then can garbage or old data be what leaves the metadata no space."""
 
-    async def for_disks(self, attempt: Callable[[], Awaitable[T]], caller: Caller) -> T:
-        """Repeat an attempt after NoSpaceError, while space is on its way."""
+    def _expects_chunks_freed(self) -> bool:
+        return self.expects_old_data_freed() or self.is_collecting(())
+
+    async def for_disks(
+        self,
+        attempt: Callable[[], Awaitable[T]],
+        caller: Caller,
+        lacking: Callable[[T], Collection[int]] = lambda _: (),
+    ) -> T:
+        """Repeat an attempt after NoSpaceError, while space is on its way.
+
+        `lacking`: the full disks that make the stripes of a result narrow. Those take more space for good, so
+        it is worth waiting for the garbage on these disks, too.
+        """
         until_s = 0.0
         while True:
             try:
-                return await attempt()
+                placed = await attempt()
             except NoSpaceError:
                 until_s = until_s or self._deadline_s(caller)
-                if self._is_over(caller, until_s) or not (self.hurry() or self.expects_old_data_freed()):
+                if self._is_over(caller, until_s) or not (self.hurry() or self._expects_chunks_freed()):
                     raise
+            else:
+                disks = lacking(placed)
+                if not (disks and trio.current_time() >= self._narrow_until_s and self.is_collecting(disks)):
+                    return placed
+                until_s = until_s or self._deadline_s(caller)
+                if self._is_over(caller, until_s):
+                    self._narrow_until_s = trio.current_time() + _NARROW_S
+                    return placed
             await trio.sleep(_PAUSE_S)
 
     def held_operations(self, session: int) -> list[int]:
@@ -82,7 +107,7 @@ class SpaceWaits:
             while keeper.short_of_space:
                 if self._is_over(caller, until_s):
                     return False
-                if not (self.hurry() or (is_for_disks and self.expects_old_data_freed())):
+                if not (self.hurry() or (is_for_disks and self._expects_chunks_freed())):
                     return False
                 await trio.sleep(_PAUSE_S)
             return True

@@ -1,6 +1,7 @@
 """Places new stripes for the master. When too few disks are online, it waits a short time for more."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import partial
 from math import inf
 from random import Random
@@ -10,6 +11,7 @@ import trio
 
 from wormfs.codec.erasure import codec_for
 from wormfs.core.auth.access import Permission
+from wormfs.core.content.writing import decide_abandon
 from wormfs.core.errors import (
     InvalidError,
     NoSpaceError,
@@ -21,7 +23,7 @@ from wormfs.core.features import Feature
 from wormfs.core.limits import ALLOCATE_MAX, NUMBER_MAX, ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.records import Stripe
-from wormfs.core.placement.new_stripes import Placement, PlacementRun, in_runs, place_stripes
+from wormfs.core.placement.new_stripes import Placement, PlacementRun, in_runs, new_k, place_stripes
 from wormfs.core.shares.share_keys import is_encrypted
 from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
@@ -44,6 +46,8 @@ GONE_S = 60.0
 RUNS_MAX = 4096
 ALLOCATED_MAX = 20_000
 """How many stripes a session may have allocated, and not committed. Mounts have some dozens for each file."""
+NEARLY_FULL_BYTES = 1 << 30
+"""A writer can fill so much of a disk before the master learns of it."""
 _PAUSE_S = 0.1
 
 
@@ -82,6 +86,22 @@ def may_stay(nodes: Nodes, stripe: Stripe, suspects: Iterable[int] = ()) -> bool
     views = nodes.views(hosted=True)
     sound = {disk.number for disk in views if disk.online and not disk.suspect and disk.weight}
     return sound.difference(suspects).issuperset(stripe.disks)
+
+
+def narrowing_disks(
+    nodes: Nodes, policy: Policy, k: int, suspects: Iterable[int], *, hosted: bool
+) -> list[int]:
+    """The nearly full disks, if stripes would have more than `k` data chunks with space on them.
+
+    A writer suspects a disk that has refused a chunk before the master learns that it is full.
+    """
+    views = nodes.views(hosted=hosted) if k < policy.k else []
+    short = [disk.number for disk in views if disk.online and disk.free_bytes < NEARLY_FULL_BYTES]
+    if not short:
+        return []
+    views = nodes.views([disk for disk in suspects if disk not in short], hosted=hosted)
+    roomy = [replace(disk, free_bytes=NUMBER_MAX) for disk in views]
+    return short if new_k(roomy, policy) > k else []
 
 
 def place_over(
@@ -183,17 +203,45 @@ class StripeAllocator:
                 owners = self._machine.read(lambda state: state.content.owners(worn_id, 1))
                 placed = place_over(self._nodes, owners[0].stripe if owners else None, request)
             else:
-                how = self._nodes, policy, request, self._random
-                attempt = partial(place, *how, runs=self._runs, hosted=self.is_hosted(inode))
-                placed = await self._admission.space_waits.for_disks(attempt, request.caller)
+                placed = await self._place(policy, request, hosted=self.is_hosted(inode))
             for stripe in placed:
                 stripe.policy = number
-            # A retry may have been served while this request waited for disks.
-            outcome = self._machine.remembered(request) or self._machine.allocate(request, placed)
+            try:  # a retry may have been served while this request waited for disks
+                outcome = self._machine.remembered(request) or self._machine.allocate(request, placed)
+            except NoSpaceError as error:
+                if await self._admission.space_waits.for_metadata(error, request.caller):
+                    return await self.allocate(context, request, None)
+                raise
         reply = cast("metadata_pb2.AllocateStripesReply", outcome.reply)
         settings = self._machine.read(lambda state: state.space_settings.own(request.inode))
         reply.compress = settings.compression == "zstd"
         return reply
+
+    async def _place(
+        self, policy: Policy, request: metadata_pb2.AllocateStripesRequest, *, hosted: bool
+    ) -> list[types_pb2.Stripe]:
+        def abandon() -> None:
+            """The chunks of failed attempts may be what fills the disks."""
+            if ids := request.abandoned:
+                self._machine.change(
+                    partial(decide_abandon, session_id=request.caller.session_id, stripe_ids=ids)
+                )
+
+        async def attempt() -> list[types_pb2.Stripe]:
+            try:
+                return await place(self._nodes, policy, request, self._random, runs=self._runs, hosted=hosted)
+            except NoSpaceError:
+                abandon()
+                raise
+
+        def lacking(placed: list[types_pb2.Stripe]) -> list[int]:
+            if disks := narrowing_disks(
+                self._nodes, policy, placed[0].k, request.suspect_disks, hosted=hosted
+            ):
+                abandon()
+            return disks
+
+        return await self._admission.space_waits.for_disks(attempt, request.caller, lacking)
 
     def _placed_as(self, request: metadata_pb2.AllocateStripesRequest) -> tuple[int, Policy, int]:
         """The number and the policy of new stripes, and an inode of their share."""

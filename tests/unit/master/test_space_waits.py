@@ -85,3 +85,22 @@ async def test_the_requests_of_a_recalled_flush_fail_before_their_mount_is_fence
                 assert not await waits.for_metadata(NoSpaceError("full"), caller)
     assert trio.current_time() - began_s == pytest.approx(total_s, abs=1)
     assert 7 not in leases.expired(trio.current_time())
+
+
+async def test_a_writer_waits_once_for_the_space_of_wide_stripes(autojump_clock):
+    waits = space_waits(SimpleNamespace(short_of_space=False))
+    waits.is_collecting = lambda disks: disks == [3]
+
+    async def waited_s(*widths, disk=3):
+        found, began_s = iter(widths), trio.current_time()
+
+        async def attempt():
+            return next(found, widths[-1])
+
+        assert await waits.for_disks(attempt, Caller(), lambda k: [disk] * (k < 2)) == widths[-1]
+        return trio.current_time() - began_s
+
+    assert await waited_s(1, disk=4) == 0
+    assert 0 < await waited_s(1, 1, 2) < 1
+    assert await waited_s(1) == pytest.approx(WAIT_S, abs=0.5)
+    assert await waited_s(1) == 0

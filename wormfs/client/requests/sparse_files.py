@@ -30,6 +30,7 @@ from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 
 LEASE_AGAIN_S = 0.05
 """The pause before a hole is punched again because the write lease was lost on the way."""
+SPACE_AGAIN_S = 0.2
 
 
 class SparseFiles:
@@ -86,12 +87,17 @@ class SparseFiles:
 
     async def _check_space(self, state: InodeState, length_bytes: int) -> None:
         request = filesystem_pb2.StatFsRequest(inode=state.inode, without_quotas=True)
-        space = await self._session.query(methods.METADATA_STAT_FS, request)
-        wanted_bytes = length_bytes - state.local_attributes().allocated_bytes
-        if wanted_bytes > space.message.free_bytes:
-            raise NoSpaceError.at(
-                state.inode, f"{length_bytes} bytes cannot be allocated, {space.message.free_bytes} are free"
-            )
+        request.wanted_bytes = max(0, length_bytes - state.local_attributes().allocated_bytes)
+        until_s = trio.current_time() + self._deadline_s / 2
+        while True:
+            space = (await self._session.query(methods.METADATA_STAT_FS, request)).message
+            if request.wanted_bytes <= space.free_bytes:
+                return
+            if not space.is_freeing or trio.current_time() >= until_s:
+                raise NoSpaceError.at(
+                    state.inode, f"{length_bytes} bytes cannot be allocated, {space.free_bytes} are free"
+                )
+            await trio.sleep(SPACE_AGAIN_S)
 
     async def _punch(self, state: InodeState, request: metadata_pb2.PunchHoleRequest) -> Entry:
         """Ask the master to remove whole blocks, and write zeros to partial blocks. The lock is held."""

@@ -454,26 +454,30 @@ class RemoveXattrRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., name: _Optional[bytes] = ...) -> None: ...
 
 class StatFsRequest(_message.Message):
-    __slots__ = ("inode", "without_quotas")
+    __slots__ = ("inode", "without_quotas", "wanted_bytes")
     INODE_FIELD_NUMBER: _ClassVar[int]
     WITHOUT_QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    WANTED_BYTES_FIELD_NUMBER: _ClassVar[int]
     inode: int
     without_quotas: bool
-    def __init__(self, inode: _Optional[int] = ..., without_quotas: _Optional[bool] = ...) -> None: ...
+    wanted_bytes: int
+    def __init__(self, inode: _Optional[int] = ..., without_quotas: _Optional[bool] = ..., wanted_bytes: _Optional[int] = ...) -> None: ...
 
 class StatFsReply(_message.Message):
-    __slots__ = ("total_bytes", "free_bytes", "inode_count", "free_inodes", "room_bytes")
+    __slots__ = ("total_bytes", "free_bytes", "inode_count", "free_inodes", "room_bytes", "is_freeing")
     TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
     FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     INODE_COUNT_FIELD_NUMBER: _ClassVar[int]
     FREE_INODES_FIELD_NUMBER: _ClassVar[int]
     ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
+    IS_FREEING_FIELD_NUMBER: _ClassVar[int]
     total_bytes: int
     free_bytes: int
     inode_count: int
     free_inodes: int
     room_bytes: int
-    def __init__(self, total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., inode_count: _Optional[int] = ..., free_inodes: _Optional[int] = ..., room_bytes: _Optional[int] = ...) -> None: ...
+    is_freeing: bool
+    def __init__(self, total_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., inode_count: _Optional[int] = ..., free_inodes: _Optional[int] = ..., room_bytes: _Optional[int] = ..., is_freeing: _Optional[bool] = ...) -> None: ...
 
 class ReadChangesRequest(_message.Message):
     __slots__ = ("session_id", "inode", "cursor", "path", "root")
