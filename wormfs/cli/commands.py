@@ -37,7 +37,7 @@ GROUPS = (
         "files without a mount",
         {
             "ls": ("listing", "list directories"),
-            "du": ("du", "show how much lies below directories, at once"),
+            "du": ("du", "show how much lies below directories, and what it takes on the disks"),
             "stat": ("names", "show all attributes of a file or directory"),
             "put": ("transfer", "copy local files into the cluster, durably"),
             "get": ("transfer", "copy files out of the cluster"),
