@@ -187,7 +187,7 @@ class MasterService:
         handler = self.inline.bounded(operation, handler)
         # In this order: the gate must see the inodes that waiting delegated commands make.
         guarded = self._delegated.in_order(operation, self._gate.guarded(operation, handler))
-        if operation in (content.GET_FILE_MAP, content.ACQUIRE_WRITE_LEASE):
+        if operation in (content.OPEN_FILE, content.GET_FILE_MAP, content.ACQUIRE_WRITE_LEASE):
             guarded = self._with_deltas(guarded)  # last: the gates must see the whole page
         registry.add(operation.method, guarded, permission=Permission.MOUNT | operation.permission)
 

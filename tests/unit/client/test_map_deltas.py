@@ -87,6 +87,26 @@ async def test_a_log_that_another_mount_follows_costs_its_lines(tmp_path, monkey
     assert (max(lengths[20:]) < 400) != is_older_master
 
 
+async def test_a_file_that_is_opened_for_each_line_costs_its_lines(tmp_path, monkeypatch):
+    lengths, shorten, content = [], SentPages.shorten, b""
+
+    def counted(pages, reply, known):
+        shorten(pages, reply, known)
+        lengths.append(reply.ByteSize())
+
+    monkeypatch.setattr(SentPages, "shorten", counted)
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+        inode = (await one.fs.make_node(ROOT_INODE, b"log", 0o100644, 0, 0)).attributes.inode
+        for fs in [one.fs, two.fs] * 20:
+            handle = await fs.open(inode, os.O_RDWR | os.O_APPEND)
+            assert bytes(await fs.read(handle, 0, 1 << 16)) == content
+            await fs.write(handle, len(content), line := os.urandom(100))
+            await fs.release(handle)
+            content += line
+    assert len(lengths) >= 35
+    assert max(lengths[10:]) < 400
+
+
 async def test_inline_data_that_was_damaged_on_its_way_is_not_the_base_of_a_delta(tmp_path, monkeypatch):
     shorten = SentPages.shorten
 

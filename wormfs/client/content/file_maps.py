@@ -24,7 +24,7 @@ MAP_TRIES = 16
 MAP_UNTRUSTED_TRIES = 3
 KNOWN_MAX_BYTES = 32 << 20
 """The replies with pages that are kept, so that the master need only send changes. The longest one fits."""
-KNOWN_MAX = 256
+KNOWN_MAX = 1024
 
 
 def _same_stripes(state: InodeState, reply: metadata_pb2.FileMapReply) -> bool:
@@ -124,13 +124,17 @@ class FileMaps:
         raise UnavailableError.at(state.inode, "its map changes faster than it can be read")
 
     async def query(
-        self, method: methods.Method[Any, metadata_pb2.FileMapReply], request: Any, first_index: int
+        self, method: methods.Method[Any, metadata_pb2.FileMapReply], request: Any
     ) -> CallReply[metadata_pb2.FileMapReply]:
-        """Send a request whose reply has the page from a stripe index on. Only the page's changes travel."""
-        key = request.inode, first_index
-        request.known_digest, known = self._known.get(key) or (b"", b"")
+        """Send a request whose reply has a page of a map. Only the page's changes travel, if it is known."""
+        key = request.inode, getattr(request, "first_index", 0)
+        known = self._known.get(key)
+        if known is None and method is methods.METADATA_OPEN_FILE:  # most files are opened only once
+            self._known.put(key, (b"", b""))
+            return await self._session.query(method, request)
+        request.known_digest, page = known or (b"", b"")
         reply = await self._session.query(method, request)
-        complete(reply.message, metadata_pb2.FileMapReply.FromString(known))
+        complete(reply.message, metadata_pb2.FileMapReply.FromString(page))
         if reply.message.digest:
             self._known.put(key, (reply.message.digest, reply.message.SerializeToString()))
         return reply
@@ -142,9 +146,9 @@ class FileMaps:
             first_index=index // FILE_MAP_PAGE_DEFAULT * FILE_MAP_PAGE_DEFAULT,
             count=FILE_MAP_PAGE_DEFAULT,
         )
-        reply = await self.query(methods.METADATA_GET_FILE_MAP, request, request.first_index)
+        reply = await self.query(methods.METADATA_GET_FILE_MAP, request)
         while reply.message.attributes.share and not await self.keys.have_keys(reply.message.extents):
-            reply = await self.query(methods.METADATA_GET_FILE_MAP, request, request.first_index)
+            reply = await self.query(methods.METADATA_GET_FILE_MAP, request)
         self.adopt(state, reply)
         if not state.has_map(index):
             inline_records(reply.message.extents)  # raises if damage is the reason

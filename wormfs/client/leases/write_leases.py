@@ -130,7 +130,7 @@ class WriteLeases:
     async def _acquire(self, inode: int) -> CallReply[metadata_pb2.FileMapReply]:
         request = metadata_pb2.AcquireWriteLeaseRequest(inode=inode)
         request.caller.SetInParent()
-        return await self._maps.query(methods.METADATA_ACQUIRE_WRITE_LEASE, request, 0)
+        return await self._maps.query(methods.METADATA_ACQUIRE_WRITE_LEASE, request)
 
     async def flush(self, state: InodeState, reason: Reason = Reason.COMMIT) -> None:
         """Commit all dirty bytes. The caller holds the lock."""

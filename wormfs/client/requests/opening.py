@@ -36,6 +36,7 @@ class OpenRequests:
     ) -> None:
         self._session = files.session
         self._inodes = files.inodes
+        self._maps = files.maps
         self._names = names
         self._setattr = attributes.setattr
         self._known = known
@@ -137,7 +138,7 @@ class OpenRequests:
             append=bool(flags & os.O_APPEND),
         )
         request.caller.SetInParent()
-        ask = self._session.command if truncates else self._session.query  # a plain open is not logged
+        ask = self._session.command if truncates else self._maps.query  # a plain open is not logged
         returned = self._inodes.returns.count
         with self._inodes.resizes.changing(inode) if truncates else nullcontext():
             reply = await ask(methods.METADATA_OPEN_FILE, request)

@@ -353,18 +353,20 @@ class DirectoryListing(_message.Message):
     def __init__(self, inode: _Optional[int] = ..., page: _Optional[_Union[_filesystem_pb2.ReadDirReply, _Mapping]] = ...) -> None: ...
 
 class OpenFileRequest(_message.Message):
-    __slots__ = ("caller", "inode", "write", "truncate", "append")
+    __slots__ = ("caller", "inode", "write", "truncate", "append", "known_digest")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     WRITE_FIELD_NUMBER: _ClassVar[int]
     TRUNCATE_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_DIGEST_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     write: bool
     truncate: bool
     append: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., write: _Optional[bool] = ..., truncate: _Optional[bool] = ..., append: _Optional[bool] = ...) -> None: ...
+    known_digest: bytes
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., write: _Optional[bool] = ..., truncate: _Optional[bool] = ..., append: _Optional[bool] = ..., known_digest: _Optional[bytes] = ...) -> None: ...
 
 class CloseFilesRequest(_message.Message):
     __slots__ = ("session_id", "inodes", "number", "opened")
