@@ -28,6 +28,7 @@ from wormfs.core.layout.compaction import (
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack, overlay_index, page_of
 from wormfs.core.model.records import Inode
+from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.state import ContentChange
 from wormfs.master.nodes import Nodes
 from wormfs.master.service import MasterService
@@ -186,7 +187,8 @@ class Compactor(Finder):
             row, page = found
             page = page._replace(takes_overlays=page.takes_overlays and may_pack(machine, self._master))
             if moves := await planned_moves(page, hot):
-                if not self._is_weakened(row.policy):
+                is_encrypted = bool(machine.read(lambda state: newest_key(state, row.share)))
+                if self._has_disks(row.policy, is_encrypted=is_encrypted):
                     await self._move(row, page, moves, rewriter, small)
                 return
             if page.shared and await planned_moves(page._replace(shared=frozenset()), hot):

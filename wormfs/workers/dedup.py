@@ -10,6 +10,7 @@ If an equal stripe or tail is known, the tail gets a stripe of its own, which is
 import hashlib
 import logging
 from collections.abc import AsyncIterable, Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from typing import Self
 
@@ -17,6 +18,7 @@ import xxhash
 
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem
+from wormfs.core.content.compaction import read_page
 from wormfs.core.content.dedup import (
     PackedTail,
     decide_note_hash,
@@ -29,11 +31,13 @@ from wormfs.core.content.dedup import (
 )
 from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError, NotFoundError, StaleError, WormError
 from wormfs.core.features import Feature
+from wormfs.core.layout.compaction import MoveTarget, Page
 from wormfs.core.layout.owners import is_in_snapshot
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import Encryption
 from wormfs.core.model.jobs import Job
+from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import FileStripe, Inode, Span
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.master.nodes import Nodes
@@ -43,6 +47,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
+from wormfs.workers.compaction import planned_moves
 from wormfs.workers.rewriter import Finder, map_of, would_decrypt
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
@@ -88,6 +93,15 @@ def _needing_work(state: SqliteState, inode: int, first: int, cold_ns: int) -> t
     return found, stripes[-1].index + 1 if len(stripes) == STRIPES_AT_ONCE else 0
 
 
+def _next_overlaid(state: SqliteState, inode: int, first: int) -> tuple[Inode, int, Page] | None:
+    """A file's next page with an overlay, from the number `first` on."""
+    overlay = next(state.content.stripes_from(inode, overlay_index(first, 1), 1, NUMBER_MAX), None)
+    row = state.inodes.get(inode)
+    if overlay is None or row is None or is_in_snapshot(inode) or would_decrypt(state, row):
+        return None
+    return row, page_of(overlay.index), read_page(state, row, page_of(overlay.index))
+
+
 async def _content(fs: FileSystem, each: FileStripe) -> bytearray:
     """All bytes that were written into a stripe, also those that this owner has cut off. DataLossError."""
     message = stripe_message(each.stripe)
@@ -131,8 +145,26 @@ class Dedup(Finder):
 
         async with shift(self._machine, self._connect, tally, goes_on) as work:
             tally.left_bytes = 0
+            async for inodes in FilesBelow(self._machine, top):
+                for inode in inodes:
+                    with item(f"inode {inode}", passes=(WormError, EndedError)):
+                        await self._merge_overlays(inode, work)
+                await work.rest()
             for do in ((count, count_tail), (self._dedup, self._dedup_tail)):
                 await self._go_through(FilesBelow(self._machine, top), NUMBER_MAX, work, *do)
+
+    async def _merge_overlays(self, inode: int, work: Shift) -> None:
+        """Give the ranges stripes that compaction gives them in a file with the setting `dedup`."""
+        number = 0
+        while inode not in self._master.leases.writers and (
+            found := self._machine.read(partial(_next_overlaid, inode=inode, first=number))
+        ):
+            row, number, page = found
+            for move in await planned_moves(page._replace(dedups=True)):
+                if move.target is MoveTarget.STRIPE:
+                    with suppress(NoSpaceError):  # merging the other stripes needs no space
+                        await self._rewriter(work).move([(row, move)])
+            number += 1
 
     async def run(self, after_s: Seconds) -> None:
         """Look at files with `dedup: on` that have not changed for `after_s`, until no longer master."""

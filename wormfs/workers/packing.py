@@ -28,7 +28,7 @@ from wormfs.master.capabilities import WorkQueue
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.rewriter import Batches, Finder, PackLoad, may_pack, pack_kind, would_decrypt
-from wormfs.workers.space_work import FilesBelow, Shift, shift
+from wormfs.workers.space_work import EndedError, FilesBelow, Shift, shift
 from wormfs.workers.tally import JobTally
 
 log = logging.getLogger(__name__)
@@ -110,7 +110,7 @@ class Packer(Finder):
         async for inodes in files:
             for each in self._machine.read(partial(chooser.choose, inodes=inodes)):
                 if each.to_compact:
-                    with item(f"inode {each.row.inode}", passes=(WormError,)):
+                    with item(f"inode {each.row.inode}", passes=(WormError, EndedError)):
                         await self._rewriter(work).rewrite(each.row, each.to_compact)
                     work.advance(min(each.row.size_bytes, packs.FILE_MAX_BYTES))
                 elif full := batches.add(each.kind, each, PackLoad(each.row.size_bytes)):

@@ -17,13 +17,11 @@ from typing import NamedTuple
 import trio
 
 from wormfs.client.master.pack_files import PackKind
-from wormfs.core.content import packs
 from wormfs.core.content.relocation import is_worn, needed_runs
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.features import Feature
 from wormfs.core.model.patches import PACK_NUMBER, pack
 from wormfs.core.model.records import Inode, Span, Stripe
-from wormfs.core.placement.new_stripes import new_k
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.master.nodes import Nodes
 from wormfs.master.placing import may_stay
@@ -140,7 +138,7 @@ class Repacker(Finder):
                 if worn is None:
                     self._noted.pop(stripe_id, None)
                     continue
-                if not self._has_disks(worn):
+                if not self._has_place(worn):
                     worn = worn._replace(disks=frozenset(worn.stripe.disks))
                 load = PackLoad(sum([run.length_bytes for run in worn.runs]), len(worn.runs), worn.row_count)
                 if full := batches.add(worn.kind, worn, load, worn.disks):
@@ -150,11 +148,8 @@ class Repacker(Finder):
         if self._refused:
             raise next(iter(self._refused.values()))
 
-    def _has_disks(self, worn: _Worn) -> bool:
-        """Whether a new pack gets disks with space, and is as strong as on a healthy cluster."""
-        views = self._nodes.views(hosted=bool(worn.stripe.encryption))
-        policy = self._machine.cluster.policies[worn.kind.policy]
-        return new_k(views, policy) > 0 and not packs.is_weakened(views, policy)
+    def _has_place(self, worn: _Worn) -> bool:
+        return self._has_disks(worn.kind.policy, is_encrypted=bool(worn.stripe.encryption))
 
     def _due(self) -> list[int]:
         """The packs to look at. They stay noted until that is done."""
@@ -172,7 +167,7 @@ class Repacker(Finder):
 
     async def _merge(self, batch: list[_Worn], work: Shift) -> None:
         kind, disks, rewriter = batch[0].kind, batch[0].disks, self._rewriter(work)
-        has_place = may_stay(self._nodes, batch[0].stripe) if disks else self._has_disks(batch[0])
+        has_place = may_stay(self._nodes, batch[0].stripe) if disks else self._has_place(batch[0])
         if not has_place or (kind, disks) in self._refused:
             return
         read: list[_Worn] = []

@@ -25,6 +25,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import PACK_NUMBER, overlay_number, pack, page_of
 from wormfs.core.model.records import InlineRange, Inode, Span, Stripe
 from wormfs.core.namespace.space_settings import OFF, settings_for
+from wormfs.core.placement.new_stripes import new_k
 from wormfs.core.shares.share_keys import newest_key
 from wormfs.master.nodes import Nodes
 from wormfs.master.placing import is_outdated
@@ -131,6 +132,11 @@ class Finder:
     def _is_weakened(self, policy: int) -> bool:
         """Whether a new stripe would be less safe than the old ones may be."""
         return packs.is_weakened(self._nodes.views(), self._machine.cluster.policies[policy])
+
+    def _has_disks(self, policy: int, *, is_encrypted: bool) -> bool:
+        """Whether a new stripe gets disks with space, and is as strong as on a healthy cluster."""
+        views, wanted = self._nodes.views(hosted=is_encrypted), self._machine.cluster.policies[policy]
+        return new_k(views, wanted) > 0 and not packs.is_weakened(views, wanted)
 
 
 class Rewriter:

@@ -232,3 +232,19 @@ async def test_a_stripe_that_only_a_snapshot_has_is_no_twin(tmp_path: Path) -> N
         await world.merge()
         assert world.stripe(inode) == own
         await world.check()
+
+
+async def test_a_job_finds_equal_files_that_were_written_in_synced_pieces(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        data = world.random.randbytes(STRIPE_BYTES - 1000)
+        whole, pieced = await world.make(data, flushes=True), await world.make(b"")
+        for fs, start, end in ((world.other, 60_000, len(data)), (world.one, 0, 60_000)):
+            handle = await fs.open(pieced, os.O_WRONLY)
+            await fs.write(handle, start, data[start:end])
+            await fs.fsync(handle)
+            await fs.release(handle)
+        world.files[pieced] = data
+        assert world.node.machine.read(lambda state: state.content.patches(pieced, 0, 1))
+        await world.merge()
+        assert world.stripe_ids(pieced) == world.stripe_ids(whole)
+        await world.check()
