@@ -5,6 +5,7 @@ not belong together: `apply` raises DataLossError, so that no replica diverges s
 """
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any, Concatenate, TypeVar
 
 from wormfs.core import events as ev
@@ -368,7 +369,8 @@ def _new_format_used(state: State, _event: ev.NewFormatUsed, _at: At) -> None:
 def _patches_folded(
     state: State, event: ev.PatchesFolded, at: At, change: ContentChange | None = None
 ) -> None:
-    _content_changed(state, change or plan_compact(state, _inode(state, event.inode), event, at))
+    with state.relocation.with_snapshots() if event.with_snapshots else nullcontext():
+        _content_changed(state, change or plan_compact(state, _inode(state, event.inode), event, at))
     state.allocations.delete(event.stripes[0].stripe_id)
 
 

@@ -410,6 +410,7 @@ class PatchesFolded(ContentEvent):
         RangePatches, ...
     ] = ()  # with these, `stripes` is their overlay; they replace their ranges
     keeps_stripes: bool = False  # they replace only the patches of their ranges
+    with_snapshots: bool = False  # all snapshots show the file's content as it is, and get the change, too
 
 
 @dataclass(frozen=True, slots=True)

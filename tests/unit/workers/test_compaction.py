@@ -146,6 +146,30 @@ async def test_what_a_snapshot_shows_stays_until_the_snapshot_is_gone(tmp_path: 
         await world.check()
 
 
+async def test_snapshots_that_show_a_file_as_it_is_shrink_with_it(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        snapshots, inode = Snapshots(world), await punched(world)
+        await world.write(inode, 4 * QUARTER_BYTES - 5000, b"x" * 3000)
+        await snapshots.take("old")
+        await world.one.setattr(inode, mode=0o600)
+        await snapshots.take("new")
+        ((shown, data),) = snapshots.shown["old"].items()
+        handle = await world.other.open(shown, os.O_RDONLY)
+
+        assert await settled(world) == 8 * QUARTER_BYTES
+
+        assert not handle.state.has_map(0)
+        await snapshots.check()
+        assert bytes(await world.other.read(handle, 0, 1 << 30)) == data
+        await world.other.release(handle)
+        await world.write(inode, 0, world.random.randbytes(2 * STRIPE_BYTES))
+        await world.remove(inode)
+        for name in ("new", "old"):
+            await snapshots.check()
+            await snapshots.delete(name)
+        assert stored_bytes(world) == 0
+
+
 async def test_cold_ranges_move_while_the_file_is_written(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await world.compactor.look()

@@ -250,6 +250,7 @@ async def test_snapshots_that_share_some_inline_data_keep_their_bytes(tmp_path: 
                 await world.closed()
                 await world.drain.look(0)
                 await world.repacker.look()
+                await world.compactor.look()
         await world.remove(*inodes)
         await snapshots.check()
         for _ in range(2):  # a snapshot's second part may have lost the place of the pack to its first

@@ -3,6 +3,9 @@
 A move does not depend on the file's `change`, only on the layers of its own ranges. So it succeeds while a
 program writes elsewhere in the file. The bytes stay the same, so a commit that a writer has planned from the
 old map is still right.
+
+If all snapshots show a file's content as it is now, they follow its moves. Otherwise they keep the old
+layers, so what the newest one shows counts as shared.
 """
 
 import hashlib
@@ -17,7 +20,7 @@ from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import Layers, Page, named_overlays, needs_a_look
 from wormfs.core.layout.file_map import WrittenStripe, complete_stripe
 from wormfs.core.layout.overlays import check_patches
-from wormfs.core.layout.owners import is_shared, snapshot_shows
+from wormfs.core.layout.owners import snapshot_shows
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import (
     is_pack,
@@ -41,6 +44,10 @@ class MovedRanges(NamedTuple):
     keeps_stripes: bool = False
 
 
+def _snapshots_follow(view: StateView, inode: int) -> bool:
+    return view.features.has(Feature.DENSE_OVERLAYS) and view.relocation.is_shown_alike(inode)
+
+
 def layers_of(view: StateView, row: Inode, indexes: Collection[int]) -> list[Layers]:
     """The layers of some ranges on one page."""
     content, inode, size = view.content, row.inode, row.stripe_size_bytes
@@ -48,7 +55,7 @@ def layers_of(view: StateView, row: Inode, indexes: Collection[int]) -> list[Lay
     first = overlay_index(page_of(min(indexes, default=0)))
     named = [content.stripe(inode, first + number) for number in overlays_in(b"".join(patches.values()))]
     overlays = {overlay_number(each.index): each for each in named if each}
-    in_snapshot = view.relocation.in_newest_snapshot(inode)
+    in_snapshot = 0 if _snapshots_follow(view, inode) else view.relocation.in_newest_snapshot(inode)
     return [
         Layers(
             index,
@@ -97,8 +104,10 @@ def read_page(view: StateView, row: Inode, number: int) -> Page:
 
 def _is_shared(view: StateView, row: Inode, stripe: Stripe, ranges: Sequence[Layers]) -> bool:
     """Whether the file's bytes in a stripe would stay on the disks if the file dropped it."""
-    if not is_pack(stripe.index) or snapshot_shows(view, row.inode, stripe):
-        return is_shared(view, row.inode, stripe)
+    if ranges[0].in_snapshot and snapshot_shows(view, row.inode, stripe):
+        return True
+    if not is_pack(stripe.index):
+        return bool(stripe.file) and view.content.owner_count(stripe.stripe_id, 2) > 1
     uses = view.relocation.pack_uses(stripe.stripe_id)
     if uses is None:
         return True
@@ -133,10 +142,13 @@ def decide_compact(
             end_bytes = whole.index * row.stripe_size_bytes + whole.valid_bytes
         if end_bytes > row.size_bytes:
             raise InvalidError.at(inode, f"data up to {end_bytes} in a file of {row.size_bytes} bytes")
-        folded.append(PatchesFolded(inode, (whole,), patches, keeps_stripes))
+        folded.append(PatchesFolded(inode, (whole,), patches, keeps_stripes, _snapshots_follow(view, inode)))
     if not folded:
         return Decision(())
     events: tuple[Event, ...] = (NewFormatUsed(), *folded) if folded[0].patches else tuple(folded)
     if is_pack((whole := folded[0].stripes[0]).index):
         events += (FilesPacked((), (), (whole._replace(index=overlay_index(0)),), share),)
-    return Decision(events, touched=tuple({Touch(each.inode, (), True, True): None for each in folded}))
+    touched = [Touch(each.inode, (), True, True) for each in folded]
+    # Only a change of nothing but the map reaches the file's numbers in snapshots.
+    touched += [Touch(each.inode, (), False, True) for each in folded if each.with_snapshots]
+    return Decision(events, touched=tuple(dict.fromkeys(touched)))

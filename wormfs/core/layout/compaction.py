@@ -55,7 +55,7 @@ class Layers(NamedTuple):
     patches: bytes
     overlays: tuple[Stripe, ...]  # those that the patches name
     inline: tuple[Span, ...]  # offsets in the range
-    in_snapshot: int = 0  # the file's number in the newest snapshot that has it
+    in_snapshot: int = 0  # the file's number in the newest snapshot, if that would keep these layers
 
 
 class Page(NamedTuple):

@@ -1,6 +1,7 @@
 """What the state offers for moving bytes of files without changing them (core/content/relocation.py)."""
 
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
 from wormfs.core.model.records import Inode, RangePatches, Span, Stripe
@@ -31,6 +32,9 @@ class RelocationView(Protocol):
     def in_newest_snapshot(self, inode: int) -> int:
         """The number of a real inode in the newest snapshot that has it; 0: none has."""
 
+    def is_shown_alike(self, inode: int) -> bool:
+        """Whether snapshots exist, and none has an undo record of the content of a real inode."""
+
     def is_purging(self, inode: int) -> bool:
         """Whether a file's undo records may not fit together: a purge hands them on table by table."""
 
@@ -50,6 +54,9 @@ class RelocationView(Protocol):
 
 class Relocation(RelocationView, Protocol):
     """The changes of `apply`."""
+
+    def with_snapshots(self) -> AbstractContextManager[None]:
+        """In this block, snapshots get the changes of content, too. Only for files that are shown alike."""
 
     def move_patches(self, row: PatchRow) -> None:
         """Replace a row by one that names the same bytes. Snapshots show the new one, too."""

@@ -3,7 +3,7 @@
 import sqlite3
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from typing import TypeVar
 
 from wormfs.core.errors import DataLossError
@@ -76,6 +76,14 @@ class SqliteRelocation:
         """See the protocol."""
         number = self._kept.needed_by(inode) if self._kept.snapshots.by_number else 0
         return number and number_in(number, inode)
+
+    def is_shown_alike(self, inode: int) -> bool:
+        """See the protocol."""
+        return bool(self._kept.snapshots.by_number) and not self._has_kept(inode)
+
+    def with_snapshots(self) -> AbstractContextManager[None]:
+        """See the protocol."""
+        return self._kept.keeping_nothing()
 
     def is_purging(self, inode: int) -> bool:
         """See the protocol."""
@@ -204,8 +212,7 @@ class SqliteRelocation:
         self, inode: int, spans: Sequence[Span], overlays: Sequence[Stripe], patches: Sequence[RangePatches]
     ) -> None:
         """See the protocol. A snapshot with some older rows of the file would mix them with the new ones."""
-        is_shown_alike = bool(self._kept.snapshots.by_number) and not self._has_kept(inode)
-        with self._kept.keeping_nothing() if is_shown_alike else nullcontext():
+        with self.with_snapshots() if self.is_shown_alike(inode) else nullcontext():
             for overlay in overlays:
                 self._content.put_stripe(inode, overlay)
             self._content.delete_inline(inode, spans)

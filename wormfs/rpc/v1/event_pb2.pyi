@@ -941,16 +941,18 @@ class FeaturesEnabled(_message.Message):
     def __init__(self, features: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PatchesFolded(_message.Message):
-    __slots__ = ("inode", "stripes", "patches", "keeps_stripes")
+    __slots__ = ("inode", "stripes", "patches", "keeps_stripes", "with_snapshots")
     INODE_FIELD_NUMBER: _ClassVar[int]
     STRIPES_FIELD_NUMBER: _ClassVar[int]
     PATCHES_FIELD_NUMBER: _ClassVar[int]
     KEEPS_STRIPES_FIELD_NUMBER: _ClassVar[int]
+    WITH_SNAPSHOTS_FIELD_NUMBER: _ClassVar[int]
     inode: int
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     patches: _containers.RepeatedCompositeFieldContainer[_types_pb2.RangePatches]
     keeps_stripes: bool
-    def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., keeps_stripes: _Optional[bool] = ...) -> None: ...
+    with_snapshots: bool
+    def __init__(self, inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., keeps_stripes: _Optional[bool] = ..., with_snapshots: _Optional[bool] = ...) -> None: ...
 
 class FilesPacked(_message.Message):
     __slots__ = ("inodes", "offsets_bytes", "stripes", "share")

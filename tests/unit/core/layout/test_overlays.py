@@ -159,7 +159,10 @@ CHANGES = {
     "inline": lambda world: world.write(inline=[InlineRange(STRIPE_BYTES + 20_000, b"INLINE")]),
     "patch": lambda world: commit(world, patch_in(8), index=overlay_index(0, 8)),
     "stripe": lambda world: world.write([WrittenStripe(1, world.allocate()[0], 9000, 9000)]),
-    "snapshot": lambda world: world.take(decide_take(world.state, "s")),
+    "snapshot": lambda world: (
+        world.take(decide_take(world.state, "s")),
+        world.write(inline=[InlineRange(0, b"elsewhere")]),
+    ),
 }
 
 
