@@ -259,10 +259,15 @@ MODULES = {
     "wormfs.web.http.entity_tags": "wormfs.web.http.headers",
     "wormfs.web.http.ranges": "wormfs.web.http.headers",
     "wormfs.web.visitors": "wormfs.node.visitors",
-    "wormfs.workers.folding": "wormfs.workers.compaction",
+    "wormfs.workers.compaction": "wormfs.workers.compactor.ranges",
+    "wormfs.workers.folding": "wormfs.workers.compactor.ranges",
     "wormfs.workers.fsck_names": "wormfs.workers.name_walk",
     "wormfs.workers.given_up": "wormfs.workers.marked_out",
+    "wormfs.workers.inline_drain": "wormfs.workers.compactor.inline_drain",
+    "wormfs.workers.inline_plan": "wormfs.workers.compactor.inline_plan",
+    "wormfs.workers.packing": "wormfs.workers.compactor.small_files",
     "wormfs.workers.parity_check": "wormfs.workers.scrub",
+    "wormfs.workers.repacking": "wormfs.workers.compactor.worn_packs",
     "wormfs.workers.savings": "wormfs.workers.usage",
 }
 """The current name of each old module. The entry of a package also covers the modules in it."""
@@ -731,14 +736,14 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.web.files.places": {"Places": "VisitorPaths", "Place": "VisitorPath"},
     "wormfs.web.live.journal": {"Event": "JournalEvent", "Journal": "EventJournal"},
     "wormfs.web.services": {"Services": "WebServices"},
-    "wormfs.workers.compaction": {
+    "wormfs.workers.compactor.ranges": {
         "Folding": "Compactor",
-        "would_decrypt": "wormfs.workers.rewriter:would_decrypt",
+        "would_decrypt": "wormfs.workers.compactor.rewriter:would_decrypt",
     },
     "wormfs.workers.jobs": {"Progress": "JobProgress"},
     "wormfs.workers.marked_out": {"Pending": "PendingDisk", "GivenUp": "MarkedOutDisks"},
     "wormfs.workers.mover": {"Mover": "ChunkMover"},
-    "wormfs.workers.packing": {"Packing": "Packer"},
+    "wormfs.workers.compactor.small_files": {"Packing": "Packer"},
     "wormfs.workers.planners": {"Plan": "JobPlan"},
     "wormfs.workers.rebuilder": {"Replacement": "ChunkReplacement"},
     "wormfs.workers.repair": {

@@ -15,7 +15,8 @@ from wormfs.core.errors import NotFoundError, StaleError
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers import inline_drain, space_work
+from wormfs.workers import space_work
+from wormfs.workers.compactor import inline_drain
 
 pytestmark = pytest.mark.timeout(300)
 STEPS = 120

@@ -1,7 +1,7 @@
 """Adds capabilities to the stripes that the master shows to identities bound to shares.
 
 A *foreign* pack was not written for the share of some of its files, so it may hold bytes from outside of it.
-Identities of the share get no capability for such a pack. Lists tell workers/packing.py which files to pack
+Identities of the share get no capability for such a pack. Lists tell the compactor which files to pack
 anew. They are in memory only: after a change of master, the next request fills them again.
 """
 

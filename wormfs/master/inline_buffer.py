@@ -1,6 +1,6 @@
 """Inline data as a write buffer: which files have some that can leave, and the bound on it.
 
-The list is in the master's memory. workers/inline_drain.py empties it, and takes out the files whose inline
+The list is in the master's memory. The compactor empties it, and takes out the files whose inline
 data cannot leave, so these hold nobody back. It finds the inline data of earlier masters by a scan, and adds
 only a part of the bound at a time: a large backlog holds nobody back either.
 

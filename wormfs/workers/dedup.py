@@ -47,8 +47,8 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.compaction import planned_moves
-from wormfs.workers.rewriter import Finder, map_of, would_decrypt
+from wormfs.workers.compactor.ranges import planned_moves
+from wormfs.workers.compactor.rewriter import Finder, map_of, would_decrypt
 from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally

@@ -29,7 +29,7 @@ from wormfs.master import delegated_queue, inline_buffer
 from wormfs.metadata.operations.content import commit_write
 from wormfs.metadata.state.convert import inline_messages
 from wormfs.rpc.v1 import metadata_pb2
-from wormfs.workers import inline_drain
+from wormfs.workers.compactor import inline_drain
 
 pytestmark = pytest.mark.timeout(60)
 PHOTO_BYTES = 150_000

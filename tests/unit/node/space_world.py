@@ -28,11 +28,11 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import usage
-from wormfs.workers.compaction import Compactor
+from wormfs.workers.compactor.inline_drain import InlineDrain
+from wormfs.workers.compactor.ranges import Compactor
+from wormfs.workers.compactor.small_files import Packer
+from wormfs.workers.compactor.worn_packs import Repacker
 from wormfs.workers.dedup import Dedup
-from wormfs.workers.inline_drain import InlineDrain
-from wormfs.workers.packing import Packer
-from wormfs.workers.repacking import Repacker
 from wormfs.workers.space_work import connector
 from wormfs.workers.tally import JobTally
 

@@ -23,7 +23,8 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import open_connection
 from wormfs.settings.node import load_node_config
 from wormfs.system.worker import Worker
-from wormfs.workers import collector, rewriter
+from wormfs.workers import collector
+from wormfs.workers.compactor import rewriter
 
 pytestmark = pytest.mark.timeout(120)
 

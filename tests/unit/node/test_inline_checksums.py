@@ -25,7 +25,8 @@ from wormfs.rpc.inline_ranges import inline_checksum, new_inline_message
 from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
 from wormfs.rpc.v1.snapshots_pb2 import PathChange
-from wormfs.workers import old_inline, rewriter
+from wormfs.workers import old_inline
+from wormfs.workers.compactor import rewriter
 from wormfs.workers.space_work import connector, shift
 from wormfs.workers.tally import JobTally
 
@@ -237,7 +238,7 @@ async def test_old_rows_get_the_checksums_of_the_agreed_bytes(
 async def test_old_rows_are_drained_only_when_the_replicas_agree_on_them(
     tmp_path, formed_by_older_release, monkeypatch
 ):
-    monkeypatch.setattr("wormfs.workers.inline_drain.PACK_MIN_BYTES", 0)
+    monkeypatch.setattr("wormfs.workers.compactor.inline_drain.PACK_MIN_BYTES", 0)
     async with space_world(tmp_path) as world:
         machine, inode = world.node.machine, await world.make(DATA)
         await world.closed()

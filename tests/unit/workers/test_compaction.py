@@ -12,7 +12,7 @@ from tests.unit.workers.test_inline_drain import Snapshots, _inline_only, before
 from tests.unit.workers.test_packing import set_online
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
-from wormfs.workers import compaction
+from wormfs.workers.compactor import ranges
 
 pytestmark = pytest.mark.timeout(120)
 QUARTER_BYTES = STRIPE_BYTES // 4
@@ -48,7 +48,7 @@ async def punched(world: World, count: int = 8, folder: int = ROOT_INODE) -> int
 async def test_a_punched_file_shrinks_and_keeps_its_holes_and_times(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encrypted: bool, is_watched: bool
 ) -> None:
-    monkeypatch.setattr(compaction, "SCANNED_AT_ONCE", 3)
+    monkeypatch.setattr(ranges, "SCANNED_AT_ONCE", 3)
     async with space_world(tmp_path) as world:
         folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
         await world.make(world.random.randbytes(4 * STRIPE_BYTES), folder)
@@ -179,7 +179,7 @@ async def test_cold_ranges_move_while_the_file_is_written(tmp_path: Path) -> Non
         await world.compactor.look(3600)
         assert stored_bytes(world) == 8 * STRIPE_BYTES
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(compaction, "trio", Mock(current_time=lambda: cold_s, lowlevel=trio.lowlevel))
+            patch.setattr(ranges, "trio", Mock(current_time=lambda: cold_s, lowlevel=trio.lowlevel))
             await world.compactor.look()
         assert [each.index for each in world.node.stripes(inode) if each.index < OVERLAY_FIRST_INDEX] == [7]
         await world.check()
@@ -216,7 +216,7 @@ async def test_a_round_looks_only_at_what_has_changed(
     async with space_world(tmp_path) as world:
         inodes = [await punched(world, 4) for _ in range(3)]
         await settled(world)
-        monkeypatch.setattr(compaction, "read_page", reads := Mock(wraps=compaction.read_page))
+        monkeypatch.setattr(ranges, "read_page", reads := Mock(wraps=ranges.read_page))
         await world.make(world.random.randbytes(2 * STRIPE_BYTES))
         await world.punch(inodes[1], STRIPE_BYTES - 4096, 4096)
         await settled(world)

@@ -33,7 +33,8 @@ from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES
 from wormfs.metadata.state.convert import fill_event
 from wormfs.rpc.v1 import event_pb2
-from wormfs.workers import inline_drain, inline_plan, space_work
+from wormfs.workers import space_work
+from wormfs.workers.compactor import inline_drain, inline_plan
 
 pytestmark = pytest.mark.timeout(120)
 PAGE_BYTES = FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES

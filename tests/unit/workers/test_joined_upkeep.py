@@ -11,7 +11,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.joining import Slice, append_slices
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers import compaction
+from wormfs.workers.compactor import ranges
 
 pytestmark = pytest.mark.timeout(120)
 PART_BYTES = STRIPE_BYTES + 70_001
@@ -37,7 +37,7 @@ async def test_compaction_rewrites_only_what_frees_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path) as world:
-        monkeypatch.setattr(compaction, "read_page", scans := Mock(wraps=compaction.read_page))
+        monkeypatch.setattr(ranges, "read_page", scans := Mock(wraps=ranges.read_page))
 
         async def rewritten() -> int:
             await world.closed()

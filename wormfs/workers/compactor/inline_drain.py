@@ -32,8 +32,8 @@ from wormfs.metadata.state.convert import inline_messages
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import types_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.inline_plan import DrainPart, Way, page_around, plan_file, plan_kept
-from wormfs.workers.rewriter import Batches, Finder, PackLoad, may_pack, pack_kind
+from wormfs.workers.compactor.inline_plan import DrainPart, Way, page_around, plan_file, plan_kept
+from wormfs.workers.compactor.rewriter import Batches, Finder, PackLoad, may_pack, pack_kind
 from wormfs.workers.space_work import FILES_AT_ONCE, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)

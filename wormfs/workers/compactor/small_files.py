@@ -27,7 +27,7 @@ from wormfs.core.model.records import Inode, Stripe
 from wormfs.master.capabilities import WorkQueue
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.rewriter import Batches, Finder, PackLoad, may_pack, pack_kind, would_decrypt
+from wormfs.workers.compactor.rewriter import Batches, Finder, PackLoad, may_pack, pack_kind, would_decrypt
 from wormfs.workers.space_work import EndedError, FilesBelow, Shift, shift
 from wormfs.workers.tally import JobTally
 

@@ -13,7 +13,7 @@ from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import Inode, Span
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.workers.rewriter import would_decrypt
+from wormfs.workers.compactor.rewriter import would_decrypt
 
 OVERLAY_MIN_BYTES = 4 << 10
 """Fewer bytes take less space in the metadata than in k+m chunks of their own."""

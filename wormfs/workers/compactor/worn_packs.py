@@ -31,7 +31,7 @@ from wormfs.metadata.operations.internal import MERGE_PACKS
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.rewriter import Batches, Finder, PackLoad, map_of, may_pack
+from wormfs.workers.compactor.rewriter import Batches, Finder, PackLoad, map_of, may_pack
 from wormfs.workers.space_work import NOTED_MAX, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)

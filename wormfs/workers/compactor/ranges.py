@@ -35,7 +35,15 @@ from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Seconds, Worker, is_due, item, seconds_of
-from wormfs.workers.rewriter import Batches, Finder, PackLoad, Rewriter, may_pack, pack_kind, would_decrypt
+from wormfs.workers.compactor.rewriter import (
+    Batches,
+    Finder,
+    PackLoad,
+    Rewriter,
+    may_pack,
+    pack_kind,
+    would_decrypt,
+)
 from wormfs.workers.space_work import NOTED_MAX, SCAN_S, Connect, Shift, shift
 
 log = logging.getLogger(__name__)

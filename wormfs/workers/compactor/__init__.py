@@ -1,0 +1,1 @@
+"""The compactor: four finders of live bytes that should move, and the rewriter that moves them."""
