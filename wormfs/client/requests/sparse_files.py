@@ -168,7 +168,8 @@ class SparseFiles:
             if max(position_bytes, index * state.stripe_size_bytes) >= state.size_bytes:
                 return None
             page_end = (index // FILE_MAP_PAGE_DEFAULT + 1) * FILE_MAP_PAGE_DEFAULT
-            data = first_data(state.held_ranges(index, page_end), position_bytes)
+            file_end = -(-state.size_bytes // state.stripe_size_bytes)
+            data = first_data(state.held_ranges(index, min(page_end, file_end)), position_bytes)
             if data is not None:
                 return data
             index = page_end
