@@ -10,8 +10,11 @@ import trio
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_inline_drain import Snapshots, _inline_only, before_commit  # noqa: F401
 from tests.unit.workers.test_packing import set_online
+from wormfs.core.events import FeaturesEnabled, NewFormatUsed
+from wormfs.core.features import Feature
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
+from wormfs.core.state import Decision
 from wormfs.workers.compactor import ranges
 
 pytestmark = pytest.mark.timeout(120)
@@ -244,9 +247,11 @@ async def test_a_lost_range_is_reported_once_and_stays(
 
 
 @pytest.mark.usefixtures("formed_by_older_release")
-async def test_before_the_upgrade_is_final_only_dense_ranges_move(tmp_path: Path) -> None:
+async def test_sparse_ranges_move_as_soon_as_the_upgrade_is_final(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await punched(world, 2)
         await world.truncate(await world.make(world.random.randbytes(STRIPE_BYTES)), 5000)
         assert await settled(world) == 2 * STRIPE_BYTES + 5000
+        world.node.machine.change(lambda _: Decision((NewFormatUsed(), FeaturesEnabled(tuple(Feature)))))
+        assert await settled(world) == 2 * QUARTER_BYTES + 5000
         await world.check()

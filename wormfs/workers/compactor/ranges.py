@@ -15,6 +15,7 @@ from typing import NamedTuple
 import trio
 
 from wormfs.core.content.compaction import read_page
+from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import (
     Gain,
     MoveTarget,
@@ -95,6 +96,7 @@ class Compactor(Finder):
         # Pages that would gain if nothing were shared, by the inode that names the shared chunks.
         self._held = defaultdict[int, set[_Place]](set)
         self._snapshots: set[int] = set()
+        self._takes_overlays = False
 
     async def run(self, after_s: Seconds) -> None:
         """Compact ranges that have not changed for `after_s`, until cancelled or no longer master."""
@@ -150,6 +152,10 @@ class Compactor(Finder):
         if self._snapshots - snapshots:
             self._look_again(self._held.pop(_SNAPSHOTS, ()))
         self._snapshots = snapshots
+        takes = self._machine.cluster.has(Feature.DENSE_OVERLAYS) and may_pack(self._machine, self._master)
+        if takes and not self._takes_overlays:  # sparse ranges had to stay so far
+            self._scan_s = -inf
+        self._takes_overlays = takes
         if self._scan_after is None and trio.current_time() >= self._scan_s:
             self._scan_after, self._scan_s = (0, 0), trio.current_time() + SCAN_S
             self._held.clear()
@@ -193,7 +199,7 @@ class Compactor(Finder):
         hot = times.keys() - seen.keys()
         if found := machine.read(partial(_read, place=place)):
             row, page = found
-            page = page._replace(takes_overlays=page.takes_overlays and may_pack(machine, self._master))
+            page = page._replace(takes_overlays=self._takes_overlays)
             if moves := await planned_moves(page, hot):
                 is_encrypted = bool(machine.read(lambda state: newest_key(state, row.share)))
                 if self._has_disks(row.policy, is_encrypted=is_encrypted):
