@@ -16,7 +16,7 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.keyring import Keyring
-from wormfs.client.content.shared_packs import PackBuilder, SharedPacks
+from wormfs.client.content.shared_packs import PackBatcher, PackBuilder, SharedPacks
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.delegated.operations import DelegatedOperations
@@ -77,14 +77,14 @@ class FileSystem:
         self.writer = writer = FileWriter(session, self.maps, pool, nursery, options)
         self.stripe_writer, self.merger, self.commits = writer.stripes, writer.merger, writer.commits
         self.pack_builder = PackBuilder(writer.stripes, keys, pool)
-        self.shared_packs = SharedPacks(self.pack_builder, nursery)
+        self.shared_packs = SharedPacks(PackBatcher(self.pack_builder, nursery))
 
         files = OpenFiles(session, caches, self.maps, writer, kernel, nursery, options)
         session.set_owner(files)
         self.inodes, self.leases, self.pages = files.inodes, files.leases, files.pages
         self.locks, self.losses, self.write_back = files.locks, files.losses, files.write_back
         self.reservations = files.reservations
-        self.delegated = DelegatedOperations(files, caches, self.pack_builder, nursery, options)
+        self.delegated = DelegatedOperations(files, caches, self.shared_packs.batcher, nursery, options)
 
         known = KnownAnswers(files, caches, nursery, options)
         uploads = UploadPacks(self.shared_packs, writer)

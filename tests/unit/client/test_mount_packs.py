@@ -2,7 +2,7 @@
 
 import os
 from contextlib import asynccontextmanager, nullcontext
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
@@ -11,13 +11,15 @@ from tests.support.clusters.live_files import chunks_under, files_under
 from tests.support.waiting import until
 from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
+from wormfs.client.content import shared_packs
 from wormfs.client.content.pieces import pieces_of
 from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
-from wormfs.client.master import delegated_commands, pack_files
+from wormfs.client.master import pack_files
 from wormfs.client.master.peers import PeerTable
+from wormfs.core.content.packs import FILES_MAX
 from wormfs.core.errors import DataLossError, InvalidError, NoSpaceError
 from wormfs.core.events import FileWritten, NewFormatUsed
 from wormfs.core.limits import DELEGATED_PART_MAX_BYTES, INLINE_MAX_BYTES, MOUNT_PACKED_MAX_BYTES, ROOT_INODE
@@ -221,10 +223,16 @@ def test_a_slow_copy_of_short_files_is_a_burst_if_its_packs_get_enough(monkeypat
     assert {burst.takes(8000, at / files_s) for at in range(1000)} == {False, is_burst}
 
 
-def test_a_long_stripe_takes_no_more_files_than_a_pack_of_the_master():
-    kind = pack_files.PackKind(1, 0, 16, 64 << 20, False)
-    full, filling = pack_files.into_packs(pack_files.PackFile(kind, at, b"x", 0) for at in range(600))
-    assert list(map(len, full + filling)) == [256, 256, 88]
+async def test_a_long_stripe_takes_no_more_files_than_a_pack_of_the_master(nursery):
+    kind, counts = pack_files.PackKind(1, 0, 16, 64 << 20, False), []
+    builder = Mock(write=AsyncMock(side_effect=lambda _kind, _inode, contents: (None, [0] * len(contents))))
+    batcher = shared_packs.PackBatcher(builder, nursery)
+    files = [pack_files.PackFile.closed(kind, at, b"x", trio.current_time()) for at in range(600)]
+    for file in files:
+        batcher.add(file, lambda tried: counts.append(len(tried)))
+    await batcher.flush(files)
+    assert sorted(counts) == [120, 240, 240]
+    assert max(counts) <= FILES_MAX
 
 
 async def test_a_packed_file_that_is_read_in_pieces_costs_one_call_to_a_disk(tmp_path, monkeypatch):
@@ -622,7 +630,7 @@ async def test_other_tasks_run_while_the_files_of_a_pack_are_performed(tmp_path)
 
 
 async def test_the_next_pack_is_written_while_the_master_performs_the_last_one(tmp_path, monkeypatch):
-    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 10)
+    monkeypatch.setattr(shared_packs, "BATCH_FILES_MAX", 10)
     async with mounted(tmp_path) as world:
         own, may_confirm = world.one.session.delegated, trio.Event()
         confirm = own._confirm
@@ -643,19 +651,16 @@ async def test_the_next_pack_is_written_while_the_master_performs_the_last_one(t
         await world.check()
 
 
-async def test_a_pack_that_was_written_ahead_is_confirmed_before_the_next_one_is_written(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 12)
+async def test_a_written_pack_is_confirmed_while_the_next_one_is_being_written(tmp_path, monkeypatch):
+    monkeypatch.setattr(shared_packs, "BATCH_FILES_MAX", 12)
     async with mounted(tmp_path) as world:
-        own, allowed = world.one.session.delegated, trio.Semaphore(0)
-        write = own.packs.write
+        write, allowed = world.one.pack_builder.write, trio.Semaphore(0)
 
-        async def slowly(packs):
+        async def slowly(*arguments):
             await allowed.acquire()
-            await write(packs)
+            return await write(*arguments)
 
-        monkeypatch.setattr(own.packs, "write", slowly)
+        monkeypatch.setattr(world.one.pack_builder, "write", slowly)
         await photos(world, 12, 70_000)
         await until(lambda: allowed.statistics().tasks_waiting, "the first pack is being written")
         await photos(world, 5, 500_000)  # more than a full pack
@@ -668,19 +673,20 @@ async def test_a_pack_that_was_written_ahead_is_confirmed_before_the_next_one_is
 
 
 async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tmp_path, monkeypatch):
-    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 10)
+    monkeypatch.setattr(shared_packs, "BATCH_FILES_MAX", 10)
     async with mounted(tmp_path) as world:
         own, written, given_up = world.one.session.delegated, [], []
-        write = own.packs.write
+        write = world.one.pack_builder.write
 
-        async def losing(packs):
+        async def losing(*arguments):
             own._lose("a test")
-            await write(packs)
-            written.append(packs[0][0].stripe)
+            pack = await write(*arguments)
+            written.append(pack.stripe)
+            return pack
 
         monkeypatch.setattr(own, "_question", lambda: None)  # only a round or a new connection loses commands
-        monkeypatch.setattr(own.packs, "write", losing)
-        monkeypatch.setattr(own.packs, "give_up", given_up.append)
+        monkeypatch.setattr(world.one.pack_builder, "write", losing)
+        monkeypatch.setattr(world.one.pack_builder, "give_up", given_up.append)
         await photos(world, 10, 70_000)
         await until(lambda: written, "the pack is written")
         assert given_up == written != [None]

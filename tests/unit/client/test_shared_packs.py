@@ -13,7 +13,7 @@ import trio
 from tests.support.waiting import until
 from tests.unit.node.space_world import OPTIONS, World, space_world
 from wormfs.client.content import shared_packs
-from wormfs.client.content.shared_packs import WrittenPack
+from wormfs.client.content.shared_packs import PackBatcher, WrittenPack
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.client.user_filesystem import UserFileSystem
@@ -133,7 +133,7 @@ async def test_short_objects_wait_for_a_pack_only_if_they_can_fill_one(
 
 
 async def test_writers_of_many_kinds_that_fill_no_pack_seldom_wait_for_one(nursery, autojump_clock):
-    packs, counts = shared_packs.SharedPacks(None, nursery), Counter()
+    packs, counts = shared_packs.SharedPacks(PackBatcher(None, nursery)), Counter()
 
     async def commit(place):
         await trio.sleep(0.005)
@@ -164,9 +164,9 @@ async def test_long_uploads_share_packs_although_short_ones_have_filled_none(nur
 
 @pytest.mark.parametrize(("wanted", "counts"), [(1, [1, 1, 1, 1, 1]), (3, [3, 2])])
 async def test_a_pack_waits_briefly_for_the_files_that_are_wanted(nursery, autojump_clock, wanted, counts):
-    write = AsyncMock(return_value=WrittenPack(None, [0] * 5))
-    packs = shared_packs.SharedPacks(Mock(write=write), nursery)
-    packs.files_wanted = wanted
+    write = AsyncMock(side_effect=lambda _kind, _inode, contents: WrittenPack(Mock(), [0] * len(contents)))
+    packs = shared_packs.SharedPacks(PackBatcher(Mock(write=write), nursery))
+    packs.batcher.files_wanted = wanted
     find_kind = AsyncMock(return_value=pack_files.PackKind(1, 0, 2, 1 << 21, False, True))
     async with trio.open_nursery() as uploads:
         for _ in range(5):
@@ -181,9 +181,9 @@ async def stored_in_waves(nursery, waves):
 
     async def write(kind, inode, contents):
         await trio.sleep(0.2)
-        return WrittenPack(None, [0] * len(contents))
+        return WrittenPack(Mock(), [0] * len(contents))
 
-    packs, packed = shared_packs.SharedPacks(Mock(write=write), nursery), [0] * len(waves)
+    packs, packed = shared_packs.SharedPacks(PackBatcher(Mock(write=write), nursery)), [0] * len(waves)
     find_kind = AsyncMock(return_value=pack_files.PackKind(1, 0, 2, 1 << 21, False, True))
 
     async def commit(wave, place):

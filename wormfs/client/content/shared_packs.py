@@ -1,12 +1,14 @@
-"""Builds packs from the bytes of files, and lets files share them although each writer waits for its own.
+"""Builds packs from the bytes of files. One batcher fills them for mounts, the library and S3.
 
-For such writers, as S3's, this is group commit: files that arrive while a pack is being written go into the
-next one together. A lone writer never waits for others. Nor do writers who have few bytes among them: their
-files go into the write buffer, whose drain makes full packs.
+A mount's `close` does not wait for its pack, so such files linger for others. Writers that wait, as S3's do,
+get group commit: files that arrive while a pack is being written go into the next one together. A lone writer
+never waits for others. Nor do writers who have few bytes among them: their files go into the write buffer,
+whose drain makes full packs.
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import takewhile
 from math import inf
@@ -18,10 +20,11 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
-from wormfs.client.master.pack_files import PackKind
-from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MAX, FILES_MIN, has_space, lay_out
+from wormfs.client.master.pack_files import PackFile, PackKind
+from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MIN, has_space, lay_out
 from wormfs.core.errors import (
     BucketChangedError,
+    DeadlineError,
     InvalidError,
     NoKeyError,
     NotSupportedError,
@@ -29,14 +32,20 @@ from wormfs.core.errors import (
     StaleError,
     WormError,
 )
-from wormfs.core.limits import INLINE_MAX_BYTES, PACK_WAIT_S
+from wormfs.core.limits import INLINE_MAX_BYTES, PACK_WAIT_S, UNCONFIRMED_MAX
 from wormfs.core.lru import LruDict
+from wormfs.core.wording import counted
 from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
 
+BATCH_FILES_MAX = UNCONFIRMED_MAX // 4 - 16
+"""So many files, with two commands each, take nearly half of a mount's credit. Their pack is written while
+the master performs the other half."""
 GATHER_S = 0.05
-"""The first file of a pack waits at most so long for others."""
+"""A writer waits at most so long for the files of others."""
+STORE_S = PACK_WAIT_S - 0.5
+"""The pack of closed files must be written within this time: the master waits no longer."""
 CROWDED_S = 0.25
 """Small files wait for others for so long after there were enough of them for a pack."""
 EXPECTED_S = 1.0
@@ -50,7 +59,7 @@ ENOUGH_BYTES = 1 << 20
 RARE_S = 1.0
 """If a crowd has too few files of one kind for a pack, short files of that kind do not wait for so long."""
 PAUSE_S = 30.0
-"""After a pack has failed, small files go into the metadata for so long."""
+"""After a pack has failed, files are stored in other ways for so long: then `close` reports what is wrong."""
 _RARE_KINDS_MAX = 1024
 _REFUSALS = (StaleError, NotSupportedError, InvalidError, NoKeyError)
 """The session, the policy or the key has changed, the pack is gone, or a program is too old for packs."""
@@ -106,37 +115,166 @@ class PackPlace(NamedTuple):
 @dataclass(slots=True, eq=False)
 class _Batch:
     kind: PackKind
+    is_awaited: bool
+    on_tried: Callable[[Sequence[PackFile]], None]
+    due_s: float = inf
+    files: list[PackFile] = field(default_factory=list)
     contents: list[Buffer] = field(default_factory=list)
     content_bytes: int = 0
-    users: int = 0  # files that may still be committed
-    is_used: bool = False
-    is_written: trio.Event = field(default_factory=trio.Event)  # or has failed, or was not worth it
-    pack: WrittenPack | None = None
-    error: WormError | None = None
+    users: int = 0  # files that are not released
+    is_tried: trio.Event = field(default_factory=trio.Event)  # written, failed, or not worth it
 
     @property
     def is_worth_writing(self) -> bool:
-        return self.content_bytes >= WORTH_BYTES
+        return bool(self.users) and (self.content_bytes >= WORTH_BYTES or not self.is_awaited)
 
 
-class SharedPacks:
-    """The packs of one session."""
+class PackBatcher:
+    """Collects files into packs, writes these when they are due, and gives up those that no file takes."""
 
     def __init__(self, builder: PackBuilder, nursery: trio.Nursery) -> None:
         self._builder = builder
         self._nursery = nursery
         self._filling: dict[PackKind, _Batch] = {}
+        self._batches: dict[PackFile, _Batch] = {}
         self._changed = trio.lowlevel.ParkingLot()
+        self._arriving = 0
+        self._writing = 0
+        self._paused_until_s = -inf
+        self.files_wanted = 1
+        """Writers wait for so many files, up to GATHER_S. Fewer packs cost less, but delay each file."""
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether a pack has failed lately."""
+        return trio.current_time() < self._paused_until_s
+
+    def pause(self) -> None:
+        """A pack has failed, or is late."""
+        self._paused_until_s = trio.current_time() + PAUSE_S
+
+    def rest(self) -> None:
+        """The client is idle: give back the placements for packs, which get out of date."""
+        self._builder.rest()
+
+    def count(self, kind: PackKind) -> int:
+        """How many files of a kind are not released."""
+        return sum([file.kind == kind for file in self._batches])
+
+    @contextmanager
+    def arriving(self) -> Iterator[None]:
+        """A file may be added after this block, so writers wait for it."""
+        self._arriving += 1
+        try:
+            yield
+        finally:
+            self._arriving -= 1
+            self._changed.unpark_all()
+
+    def add(
+        self, file: PackFile, on_tried: Callable[[Sequence[PackFile]], None], *, alone: bool = False
+    ) -> None:
+        """Put a file into the next pack of its kind. The result is noted in it. It must be released.
+
+        `on_tried` gets the files of the pack. `alone`: no other file may share it.
+        """
+        kind = file.kind
+        batch = None if alone else self._filling.get(kind)
+        if batch is None or not has_space(
+            batch.content_bytes, len(file.data), kind.stripe_size_bytes, kind.k
+        ):
+            batch = self._filling[kind] = _Batch(kind, file.is_awaited, on_tried)
+            self._nursery.start_soon(self._write, batch)
+        batch.files.append(file)
+        batch.contents.append(file.data)
+        batch.content_bytes += len(file.data)
+        batch.users += 1
+        self._batches[file] = batch
+        if alone or len(batch.files) == BATCH_FILES_MAX:
+            self._close(batch)
+        if batch.is_awaited or file.due_s < batch.due_s:
+            batch.due_s = min(batch.due_s, file.due_s)
+            self._changed.unpark_all()
+
+    async def flush(self, files: Iterable[PackFile]) -> None:
+        """Have the packs of these files written now, and wait for that."""
+        batches = dict.fromkeys([self._batches[file] for file in files])
+        for batch in batches:
+            self._close(batch)
+        for batch in batches:
+            await batch.is_tried.wait()
+
+    async def wait(self, file: PackFile) -> None:
+        """Wait until the pack of a file is written, has failed, or was not worth writing."""
+        await self._batches[file].is_tried.wait()
+
+    def release(self, file: PackFile) -> None:
+        """A file needs its place in the pack no more, and its bytes may change."""
+        batch = self._batches.pop(file)
+        batch.users -= 1
+        if not file.is_tried:
+            batch.contents[batch.files.index(file)] = bytes(len(file.data))
+        self._give_up_unused(batch)
+
+    def _close(self, batch: _Batch) -> None:
+        if self._filling.get(batch.kind) is batch:
+            del self._filling[batch.kind]
+            self._changed.unpark_all()
+
+    def _is_due(self, batch: _Batch) -> bool:
+        if self._filling.get(batch.kind) is not batch or trio.current_time() >= batch.due_s:
+            return True
+        is_enough = batch.is_worth_writing and len(batch.files) >= self.files_wanted
+        is_next = is_enough and not self._writing and not self._arriving
+        return batch.is_awaited and (is_next or batch.content_bytes >= ENOUGH_BYTES)
+
+    async def _write(self, batch: _Batch) -> None:
+        while not self._is_due(batch):
+            with trio.move_on_at(batch.due_s):
+                await self._changed.park()
+        self._close(batch)
+        self._writing += 1
+        try:
+            if batch.is_worth_writing:
+                await self._store(batch)
+        except WormError as error:
+            self.pause()
+            level = logging.INFO if batch.is_awaited else logging.WARNING
+            log.log(level, "a pack of %s cannot be written: %s", counted(batch.users, "file"), error.message)
+            for file in batch.files:
+                file.error = error
+        finally:
+            self._writing -= 1
+            self._changed.unpark_all()
+            for file in batch.files:
+                file.is_tried = True
+            batch.is_tried.set()
+        batch.on_tried(batch.files)
+        self._give_up_unused(batch)
+
+    async def _store(self, batch: _Batch) -> None:
+        with trio.move_on_after(inf if batch.is_awaited else STORE_S):
+            stripe, offsets = await self._builder.write(batch.kind, batch.files[0].inode, batch.contents)
+            for file, offset in zip(batch.files, offsets, strict=True):
+                file.stripe, file.offset_bytes = stripe, offset
+            return
+        raise DeadlineError(f"no success within {STORE_S:g} s")
+
+    def _give_up_unused(self, batch: _Batch) -> None:
+        if not batch.users and (stripe := batch.files[0].stripe) is not None:
+            self._builder.give_up(stripe)  # nothing, if files use it
+
+
+class SharedPacks:
+    """Decides which files of waiting writers go into packs."""
+
+    def __init__(self, batcher: PackBatcher) -> None:
+        self.batcher = batcher
         self._small = 0  # files under way that go into a pack only with others
         self._small_bytes = 0
         self._expected: dict[int, float] = {}  # when uploads began, by inode; the oldest first
-        self._arriving = 0  # files that are finding out their kind
-        self._writing = 0
-        self._with_users: set[_Batch] = set()
         self._rare_until_s = LruDict[PackKind, float](_RARE_KINDS_MAX)
-        self._crowded_until_s = self._paused_until_s = -inf
-        self.files_wanted = 1
-        """A pack waits for so many files, up to GATHER_S. Fewer packs cost less, but delay each file."""
+        self._crowded_until_s = -inf
 
     def expect(self, inode: int) -> None:
         """An upload has begun. It counts as under way: inline commits are so quick that few overlap."""
@@ -174,11 +312,15 @@ class SharedPacks:
         self._forget_old()
         self._count(is_small, len(data), len(self._expected) if only_shared else 0)
         try:
-            is_crowded = is_small and self._paused_until_s <= trio.current_time() < self._crowded_until_s
-            kind = await self._kind(find_kind) if is_crowded or is_long else None
+            is_crowded = is_small and trio.current_time() < self._crowded_until_s
+            kind = None
+            if is_long or (is_crowded and not self.batcher.is_paused):
+                with self.batcher.arriving():
+                    kind = await find_kind()
             if kind is not None and (is_long or self._may_pack(kind, len(data))):
-                batch = self._join(kind, data, inode, alone=alone)
-                if await self._pack(batch, commit, is_long=is_long):
+                file = PackFile(kind, inode, data, trio.current_time() + GATHER_S)
+                self.batcher.add(file, self._tried, alone=alone)
+                if await self._pack(file, commit, is_long=is_long):
                     return
             await commit(None)
         finally:
@@ -196,88 +338,34 @@ class SharedPacks:
         is_rare = size_bytes < WORTH_BYTES and trio.current_time() < self._rare_until_s.get(kind, -inf)
         return kind.has_parity and not is_rare  # a pack without parity is less safe than the metadata
 
-    async def _kind(self, find_kind: Callable[[], Awaitable[PackKind | None]]) -> PackKind | None:
-        self._arriving += 1
-        try:
-            return await find_kind()
-        finally:
-            self._arriving -= 1
-            self._changed.unpark_all()
+    def _tried(self, files: Sequence[PackFile]) -> None:
+        """If these files were too few for a pack, the next ones do not wait for one."""
+        first = files[0]
+        if first.stripe is not None or first.error is not None:
+            return
+        if self._small <= len(files):
+            self._crowded_until_s = -inf
+        elif self.batcher.count(first.kind) <= len(files):
+            self._rare_until_s.put(first.kind, trio.current_time() + RARE_S)
 
     async def _pack(
-        self, batch: _Batch, commit: Callable[[PackPlace], Awaitable[None]], *, is_long: bool
+        self, file: PackFile, commit: Callable[[PackPlace], Awaitable[None]], *, is_long: bool
     ) -> bool:
-        """Wait for the pack of the batch's last file, and commit that file. False: it has no place."""
-        position = len(batch.contents) - 1
+        """Wait for the pack of a file, and commit the file. False: it has no place."""
         try:
             with trio.move_on_after(inf if is_long else PACK_WAIT_S):
-                await batch.is_written.wait()
-            if batch.error is not None or not batch.is_written.is_set():
-                self._paused_until_s = trio.current_time() + PAUSE_S
-            if batch.error is not None and is_long:
-                raise batch.error.copy()
-            if batch.pack is None:
+                await self.batcher.wait(file)
+            if not file.is_tried:
+                self.batcher.pause()
+            if file.error is not None and is_long:
+                raise file.error.copy()
+            if file.stripe is None:
                 return False
-            await commit(PackPlace(batch.pack.stripe, batch.pack.offsets_bytes[position]))
+            await commit(PackPlace(file.stripe, file.offset_bytes))
         except _FINAL:
             raise
         except _REFUSALS:
             return False
-        else:
-            batch.is_used = True
-            return True
         finally:
-            if not batch.is_written.is_set():  # the caller may reuse its buffer for other files
-                batch.contents[position] = bytes(len(batch.contents[position]))
-            batch.users -= 1
-            if not batch.users:
-                self._with_users.discard(batch)
-            self._give_up_unused(batch)
-
-    def _join(self, kind: PackKind, data: Buffer, inode: int, *, alone: bool) -> _Batch:
-        batch = None if alone else self._filling.get(kind)
-        if batch is None or not has_space(batch.content_bytes, len(data), kind.stripe_size_bytes, kind.k):
-            batch = self._filling[kind] = _Batch(kind)
-            self._nursery.start_soon(self._write, inode, batch)
-        batch.contents.append(data)
-        batch.content_bytes += len(data)
-        batch.users += 1
-        self._with_users.add(batch)
-        if alone or len(batch.contents) == FILES_MAX:
-            del self._filling[kind]
-        self._changed.unpark_all()
-        return batch
-
-    def _is_due(self, batch: _Batch) -> bool:
-        if self._filling.get(batch.kind) is not batch or batch.content_bytes >= ENOUGH_BYTES:
-            return True
-        is_enough = batch.is_worth_writing and len(batch.contents) >= self.files_wanted
-        return is_enough and not self._writing and not self._arriving
-
-    async def _write(self, inode: int, batch: _Batch) -> None:
-        kind = batch.kind
-        with trio.move_on_after(GATHER_S):
-            while not self._is_due(batch):
-                await self._changed.park()
-        if self._filling.get(kind) is batch:
-            del self._filling[kind]
-        self._writing += 1
-        try:
-            if batch.is_worth_writing:
-                batch.pack = await self._builder.write(kind, inode, batch.contents)
-            elif self._small <= len(batch.contents):
-                self._crowded_until_s = -inf
-            elif sum(each.users for each in self._with_users if each.kind == kind) <= len(batch.contents):
-                self._rare_until_s.put(kind, trio.current_time() + RARE_S)
-        except WormError as error:
-            log.info("a pack cannot be written: %s", error.message)
-            batch.error = error
-        finally:
-            self._writing -= 1
-            self._changed.unpark_all()
-            batch.is_written.set()
-        self._give_up_unused(batch)
-
-    def _give_up_unused(self, batch: _Batch) -> None:
-        if batch.pack is not None and not batch.users and not batch.is_used:
-            self._builder.give_up(batch.pack.stripe)
+            self.batcher.release(file)
+        return True

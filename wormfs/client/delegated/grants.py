@@ -12,7 +12,7 @@ import trio
 from wormfs.client.caches.held_state import HeldDirectory, row_of
 from wormfs.client.caches.holdings import BLIND, Holdings
 from wormfs.client.caches.misses import Misses
-from wormfs.client.delegated.closed_files import PackStore
+from wormfs.client.content.shared_packs import PackBatcher
 from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.session import ClientSession
@@ -51,7 +51,7 @@ class Grants:
         session: ClientSession,
         holdings: Holdings,
         misses: Misses,
-        packs: PackStore,
+        packs: PackBatcher,
         nursery: trio.Nursery,
     ) -> None:
         self._session = session

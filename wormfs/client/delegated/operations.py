@@ -20,8 +20,8 @@ from wormfs.client.content.commits import encrypted_ranges
 from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_writing
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import DirtyStripe, Piece, pieces_of
-from wormfs.client.content.shared_packs import PackBuilder
-from wormfs.client.delegated.closed_files import ClosedStripes, PackStore
+from wormfs.client.content.shared_packs import PackBatcher
+from wormfs.client.delegated.closed_files import ClosedStripes
 from wormfs.client.delegated.grants import Grants
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.master.delegated_commands import Place
@@ -56,14 +56,15 @@ class DelegatedOperations:
         self,
         files: OpenFiles,
         caches: Caches,
-        builder: PackBuilder,
+        packs: PackBatcher,
         nursery: trio.Nursery,
         options: ClientOptions,
     ) -> None:
         self._session = session = files.session
         self._commands = session.delegated
         self._now_ns = session.clock.now_ns
-        self._packs = self._commands.packs = PackStore(builder, wanted=options.packs and options.overlays)
+        self._packs = self._commands.packs = packs
+        self._wants_packs = options.packs and options.overlays
         self._commands.stripes = ClosedStripes(session.peers, files.losses, options)
         self.grants = Grants(session, caches.holdings, caches.misses, self._packs, nursery)
         self._caches = caches
@@ -245,9 +246,13 @@ class DelegatedOperations:
             return False
         return state.leases.can_write and state.leases.read and self._keys.can_write(row.share)
 
+    @property
+    def _writes_packs(self) -> bool:
+        return self._wants_packs and not self._packs.is_paused
+
     def _fits_pack(self, state: InodeState, dirty: DirtyStripe) -> bool:
         kind = state.pack_kind
-        if kind is None or not self._packs.are_written:
+        if kind is None or not self._writes_packs:
             return False
         most_bytes = file_max_bytes(kind.stripe_size_bytes)
         return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
@@ -268,8 +273,8 @@ class DelegatedOperations:
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
         kind = None if synced and self._writer.prepare_save(state) else self._pack_kind(state, dirty, now_s)
-        file = None if kind is None else PackFile(kind, row.inode, dirty.joined(), now_s)
-        pieces = dirty.pieces if file is None else pieces_of(file.data)
+        file = None if kind is None else PackFile.closed(kind, row.inode, dirty.joined(), now_s)
+        pieces = dirty.pieces if file is None else pieces_of(bytes(file.data))
         commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)
         if not self._send([row.inode], self._now_ns(), commands, file):
             return None
@@ -345,7 +350,7 @@ class DelegatedOperations:
         async with locked_for_writing(state):
             if self._long_kind(state) is None:
                 return
-            most_bytes = file_max_bytes(kind.stripe_size_bytes) if self._packs.are_written else 0
+            most_bytes = file_max_bytes(kind.stripe_size_bytes) if self._writes_packs else 0
             for index in [index for index, tail in state.dirty.items() if tail.dirty_bytes > most_bytes]:
                 if state.dirty[index].dirty_bytes >= FILE_MIN_BYTES:
                     await self._writer.store_deferred(state, index)
@@ -374,7 +379,7 @@ class DelegatedOperations:
         if tail_bytes:
             data = state.dirty[count].joined()
             if tail_bytes >= FILE_MIN_BYTES:
-                file = PackFile(kind, state.inode, data, now_s, is_tail=True)
+                file = PackFile.closed(kind, state.inode, data, now_s, is_tail=True)
             commands += self._inline_commands(state, count, pieces_of(data), for_pack=file is not None)
         long_file = LongFile(state.inode, stripes, deferrals, now_s)
         if not self._send([state.inode], self._now_ns(), commands, file, long_file):

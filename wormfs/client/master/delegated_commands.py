@@ -7,7 +7,7 @@ connection keeps that order by itself. On a new connection all other requests wa
 import logging
 import os
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import islice, takewhile
 from typing import NamedTuple, NoReturn, Protocol
 
@@ -17,7 +17,7 @@ from wormfs.client.journal.commands import KeptDelegated
 from wormfs.client.journal.records import Journal
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
-from wormfs.client.master.pack_files import Burst, LongFile, PackFile, due_packs, pack_messages
+from wormfs.client.master.pack_files import Burst, LongFile, PackFile, pack_messages
 from wormfs.client.master.share_root import ShareRoot
 from wormfs.core.errors import NoSpaceError, UnavailableError, WormError
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES, DELEGATED_PART_MAX_BYTES, UNCONFIRMED_MAX
@@ -36,9 +36,6 @@ IN_SHARE_MAX_BYTES = BOUND_MESSAGE_MAX_BYTES - (256 << 10)
 """For all commands of a share's mount, the next one included: they fit into one message."""
 LINGER_S = 0.05
 """Commands are confirmed together after this time."""
-AHEAD_FILES = UNCONFIRMED_MAX // 4 - 16
-"""So many files, with two commands each, take nearly half of the credit. Their pack is written at once, while
-the master still performs the other half."""
 SENT_S = 0.1
 JUST_SENT = 16
 RETRY_S = 0.1
@@ -63,11 +60,14 @@ class _Link(Protocol):
 class PackWriter(Protocol):
     """Writes the packs of closed files."""
 
-    async def write(self, packs: Sequence[Sequence[PackFile]]) -> None:
-        """Try to write these packs, and note the result in their files."""
+    def add(self, file: PackFile, on_tried: Callable[[Sequence[PackFile]], None]) -> None:
+        """Put a file into a pack. The result is noted in the file."""
 
-    def give_up(self, stripe: types_pb2.Stripe) -> None:
-        """No command needs this pack any more."""
+    async def flush(self, files: Iterable[PackFile]) -> None:
+        """Have the packs of these files written now."""
+
+    def release(self, file: PackFile) -> None:
+        """No command needs this file's place in its pack any more."""
 
 
 class StripeFlusher(Protocol):
@@ -120,8 +120,7 @@ class DelegatedCommands:
         """Set it before a command has a file."""
         self._acknowledged = 0
         self._due, self._wake, self._round_ended = trio.Event(), trio.Event(), trio.Event()
-        self._packing, self._has_many = trio.Lock(), trio.Event()
-        self._new_count = 0  # of files since packs were last written
+        self._has_pack = False  # one was written since the last round
         self._is_hurried = self._lacks_credit = False  # then packs that are not full are written, too
         self.count = 0
         """Of all commands so far."""
@@ -245,11 +244,8 @@ class DelegatedCommands:
             part = None if long_file else file
             self._add(_Sent(operation, payload, inodes, now_s, place, part, self.grant, long_file))
             long_file = None
-        if file is not None and self._file_bytes >= file.kind.stripe_size_bytes:
-            self._wake.set()  # a pack is full: write it while the program fills the next one
-        self._new_count += file is not None
-        if self._new_count >= AHEAD_FILES:
-            self._has_many.set()
+        if file is not None:
+            self.packs.add(file, self._pack_tried)
         self.count += len(payloads)
         return True
 
@@ -265,7 +261,7 @@ class DelegatedCommands:
         if file.is_tail:
             self._tails.add(file.inode)
         else:
-            self.contents[file.inode] = file.data
+            self.contents[file.inode] = bytes(file.data)
 
     # --- waiting --------------------------------------------------------------------------------
 
@@ -331,21 +327,6 @@ class DelegatedCommands:
 
     async def run(self) -> NoReturn:
         """Have commands confirmed until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._write_ahead)
-            await self._run_rounds()
-
-    async def _write_ahead(self) -> NoReturn:
-        while True:
-            await self._has_many.wait()
-            async with self._packing:
-                self._has_many = trio.Event()
-                if self._new_count >= AHEAD_FILES and not self._long_files:  # those share a round's flush
-                    if not await self._write_packs(hurried=False):  # else the rest would be a tiny pack
-                        await self._write_packs(hurried=True)
-                    self._wake.set()
-
-    async def _run_rounds(self) -> NoReturn:
         while True:
             if not self._sent:
                 self._due = trio.Event()
@@ -366,32 +347,18 @@ class DelegatedCommands:
             self._round_ended.set()
             self._round_ended = trio.Event()
 
+    def _pack_tried(self, _files: Sequence[PackFile]) -> None:
+        self._has_pack = True
+        self._wake.set()
+
     async def _make_durable(self, *, hurried: bool, lacks_credit: bool) -> None:
-        """Write the packs that are due. Their disks flush the stripes of earlier files with them."""
-        now_s, unflushed = trio.current_time(), [file for file in self._long_files if not file.is_tried]
-        has_written = False
-        if self._needs_pack(hurried=hurried):
-            async with self._packing:
-                if self._needs_pack(hurried=hurried):
-                    has_written = await self._write_packs(hurried=hurried or lacks_credit)
-        if unflushed and (has_written or hurried or lacks_credit or unflushed[0].is_due(now_s)):
+        """Write the packs that somebody waits for. The stripes of long files are flushed behind a pack."""
+        unflushed = [file for file in self._long_files if not file.is_tried]
+        if self._files and (hurried or lacks_credit):  # the first pack alone gives credit
+            await self.packs.flush(self._files if hurried else [self._files[0]])
+        has_pack, self._has_pack = self._has_pack, False
+        if unflushed and (has_pack or hurried or lacks_credit or unflushed[0].is_due(trio.current_time())):
             await self.stripes.flush(unflushed)
-
-    def _needs_pack(self, *, hurried: bool) -> bool:
-        """A pack that was written ahead is confirmed first: that gives credit."""
-        return bool(self._files) and (hurried or not self._files[0].is_tried)
-
-    async def _write_packs(self, *, hurried: bool) -> bool:
-        """False if none is due."""
-        packs = due_packs(self._files, trio.current_time(), hurried=hurried)
-        if not packs:
-            return False
-        self._new_count = 0
-        await self.packs.write(packs)
-        for first, *_ in packs:
-            if first.stripe is not None and first not in self._files:  # its commands were lost meanwhile
-                self.packs.give_up(first.stripe)
-        return True
 
     async def _confirm(self) -> None:
         reply = await self._link.ask_now(METADATA_CONFIRM_OWN, self._question)
@@ -443,9 +410,9 @@ class DelegatedCommands:
         self._file_bytes -= len(first.payload)
         self.contents.pop(first.file.inode, None)
         self._tails.discard(first.file.inode)
-        stripe = self._files.popleft().stripe
-        if stripe is not None and not any(file.stripe is stripe for file in self._files):
-            self.packs.give_up(stripe)
+        self._files.popleft()
+        if not self._files or self._files[0] is not first.file:  # a long one has several commands
+            self.packs.release(first.file)
         return first
 
     def _lose(self, why: str) -> None:

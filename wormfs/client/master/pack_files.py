@@ -1,14 +1,14 @@
 """Closed files that wait for their pack or for the flush of their stripes, and when these are due. No I/O."""
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from math import exp
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, Self
 
 import trio
 
-from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MAX, has_space
+from wormfs.core.content.packs import FILE_MIN_BYTES
+from wormfs.core.errors import WormError
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 LINGER_S = 0.15
@@ -60,16 +60,24 @@ class PackKind(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class PackFile:
-    """The bytes of a file, from its close until the master has confirmed its commands."""
+    """The bytes of a file, from its flush until the master has committed them."""
 
     kind: PackKind
     inode: int
-    data: bytes
-    since_s: float
+    data: bytes | bytearray | memoryview
+    due_s: float  # when its pack is written, even if that is not full
+    is_awaited: bool = True  # by its writer; else the file is closed, and the master has its bytes
     is_tried: bool = False  # its pack is written, or has failed
+    error: WormError | None = None
     stripe: types_pb2.Stripe | None = None  # the pack
     offset_bytes: int = 0
     is_tail: bool = False  # `data` follows the file's own stripes
+
+    @classmethod
+    def closed(cls, kind: PackKind, inode: int, data: bytes, now_s: float, *, is_tail: bool = False) -> Self:
+        """A file that a mount has closed."""
+        due_s = now_s + LINGER_S * (LONG_LINGER if is_tail else 1)
+        return cls(kind, inode, data, due_s, is_awaited=False, is_tail=is_tail)
 
 
 class StripeUnderWay(Protocol):
@@ -97,32 +105,6 @@ class LongFile:
     def is_due(self, now_s: float) -> bool:
         """Whether to flush them although no pack is written, and nobody waits."""
         return now_s - self.since_s >= LONG_LINGER * LINGER_S
-
-
-def into_packs(files: Iterable[PackFile]) -> tuple[list[list[PackFile]], list[list[PackFile]]]:
-    """Put files into packs in their order. Returns the full packs, and those that have space for more."""
-    full: list[list[PackFile]] = []
-    filling: dict[PackKind, list[PackFile]] = {}
-    content_bytes: Counter[PackKind] = Counter()
-    for file in files:
-        kind, size_bytes = file.kind, len(file.data)
-        fits = has_space(content_bytes[kind], size_bytes, kind.stripe_size_bytes, kind.k)
-        if kind in filling and (not fits or len(filling[kind]) == FILES_MAX):
-            full.append(filling.pop(kind))
-            content_bytes[kind] = 0
-        filling.setdefault(kind, []).append(file)
-        content_bytes[kind] += size_bytes
-    return full, list(filling.values())
-
-
-def due_packs(files: Iterable[PackFile], now_s: float, *, hurried: bool) -> list[list[PackFile]]:
-    """The packs to write now. `files`: of each command. `hurried`: somebody waits for all of them."""
-    full, filling = into_packs(file for file in dict.fromkeys(files) if not file.is_tried)
-    return full + [each for each in filling if hurried or _is_due(each, now_s)]
-
-
-def _is_due(pack: Sequence[PackFile], now_s: float) -> bool:
-    return any(now_s - file.since_s >= LINGER_S * (LONG_LINGER if file.is_tail else 1) for file in pack)
 
 
 def pack_messages(files: Sequence[tuple[int, PackFile]]) -> Iterable[metadata_pb2.OwnPack]:

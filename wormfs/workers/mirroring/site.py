@@ -299,7 +299,7 @@ class Site:
                 async with self._connect() as filesystem:
                     filesystem.writer.is_repeatable = True
                     # The other files arrive or commit while a pack is written.
-                    filesystem.shared_packs.files_wanted = FILES_AT_ONCE // 4
+                    filesystem.shared_packs.batcher.files_wanted = FILES_AT_ONCE // 4
                     with trio.move_on_after(IDLE_S) as session:
                         task_status.started(client := _Client(filesystem, session))
                         await trio.sleep_forever()
