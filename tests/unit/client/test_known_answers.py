@@ -421,3 +421,15 @@ async def test_opens_that_nobody_told_of_are_told_on_the_next_connection(tmp_pat
         for handle in handles:
             await scanner.fs.release(handle)
         await until(lambda: not opens, "the master knows of no open file")
+
+
+async def test_a_client_without_a_kernel_fetches_no_content_that_its_opens_would_fetch_again(
+    tmp_path: Path,
+) -> None:
+    async with scanned(tmp_path, 40) as (_, _, scanner, folder):
+        scanner.kernel.has_kernel = False
+        for number in range(40):
+            inode = (await scanner.fs.lookup(folder, name_of(number))).attributes.inode
+            assert await read(scanner, inode) == content_of(number)
+        found = scanner.fs.caches.ahead.by_inode(inode)
+        assert found is None or not found.entry.extents

@@ -245,6 +245,8 @@ class KnownAnswers:
 
     async def missed_open(self, inode: int) -> bool:
         """As `missed`, for a file that a program opens for reading."""
+        if not self._kernel.has_kernel:  # `known_open` could not use the content
+            return False
         place = self._place(inode) or self._holdings.state.place(inode)
         return place is not None and await self.missed(*place, opening=True)
 
