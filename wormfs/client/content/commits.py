@@ -11,7 +11,6 @@ from operator import itemgetter
 
 import trio
 
-from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.pieces import Piece, overlay
@@ -87,9 +86,8 @@ def encrypted_ranges(
 class Commits:
     """Sends CommitWrite requests, and adopts their replies."""
 
-    def __init__(self, session: ClientSession, reader: FileReader, keys: Keyring) -> None:
+    def __init__(self, session: ClientSession, keys: Keyring) -> None:
         self._session = session
-        self._reader = reader
         self._keys = keys
 
     async def send_pieces(self, state: InodeState, pieces: list[tuple[int, Piece]]) -> None:
@@ -107,7 +105,6 @@ class Commits:
             await self.send(state, [], inline)
             for index, piece in batch:
                 state.committed_piece(index, piece)
-                self._reader.drop(state.inode, index)
 
     async def send(
         self,

@@ -28,9 +28,6 @@ class FileReader:
         self._ahead = ReadAhead(options.cache_bytes // 2)
         self._window = Window(options.readahead_stripes, options.cache_bytes, options.hedge_s / 2)
 
-    def drop(self, inode: int, index: int | None = None) -> None:
-        """Does nothing: cached bytes are never stale."""
-
     async def read_part(
         self, state: InodeState, part: StripeRange, pattern: ReadPattern, ensure_map: EnsureMap, *, tries: int
     ) -> bytes | bytearray | memoryview | None:

@@ -81,7 +81,7 @@ class FileWriter:
         self._options = options
         self.stripes = StripeWriter(session.peers, session, pool, options)
         self.merger = StripeMerger(session, self.stripes, maps, pool)
-        self.commits = Commits(session, maps.reader, maps.keys)
+        self.commits = Commits(session, maps.keys)
         self._flushes = DeferredFlushes(session.peers, nursery, options)
         self._slots = self.stripes.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
@@ -196,7 +196,6 @@ class FileWriter:
         self._forget_dirty(state, index)
         for piece in pieces:
             state.committed_piece(index, piece)
-        self._reader.drop(state.inode, index)
         self._clean(state)
 
     def committed_stripes(self, state: InodeState) -> None:
@@ -208,7 +207,6 @@ class FileWriter:
             storing.deferral.close()
         state.storing.clear()
         state.drop_map()
-        self._reader.drop(state.inode)
         self._clean(state)
 
     def _forget_dirty(self, state: InodeState, index: int) -> None:
@@ -290,7 +288,6 @@ class FileWriter:
 
     def _flushed(self, state: InodeState, index: int) -> None:
         """A stripe leaves `storing`: the map has all its bytes."""
-        self._reader.drop(state.inode, index)
         storing = state.storing.pop(index)
         if storing.dirty.buffer is not None:
             self._pool.release(storing.dirty.buffer)
