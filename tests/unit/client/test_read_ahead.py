@@ -91,7 +91,7 @@ def test_files_get_a_head_start_while_the_last_ones_were_read_whole():
 
 
 @pytest.mark.parametrize(
-    ("length", "stride"), [(STEP, 2 * STEP), (MIB, MIB + 4096), (MIB, -MIB), (STEP, -STEP)]
+    ("length", "stride"), [(STEP, 2 * STEP), (MIB, 3 * MIB // 2), (MIB, -MIB), (STEP, -STEP)]
 )
 def test_strided_and_backward_reads_are_short_runs(length, stride):
     file = File(ReadAhead(BUDGET))
@@ -104,6 +104,13 @@ def test_reads_that_overtake_each_other_or_come_again_are_one_run():
     runs = [pattern.note(number * STEP, STEP) for number in (0, 2, 3, 1, 4, 2, 3, 4)]
     assert runs[-1] is runs[0]
     assert (runs[0].start_bytes, runs[0].end_bytes) == (0, 5 * STEP)
+
+
+def test_a_run_goes_on_behind_pages_that_the_kernel_has():
+    film = File(ReadAhead(BUDGET))
+    for at in range(0, 64 * MIB, MIB):
+        film.read(at, MIB - 64 * KIB, 64 * KIB)
+    assert film.unused_bytes >= BUDGET // 2
 
 
 def test_a_second_pass_is_read_ahead_again():

@@ -22,6 +22,8 @@ UNEARNED_BYTES = 5 * WINDOW_MIN_BYTES
 HEAD_START_BYTES = 4 << 20
 REREAD_BYTES = 2 << 20
 """A read so far behind a run's end belongs to the run: the kernel asks again for pages that a recall took."""
+_SKIPPED_SHARE = 4
+"""A run may skip its length divided by this: the kernel does not ask for pages that it has."""
 WASTE_PRICE = 3
 """A run loses so many bytes of credit for each wasted byte."""
 RECENT_RUNS = 16
@@ -38,7 +40,8 @@ class Run:
     end_bytes: int
     first_read: int  # in the count of its handle's reads
     last_read: int = 0
-    counted_bytes: int = 0  # of its length, that `credit_bytes` includes
+    skipped_bytes: int = 0
+    counted_bytes: int = 0  # of those that it has read, that `credit_bytes` includes
     credit_bytes: int = 0
     ahead_bytes: int = 0  # the end of what was fetched ahead
     is_begun: bool = False  # the reader has seen its first read
@@ -53,6 +56,12 @@ class Run:
     def vouched_bytes(self) -> int:
         """The length that it suggests for other runs. Had its file been longer, it would have gone on."""
         return (self.end_bytes - self.start_bytes) * (2 if self.is_at_end else 1)
+
+    def may_skip_to(self, offset_bytes: int) -> bool:
+        """Whether a read behind its end continues it."""
+        gap = offset_bytes - self.end_bytes
+        is_small = (self.skipped_bytes + gap) * _SKIPPED_SHARE <= self.end_bytes - self.start_bytes
+        return is_small and gap <= REREAD_BYTES
 
     def missed(self, offset_bytes: int, length_bytes: int) -> None:
         """A read had to fetch bytes. If they were fetched ahead, they were evicted or replaced since."""
@@ -92,6 +101,10 @@ class ReadPattern:
                 if runs[at].first_read < run.first_read:
                     break
                 run.end_bytes = runs.pop(at).end_bytes
+        elif at and runs[at - 1].may_skip_to(offset_bytes):
+            run = runs.pop(at - 1)
+            run.skipped_bytes += offset_bytes - run.end_bytes
+            run.end_bytes = end
         else:
             run = Run(offset_bytes, end, self._reads)
         run.last_read = self._reads
@@ -137,7 +150,7 @@ class ReadAhead:
         """Credit the run with its new bytes, and leave only the other holders."""
         if not run.counted_bytes:
             self._recent.append(run)
-        new_bytes = run.end_bytes - run.start_bytes - run.counted_bytes
+        new_bytes = run.end_bytes - run.start_bytes - run.skipped_bytes - run.counted_bytes
         run.counted_bytes += new_bytes
         run.credit_bytes = min(run.credit_bytes + new_bytes, self._budget_bytes + UNEARNED_BYTES)
         self._read_bytes += new_bytes
