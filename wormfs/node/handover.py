@@ -38,7 +38,9 @@ async def leaves_to_others(keeper: StateKeeper, name: str, client: EtcdClient, k
     names = []
     with suppress(UnavailableError):
         numbers = in_maintenance(keeper.identity.config.maintenance(), wall_time_ns())
-        names = [row.name for row in keeper.identity.cluster.nodes() if row.number in numbers]
+        names = [
+            row.name for row in keeper.read(lambda state: state.cluster.nodes()) if row.number in numbers
+        ]
     if name in names:
         with trio.move_on_after(HEAD_START_S):
             while (await current_leader(client, keys))[0] is None:  # noqa: ASYNC110 - only for some seconds

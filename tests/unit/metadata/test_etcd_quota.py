@@ -165,7 +165,8 @@ async def test_a_forgotten_server_does_not_count_when_the_alarm_is_cleared(monke
 
     monkeypatch.setattr("wormfs.node.replica.etcd_alarm.peers_of", peers_of)
     state = SimpleNamespace(cluster=SimpleNamespace(nodes=lambda: [SimpleNamespace(name="a")]))
-    replica = SimpleNamespace(durable_sequence=50, keeper=SimpleNamespace(is_lost=False, state=state))
+    keeper = SimpleNamespace(is_lost=False, read=lambda question: question(state))
+    replica = SimpleNamespace(durable_sequence=50, keeper=keeper)
     etcd = Etcd()
     await AlarmClearer("a", replica, etcd, KEYS).clear()
     assert etcd.calls[0] == (KEYS.log, KEYS.batch(51))

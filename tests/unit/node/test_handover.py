@@ -1,6 +1,8 @@
 """A node in maintenance leaves the master's role to the others."""
 
+import sqlite3
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -25,4 +27,14 @@ async def test_a_node_that_has_just_started_knows_its_maintenance_by_its_name(
     machine.change(lambda _: Decision((window,)))
     found = [await handover.leaves_to_others(machine.keeper, name, None, None) for name in "ab"]
     assert found == [False, True]
+    machine.close()
+
+
+async def test_an_error_of_sqlite_does_not_end_a_candidate(tmp_path, monkeypatch):
+    """A commit in the background that found the disk full is reported by the next query."""
+    machine = open_machine(tmp_path)
+    full = Mock(side_effect=sqlite3.OperationalError("database or disk is full"))
+    monkeypatch.setattr(machine.keeper.state.cluster, "nodes", full)
+    assert not await handover.leaves_to_others(machine.keeper, "a", None, None)
+    assert full.called
     machine.close()

@@ -98,7 +98,7 @@ class AlarmClearer:
         """The last durable entry of each replica, by name; 0 for those that do not answer."""
         peers = await peers_of(self._client, self._keys, self._name)
         if not self._replica.keeper.is_lost:  # etcd keeps the records of forgotten nodes
-            members = {node.name for node in self._replica.keeper.state.cluster.nodes()}
+            members = {node.name for node in self._replica.keeper.read(lambda state: state.cluster.nodes())}
             peers = [peer for peer in peers if peer.name in members]
         found = dict.fromkeys((peer.name for peer in peers), 0)
         found[self._name] = self._replica.durable_sequence
