@@ -16,7 +16,7 @@ from wormfs.sim.costs.patterns import KIB, MIB, NAMED, Order, Pattern, Program, 
 from wormfs.sim.costs.world import simulate_costs
 from wormfs.workers.collector import Collector
 
-SEEDS = (3, 9, 10, 17, 23, 28, 34, 36)
+SEEDS = (3, 9, 10, 12, 14, 17, 22, 23, 28, 34, 36)
 """Quick ones that exceed a bound on release 0.6.0's data path."""
 WRITE = Program("a", StepKind.WRITE, MIB, 2)
 pytestmark = pytest.mark.timeout(300)

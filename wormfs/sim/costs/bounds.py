@@ -21,7 +21,7 @@ DISK_REREAD_FACTOR = 3.0
 SPACE_FACTOR = 1.5
 
 REQUEST_BYTES = 512
-"""On the link and in the log, for each operation of a program."""
+"""On the link and in the log, for each operation of a program, and each recall of its leases."""
 FLUSH_LINK_BYTES = 4096
 """The messages that allocate, store and commit a stripe."""
 HEADERS_BYTES = (K + M) * (4096 + 64)

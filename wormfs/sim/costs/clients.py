@@ -43,6 +43,7 @@ class CountedClient:
         self.handles: dict[int, Handle] = {}
         self.read_ends: dict[int, int] = {}  # by open file
         self.dirty_since_s: dict[int, float] = {}  # by file
+        self.cached: set[int] = set()  # files that it has used since another client changed them
         self.fs: FileSystem
         self._mounter = mounter
         self._nursery = nursery
@@ -69,6 +70,11 @@ class CountedClient:
     def must_flush(self, file: int) -> None:
         """Count a flush if the file has dirty data."""
         self.work.flushes += self.dirty_since_s.pop(file, None) is not None
+
+    def must_forget(self, file: int) -> None:
+        """Another client changes a file. The recall of a lease counts as a request of its holder."""
+        self.work.requests += file in self.cached
+        self.cached.discard(file)
 
     async def ask(self, method: methods.Method[Any, Any], request: Any) -> None:
         """Call the master as an administrator."""
@@ -113,6 +119,8 @@ class Files:
                     await client.ask(methods.SNAPSHOTS_CREATE_SNAPSHOT, request)
                 case StepKind.REMOVE:
                     if self.models.pop(step.file, None) is not None:
+                        for each in self._clients.values():
+                            each.must_forget(step.file)
                         client.work.requests += 1
                         await client.fs.unlink(ROOT_INODE, _name(step.file))
                 case StepKind.SYNC | StepKind.CLOSE:
@@ -147,6 +155,9 @@ class Files:
             if other is not client and file in other.dirty_since_s:
                 other.must_flush(file)
                 client.work.requests += 2  # it takes the file over
+            if other is not client and step.action is not StepKind.READ:
+                other.must_forget(file)
+        client.cached.add(file)
         if file not in client.handles:
             client.handles[file] = await self._open(client, step)
         handle, model = client.handles[file], self.models[file]

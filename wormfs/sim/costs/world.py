@@ -42,6 +42,7 @@ QUIET_S = 3 * COLD_S
 """Compaction has ended when the disks have not changed for so long."""
 PATIENCE_S = 70.0
 """So long it may take to begin, if the files take too much space."""
+REFRESH_S = 2.5
 LIMIT_S = 1200.0
 _SCALED_OPTIONS = ("cache_bytes", "block_cache_bytes", "dirty_bytes", "pack_cache_bytes", "ahead_bytes")
 
@@ -172,9 +173,11 @@ class _Run:
     def _book(self, accounts: dict[str, str]) -> None:
         """Move the work and the traffic of clients to these accounts."""
         now_s = trio.current_time()
+        # An account that is open only for a moment may still meet one refresh of the map.
+        seconds = max(now_s - self._booked_s, REFRESH_S)
         for name, account in accounts.items():
             client = self._clients[name]
-            self._works[account].append(replace(client.work, seconds=now_s - self._booked_s))
+            self._works[account].append(replace(client.work, seconds=seconds))
             self._link_bytes[account] += self._sockets.link_bytes.pop(name, 0)
             client.work = AskedWork()
         self._booked_s = now_s
