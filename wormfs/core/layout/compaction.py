@@ -266,10 +266,12 @@ def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -
         gain = total([Gain(freed_bytes), *(each.gain for each in chosen)])
         moves = into_moves(page, chosen, keeps_stripes=keeps_stripes)
         is_small = len(moves) == 1 and page.is_small(moves[0].length_bytes)
+        is_worth = total([gain, Gain(0, len(moves) * page.headers_bytes)]).is_worth
         if is_small and moves[0].target is MoveTarget.OVERLAY and users[PACK_NUMBER] <= indexes:
-            if gain.is_worth:
+            # It may wait for other files to share the headers with, if that holds up no other range.
+            if is_worth or (gain.is_worth and len(chosen) == len(contents)):
                 return [moves[0]._replace(target=MoveTarget.PACK, gain=gain)]
-        elif total([gain, Gain(0, len(moves) * page.headers_bytes)]).is_worth:
+        elif is_worth:
             return moves
     return []
 

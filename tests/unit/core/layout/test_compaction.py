@@ -117,7 +117,7 @@ class Model:
             self.patch(*[(c.layers.range_index, *span) for c in move.contents for span in c.spans], file=1)
 
 
-@pytest.mark.parametrize("seed", range(rounds(20, 1000)))
+@pytest.mark.parametrize("seed", sorted({96, 257, *range(rounds(20, 1000))}))
 def test_space_follows_the_live_data_and_work_the_written_bytes(seed: int) -> None:
     random, model, moved_bytes = Random(seed), Model(compresses=seed % 4 == 3), 0
     count, longest = random.choice([1, 3, 12]), random.choice([1, 16, 256])
