@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from wormfs.client.content import read_ahead
-from wormfs.client.content.read_ahead import HEAD_START_BYTES, ReadAhead, ReadPattern
+from wormfs.client.content.read_ahead import HEAD_START_BYTES, ReadPattern, ReadWindows
 
 KIB, MIB = 1 << 10, 1 << 20
 STEP, STRIPE, BUDGET = 256 * KIB, 4 * MIB, 32 * MIB
@@ -33,7 +33,7 @@ class File:
 
 
 def test_a_long_run_gets_the_whole_budget_in_whole_stripes():
-    film = File(ReadAhead(BUDGET)).read(0, 200 * MIB)
+    film = File(ReadWindows(BUDGET)).read(0, 200 * MIB)
     assert [each.stop for each in film.fetched[:-1]] == [each.start for each in film.fetched[1:]]
     late = [each for each in film.fetched if each.start > 40 * MIB]
     assert all(each.start % STRIPE == each.stop % STRIPE == 0 and len(each) >= 3 * STRIPE for each in late)
@@ -42,13 +42,13 @@ def test_a_long_run_gets_the_whole_budget_in_whole_stripes():
 
 @pytest.mark.parametrize("length", [4 * KIB, 64 * KIB, 256 * KIB, MIB, MIB + STEP])
 def test_the_heads_of_files_cost_nothing_more(length):
-    policy = ReadAhead(BUDGET)
+    policy = ReadWindows(BUDGET)
     assert not any(File(policy).read(0, length, min(length, STEP)).unused_bytes for _ in range(40))
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_runs_of_any_length_waste_less_than_they_read(seed):
-    policy, random, read_bytes, wasted_bytes = ReadAhead(BUDGET), Random(seed), 0, 0
+    policy, random, read_bytes, wasted_bytes = ReadWindows(BUDGET), Random(seed), 0, 0
     file, lengths = File(policy), [random.randint(1, 1 << random.randrange(9)) * STEP for _ in range(3)]
     for number in range(60):
         length = random.choice(lengths)
@@ -58,14 +58,14 @@ def test_runs_of_any_length_waste_less_than_they_read(seed):
 
 
 def test_abandoned_runs_shrink_the_windows_until_their_bytes_have_aged():
-    policy = ReadAhead(BUDGET)
+    policy = ReadWindows(BUDGET)
     wasted = [File(policy).read(0, 5 * MIB).unused_bytes for _ in range(10)]
     assert wasted[-1] * 4 <= wasted[0]
     assert File(policy).read(0, 200 * MIB).unused_bytes >= BUDGET // 2
 
 
 def test_a_run_pays_for_bytes_that_were_evicted_before_it_came():
-    film = File(ReadAhead(BUDGET)).read(0, 100 * MIB)
+    film = File(ReadWindows(BUDGET)).read(0, 100 * MIB)
     for at in range(100 * MIB, 200 * MIB, STEP):
         film.read(at, STEP).run.missed(at, STEP)
     assert film.unused_bytes < MIB
@@ -73,7 +73,7 @@ def test_a_run_pays_for_bytes_that_were_evicted_before_it_came():
 
 @pytest.mark.parametrize("count", [2, 100, 500])
 def test_interleaved_runs_of_one_handle_share_the_budget(count):
-    file, unused = File(ReadAhead(BUDGET)), {}
+    file, unused = File(ReadWindows(BUDGET)), {}
     for at in range(0, 4 * MIB if count > 2 else 64 * MIB, STEP):
         for number in range(count):
             unused[number] = file.read((number << 30) + at, STEP).unused_bytes
@@ -82,7 +82,7 @@ def test_interleaved_runs_of_one_handle_share_the_budget(count):
 
 
 def test_files_get_a_head_start_while_the_last_ones_were_read_whole():
-    policy = ReadAhead(BUDGET)
+    policy = ReadWindows(BUDGET)
     photos = [File(policy, 5_000_000).read(0, 5_000_000) for _ in range(16)]
     assert photos[1].fetched[0].start > MIB
     assert photos[-1].fetched == [range(5_000_000)]
@@ -94,7 +94,7 @@ def test_files_get_a_head_start_while_the_last_ones_were_read_whole():
     ("length", "stride"), [(STEP, 2 * STEP), (MIB, 3 * MIB // 2), (MIB, -MIB), (STEP, -STEP)]
 )
 def test_strided_and_backward_reads_are_short_runs(length, stride):
-    file = File(ReadAhead(BUDGET))
+    file = File(ReadWindows(BUDGET))
     for number in range(100):
         assert file.read((1 << 30) + number * stride, length).unused_bytes == 0
 
@@ -107,14 +107,14 @@ def test_reads_that_overtake_each_other_or_come_again_are_one_run():
 
 
 def test_a_run_goes_on_behind_pages_that_the_kernel_has():
-    film = File(ReadAhead(BUDGET))
+    film = File(ReadWindows(BUDGET))
     for at in range(0, 64 * MIB, MIB):
         film.read(at, MIB - 64 * KIB, 64 * KIB)
     assert film.unused_bytes >= BUDGET // 2
 
 
 def test_a_second_pass_is_read_ahead_again():
-    film = File(ReadAhead(BUDGET), 64 * MIB).read(0, 64 * MIB)
+    film = File(ReadWindows(BUDGET), 64 * MIB).read(0, 64 * MIB)
     assert film.read(0, 32 * MIB).unused_bytes >= BUDGET // 4
 
 
@@ -129,6 +129,6 @@ def test_a_stream_outlives_the_random_reads_of_its_handle():
 
 
 def test_an_expected_range_is_fetched_at_once_and_no_further():
-    file = File(ReadAhead(BUDGET))
+    file = File(ReadWindows(BUDGET))
     file.pattern.expect(MIB, 10 * MIB)
     assert file.read(MIB, 9 * MIB).fetched == [range(MIB, 10 * MIB)]

@@ -5,7 +5,7 @@ from functools import partial
 
 from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.packs_ahead import LONG_READ_BYTES
-from wormfs.client.content.read_ahead import ReadAhead, ReadPattern, Run
+from wormfs.client.content.read_ahead import ReadPattern, ReadWindows, Run
 from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.window import Window
@@ -25,7 +25,7 @@ class FileReader:
     def __init__(self, stripes: StripeContent, options: ClientOptions) -> None:
         self.stripes = stripes
         self.segments = SegmentReader(stripes)
-        self._ahead = ReadAhead(options.cache_bytes // 2)
+        self._ahead = ReadWindows(options.cache_bytes // 2)
         self._window = Window(options.readahead_stripes, options.cache_bytes, options.hedge_s / 2)
 
     async def read_part(

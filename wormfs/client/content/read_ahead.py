@@ -115,7 +115,7 @@ class ReadPattern:
         return run
 
 
-class ReadAhead:
+class ReadWindows:
     """The windows of all runs of a client. `budget_bytes`: half of the cache."""
 
     def __init__(self, budget_bytes: int) -> None:

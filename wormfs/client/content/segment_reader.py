@@ -16,7 +16,7 @@ from wormfs.client.content.fetch_plan import Range, is_nearly_whole, plan_fetche
 from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.parallel_reads import read_each
 from wormfs.client.content.pieces import Buffer, Piece
-from wormfs.client.content.stripe_cache import Cached, Quota, overlapping
+from wormfs.client.content.stripe_cache import Cached, CacheLimit, overlapping
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.codec.buffers import mapped_memory
 from wormfs.core.errors import ChunksOfflineError, WormError
@@ -73,7 +73,9 @@ class SegmentReader:
         entry = Cached(stripe.stripe_id, start, min(start + len(data), stripe.length_bytes), data)
         self._add(inode, stripe, entry, self._cache.streams)
 
-    def _add(self, inode: int, stripe: types_pb2.Stripe, entry: Cached, long_ranges: Quota | None) -> None:
+    def _add(
+        self, inode: int, stripe: types_pb2.Stripe, entry: Cached, long_ranges: CacheLimit | None
+    ) -> None:
         length = entry.end_bytes - entry.start_bytes
         if length <= SHORT_RANGE_BYTES and (length < stripe.length_bytes or is_pack(stripe.index)):
             self._cache.add(entry, self._cache.blocks)
@@ -159,7 +161,7 @@ class SegmentReader:
         self,
         inode: int,
         segments: Sequence[MapSegment],
-        long_ranges: Quota | None,
+        long_ranges: CacheLimit | None,
         missed: Callable[[int], None] | None = None,
     ) -> list[list[Buffer]]:
         """The bytes of each segment, in parts that are valid until the next await."""
@@ -187,7 +189,7 @@ class SegmentReader:
         self,
         inode: int,
         needed: _Needed,
-        long_ranges: Quota | None,
+        long_ranges: CacheLimit | None,
         missed: Callable[[int], None] | None,
         *,
         shares: bool,
@@ -280,16 +282,16 @@ class SegmentReader:
 
     def expect(self, inode: int, stripe: types_pb2.Stripe) -> None:
         """Fetch a pack, or the stripe of a short file, in the background, if programs have earned it."""
-        quota = self._cache.packs if is_pack(stripe.index) else self._cache.streams
+        limit = self._cache.packs if is_pack(stripe.index) else self._cache.streams
         length = whole_bytes(stripe)
-        if length > quota.limit_bytes or self._has_whole(stripe) or not self._packs.spend(length):
+        if length > limit.limit_bytes or self._has_whole(stripe) or not self._packs.spend(length):
             return
         entry = Cached(stripe.stripe_id, 0, stripe.length_bytes, bytearray(), trio.Event())
         if is_pack(stripe.index):
             entry.buffer = mapped_memory(length)
         else:
             entry.buffer, entry.inode = bytearray(length), inode
-        self._cache.add(entry, quota)
+        self._cache.add(entry, limit)
         self._stripes.nursery.start_soon(self._fetch_ahead, inode, [(stripe, entry)], None)
 
     def _has_whole(self, stripe: types_pb2.Stripe) -> bool:
@@ -300,7 +302,7 @@ class SegmentReader:
     ) -> None:
         async def fetch_one(fetch: _Fetch) -> None:
             began_s, entry = trio.current_time(), fetch[1]
-            if entry.quota is None and not entry.users:  # it was dropped while it waited for its turn
+            if entry.limit is None and not entry.users:  # it was dropped while it waited for its turn
                 return
             with suppress(WormError):  # a program that needs these bytes gets the error from its own read
                 await self._fetch(inode, fetch)

@@ -26,7 +26,7 @@ _START, _END = attrgetter("start_bytes"), attrgetter("end_bytes")
 
 
 @dataclass(slots=True, eq=False)
-class Quota:
+class CacheLimit:
     """The entries that count against one of the settings, the least recently used first."""
 
     limit_bytes: int
@@ -52,7 +52,7 @@ class Cached:
     users: int = 0  # tasks that need the buffer after an await
     has_failed: bool = False
     error: WormError | None = None  # of the failure; None: the fetch was cancelled
-    quota: Quota | None = None  # None: it is not in the cache
+    limit: CacheLimit | None = None  # None: it is not in the cache
 
     def view(self, start_bytes: int, end_bytes: int) -> memoryview:
         """Those of the stripe's bytes [start, end) that are here."""
@@ -71,9 +71,9 @@ class StripeCache:
 
     def __init__(self, pool: BytesPool, options: ClientOptions) -> None:
         self._pool = pool
-        self.streams = Quota(options.cache_bytes, least=1)
-        self.blocks = Quota(options.block_cache_bytes)
-        self.packs = Quota(options.pack_cache_bytes)
+        self.streams = CacheLimit(options.cache_bytes, least=1)
+        self.blocks = CacheLimit(options.block_cache_bytes)
+        self.packs = CacheLimit(options.pack_cache_bytes)
         self._stripes: dict[int, list[Cached]] = {}  # sorted and disjoint; no list is empty
         self._of_inode: dict[int, dict[Cached, None]] = {}
 
@@ -96,17 +96,17 @@ class StripeCache:
 
     def used(self, entry: Cached, end_bytes: int) -> None:
         """An entry was read up to this position."""
-        quota = entry.quota
-        if quota is None or entry in quota.spent:
+        limit = entry.limit
+        if limit is None or entry in limit.spent:
             return
-        quota.was_read = True
+        limit.was_read = True
         if entry.inode and end_bytes >= entry.end_bytes:
-            quota.spent[entry] = quota.entries.pop(entry)
-            quota.spent_bytes += _size_bytes(entry)
+            limit.spent[entry] = limit.entries.pop(entry)
+            limit.spent_bytes += _size_bytes(entry)
         else:
-            quota.entries.move_to_end(entry)
+            limit.entries.move_to_end(entry)
 
-    def add(self, entry: Cached, quota: Quota) -> None:
+    def add(self, entry: Cached, limit: CacheLimit) -> None:
         """Cache an entry, in the place of those that it overlaps."""
         for other in self.find(entry.stripe_id, entry.start_bytes, entry.end_bytes):
             self.drop(other)
@@ -114,11 +114,11 @@ class StripeCache:
         entries.insert(bisect_left(entries, entry.start_bytes, key=_START), entry)
         if entry.inode:
             self._of_inode.setdefault(entry.inode, {})[entry] = None
-        entry.quota, quota.entries[entry], quota.was_read = quota, None, True
-        quota.used_bytes += _size_bytes(entry)
-        while quota.used_bytes > quota.limit_bytes and len(quota.entries) + len(quota.spent) > quota.least:
-            has_many_spent = quota.spent_bytes * _SPENT_SHARE > quota.limit_bytes or len(quota.entries) <= 1
-            self.drop(next(iter(quota.spent if quota.spent and has_many_spent else quota.entries)))
+        entry.limit, limit.entries[entry], limit.was_read = limit, None, True
+        limit.used_bytes += _size_bytes(entry)
+        while limit.used_bytes > limit.limit_bytes and len(limit.entries) + len(limit.spent) > limit.least:
+            has_many_spent = limit.spent_bytes * _SPENT_SHARE > limit.limit_bytes or len(limit.entries) <= 1
+            self.drop(next(iter(limit.spent if limit.spent and has_many_spent else limit.entries)))
 
     def ended(self, entry: Cached, *, has_failed: bool = False, error: WormError | None = None) -> None:
         """The fetch of an entry has ended, unless it had before."""
@@ -132,15 +132,15 @@ class StripeCache:
 
     def drop(self, entry: Cached) -> None:
         """Take an entry out of the cache. Its users can still read it."""
-        quota, entry.quota = entry.quota, None
-        if quota is None:
+        limit, entry.limit = entry.limit, None
+        if limit is None:
             return
-        quota.used_bytes -= _size_bytes(entry)
-        if entry in quota.spent:
-            quota.spent_bytes -= _size_bytes(entry)
-            del quota.spent[entry]
+        limit.used_bytes -= _size_bytes(entry)
+        if entry in limit.spent:
+            limit.spent_bytes -= _size_bytes(entry)
+            del limit.spent[entry]
         else:
-            del quota.entries[entry]
+            del limit.entries[entry]
         entries = self._stripes[entry.stripe_id]
         del entries[bisect_left(entries, entry.start_bytes, key=_START)]
         if not entries:
