@@ -48,10 +48,11 @@ def lost(made: Cluster) -> dict[tuple[str, bool, str], list[tuple[int, int]]]:
 
 
 def read(path: Path, offset: int, length: int) -> bytes | None:
-    """None: EIO."""
+    """None: EIO. One read(2) would end short before the first lost chunk."""
     try:
-        with path.open("rb", buffering=0) as file:
-            return os.pread(file.fileno(), length, offset)
+        with path.open("rb") as file:
+            file.seek(offset)
+            return file.read(length)
     except OSError as error:
         if error.errno != errno.EIO:
             raise
