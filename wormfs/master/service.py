@@ -177,11 +177,13 @@ class MasterService:
         return self._speculative.answers if operation.speculative else None
 
     def _allocates_speculatively(
-        self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest
+        self, context: RequestContext, request: metadata_pb2.AllocateStripesRequest, reply: Any
     ) -> bool:
         """Not if the next master may run an older program, which skips no stripe ids."""
         self._machine.log.hurry()  # if master and mount die before the commit, nobody deletes the chunks
-        return self.formats.allows(Feature.ALLOCATION_REPLAY) and self._speculative.answers(context, request)
+        return self.formats.allows(Feature.ALLOCATION_REPLAY) and self._speculative.answers(
+            context, request, reply
+        )
 
     def _serve(self, registry: Registry, operation: Operation[Any, Any], handler: Any) -> None:
         handler = self.inline.bounded(operation, handler)

@@ -5,6 +5,9 @@ entries of its own operations, each with a MAC: the next master replays nothing 
 Once retention is used, all sessions get MACs: a made-up entry could change a sealed file.
 A reply waits for the commit behind an admin's change, because no client may replay that. So does a reply to a
 bound session behind the entries of others: even encrypted, their lengths would leak information.
+
+A session earns the entries of other sessions by its own requests and replies. Otherwise every client would
+get the whole log, however little it does.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,7 +22,11 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
 
-SpeculativeReply = Callable[[RequestContext, Any], bool]
+SpeculativeReply = Callable[[RequestContext, Any, Any], bool]
+"""Takes the request, and the reply or None."""
+EARNED_BYTES = 256
+"""What each reply earns, beside its length and that of its request: about one entry without file data."""
+CREDIT_MAX_BYTES = 128 << 10
 _MAC_FIELD = b"\xfa\x7f" + bytes([MAC_BYTES])
 """Begins the protobuf field 2047, which LogEntry lacks. So clients of every release can read the entry."""
 _SUFFIX_BYTES = len(_MAC_FIELD) + MAC_BYTES
@@ -39,10 +46,10 @@ def confirming(
         try:
             reply = await handler(context, request, data)
         except Exception:  # also if the mastership ended meanwhile: the caller asks the next master
-            if speculative is None or not speculative(context, request):
+            if speculative is None or not speculative(context, request, None):
                 await machine.log.confirm(hurry=hurry)
             raise
-        if speculative is None or not speculative(context, request):
+        if speculative is None or not speculative(context, request, reply):
             await machine.log.confirm(hurry=hurry)
         return reply
 
@@ -52,12 +59,13 @@ def confirming(
 class _Keeper:
     """The entries that a session got on its current connection."""
 
-    __slots__ = ("is_bound", "keeps_others", "pushed", "pushing", "session", "told")
+    __slots__ = ("credit_bytes", "is_bound", "keeps_others", "pushed", "pushing", "session", "told")
 
     def __init__(self, session: int, keeps_others: bool, is_bound: bool) -> None:
         self.session = session
         self.is_bound = is_bound
         self.keeps_others = keeps_others
+        self.credit_bytes = 0  # the entries that it has earned, and not got
         self.pushed = 0  # the last entry pushed there
         self.told = 0  # the last entry that a speculative reply shows; other sessions' entries may follow
         self.pushing = False  # a push waits in the queue; it will send all entries up to `told`
@@ -94,17 +102,21 @@ class SpeculativeReplies:
         """The session keeps no entries, or has ended."""
         self._keepers.pop(session, None)
 
-    def answers(self, context: RequestContext, request: Any) -> bool:
+    def answers(self, context: RequestContext, request: Any, reply: Any = None) -> bool:
         """True if the reply may leave before its entries are settled; then they are pushed to the session."""
         session = request.caller.session_id if hasattr(request, "caller") else request.session_id
         keeper = self._keepers.get(session)
         connection = context.connection
         if keeper is None or connection is None or self._connections.get(session) is not connection:
             return False
+        # The request counts twice, because its bytes come back in the session's own entry.
+        earned_bytes = EARNED_BYTES + 2 * request.ByteSize() + (reply.ByteSize() if reply else 0)
+        keeper.credit_bytes = min(keeper.credit_bytes + earned_bytes, CREDIT_MAX_BYTES)
         if not self._may_keep_all(keeper):
             return False
         entries = self._machine.log.unsettled(keeper.pushed)
         if entries:
+            keeper.credit_bytes = max(0, keeper.credit_bytes - self._new_bytes(keeper))
             keeper.told = entries[-1].sequence
             if not keeper.pushing:  # one push for all answers that leave together, ahead of them
                 keeper.pushing = True
@@ -122,8 +134,14 @@ class SpeculativeReplies:
             are_own = machine.replies_speculatively(keeper.session, with_maintenance=False)
             return are_own and bool(self._keys()) and not self._is_upgrading()
         return machine.replies_speculatively(keeper.session) or (
-            keeper.keeps_others and machine.answers_with_others(keeper.told) and not self._is_upgrading()
+            keeper.keeps_others
+            and machine.answers_with_others(keeper.told)
+            and self._new_bytes(keeper) <= keeper.credit_bytes
+            and not self._is_upgrading()
         )
+
+    def _new_bytes(self, keeper: _Keeper) -> int:
+        return sum([len(each.payload) for each in self._machine.log.unsettled(keeper.told)])
 
     @property
     def signs_all(self) -> bool:

@@ -122,6 +122,20 @@ def test_a_session_that_is_bound_to_shares_gets_only_its_own_entries(obstacle: s
     assert master.genuine(1, master.end.kept.all()) == [b"10"]
 
 
+def test_a_session_gets_only_the_entries_of_others_that_it_has_earned() -> None:
+    master, answered, pushed_bytes = Master(), 0, 0
+    master.machine.has_others = True
+    for number in range(10, 410, 2):
+        master.machine.records.append(LogRecord(number, bytes(4096)))
+        answered += master.answers(number + 1)
+        master.end.send()
+        pushed_bytes += sum(map(len, master.end.kept.all()))
+        master.machine.settle(number + 1)
+        master.end.kept.settle(number + 1)
+    assert answered >= 10
+    assert pushed_bytes < 200 * 300
+
+
 def test_answers_that_leave_together_share_a_push() -> None:
     master = Master()
     assert [master.answers(number) for number in (10, 11, 12)] == [True] * 3

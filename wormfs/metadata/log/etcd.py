@@ -57,11 +57,7 @@ SPECULATIVE_MAX_BYTES = ENTRY_MAX_BYTES - 4096  # a replayed entry is a little l
 little may depend on a client's survival. At half of either limit the next transaction begins at once, before
 answers have to wait."""
 OTHERS_MAX_ENTRIES = 64
-OTHERS_MAX_BYTES = 128 << 10
-"""One speculative reply brings at most so much of other sessions.
-
-Beyond that, waiting for etcd costs less.
-"""
+"""One speculative reply brings at most so many of other sessions. Beyond that, waiting costs less."""
 log = logging.getLogger(__name__)
 
 
@@ -232,10 +228,8 @@ class EtcdLog:
 
     def answers_with_others(self, kept: int) -> bool:
         """As `replies_speculatively`, for a session that also keeps others' entries, up to `kept`."""
-        if self._pending_of[0] or self.last_sequence - max(kept, self._committed) > OTHERS_MAX_ENTRIES:
-            return False
-        new_bytes = sum([len(record.payload) for record in self.unsettled(kept)])
-        return new_bytes <= OTHERS_MAX_BYTES and self._may_answer()
+        are_few = self.last_sequence - max(kept, self._committed) <= OTHERS_MAX_ENTRIES
+        return are_few and not self._pending_of[0] and self._may_answer()
 
     def _may_answer(self) -> bool:
         is_little = (
