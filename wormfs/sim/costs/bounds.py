@@ -24,6 +24,11 @@ REQUEST_BYTES = 512
 """On the link and in the log, for each operation of a program, and each recall of its leases."""
 FLUSH_LINK_BYTES = 4096
 """The messages that allocate, store and commit a stripe."""
+SMALL_FLUSH_BYTES = 512 << 10
+"""A flush of less may become inline data, which travels with the file's map."""
+SHARED_CROSSINGS = 2 + PARITY
+"""So often the bytes of a small flush may cross the link of another client that then uses the file: as an
+entry that it keeps, in the map, and in a patch that replaces them."""
 HEADERS_BYTES = (K + M) * (4096 + 64)
 """The headers and the padding of a stripe's chunks: written by each flush, and at rest for each file."""
 SEEK_BYTES = 2 * 16384
@@ -42,6 +47,10 @@ class AskedWork:
     seeks: int = 0
     flushes: int = 0
     """How often a file's dirty data had to be stored: for a sync or close, for another client, or by age."""
+    shared_bytes: int = 0
+    """Of the small flushes that other clients have made to files before this one used them."""
+    kept_bytes: int = 0
+    """Of its own small flushes without a sync. They come back in the log entries that it keeps."""
     seconds: float = 0.0
 
     @staticmethod
@@ -83,6 +92,7 @@ def link_cost(what: str, counted_bytes: int, work: AskedWork) -> Cost:
     """For the bytes that one client has sent and received."""
     written = PARITY * work.written_bytes
     fixed = work.requests * REQUEST_BYTES + work.flushes * FLUSH_LINK_BYTES + work.seeks * SEEK_BYTES
+    fixed += work.kept_bytes + round(work.shared_bytes * SHARED_CROSSINGS)
     scaled = LINK_WRITE_FACTOR * written + READ_FACTOR * work.read_bytes
     return Cost(what, counted_bytes, written + work.read_bytes, scaled, fixed + work.seconds * SECOND_BYTES)
 

@@ -1,6 +1,7 @@
 """Does the steps of a pattern through real clients, checks each byte, and notes the work asked for."""
 
 import os
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from random import Random
@@ -14,8 +15,8 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.snapshot_inodes import LIST_NAME
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import snapshots_pb2
-from wormfs.sim.costs.bounds import AskedWork
-from wormfs.sim.costs.model import ModelFile
+from wormfs.sim.costs.bounds import SMALL_FLUSH_BYTES, AskedWork
+from wormfs.sim.costs.model import BLOCK_BYTES, ModelFile
 from wormfs.sim.costs.patterns import REQUEST_MAX_BYTES, Step, StepKind
 from wormfs.sim.processes import SimulatedProcess, owned_by
 
@@ -43,6 +44,8 @@ class CountedClient:
         self.handles: dict[int, Handle] = {}
         self.read_ends: dict[int, int] = {}  # by open file
         self.dirty_since_s: dict[int, float] = {}  # by file
+        self.dirty_bytes = Counter[int]()  # by file
+        self.small_bytes = Counter[int]()  # of its small flushes since another client used the file
         self.cached: set[int] = set()  # files that it has used since another client changed them
         self.fs: FileSystem
         self._mounter = mounter
@@ -67,9 +70,12 @@ class CountedClient:
             await self._ending.wait()
         self._ended.set()
 
-    def must_flush(self, file: int) -> None:
+    def must_flush(self, file: int, *, syncs: bool = False) -> None:
         """Count a flush if the file has dirty data."""
         self.work.flushes += self.dirty_since_s.pop(file, None) is not None
+        if (dirty_bytes := self.dirty_bytes.pop(file, 0)) < SMALL_FLUSH_BYTES:
+            self.small_bytes[file] += dirty_bytes
+            self.work.kept_bytes += 0 if syncs else dirty_bytes
 
     def must_forget(self, file: int) -> None:
         """Another client changes a file. The recall of a lease counts as a request of its holder."""
@@ -132,7 +138,7 @@ class Files:
         if (handle := client.handles.get(step.file)) is None:
             return
         client.work.requests += 1
-        client.must_flush(step.file)
+        client.must_flush(step.file, syncs=step.action is StepKind.SYNC)
         if step.action is StepKind.SYNC:
             await client.fs.fsync(handle)
             return
@@ -155,6 +161,8 @@ class Files:
             if other is not client and file in other.dirty_since_s:
                 other.must_flush(file)
                 client.work.requests += 2  # it takes the file over
+            if other is not client:
+                client.work.shared_bytes += other.small_bytes.pop(file, 0)
             if other is not client and step.action is not StepKind.READ:
                 other.must_forget(file)
         client.cached.add(file)
@@ -168,6 +176,12 @@ class Files:
             await _compare(client, handle, model, offset, step.length_bytes, what=f"file {file}")
         if step.action in (StepKind.WRITE, StepKind.UPDATE):
             await self._write(client, file, offset, step.length_bytes)
+        if step.action is StepKind.PUNCH:  # a part of a block is overwritten with zeros
+            zeros_bytes = min(
+                -offset % BLOCK_BYTES + (offset + step.length_bytes) % BLOCK_BYTES, step.length_bytes
+            )
+            client.work.written_bytes += zeros_bytes
+            client.dirty_bytes[file] += zeros_bytes
         if step.action in (StepKind.PUNCH, StepKind.TRUNCATE):
             client.must_flush(file)
             client.work.flushes += 1  # it changes the map as a flush does
@@ -189,6 +203,7 @@ class Files:
             self.models[file].write(offset, data)
             client.work.requests += 1
             client.work.written_bytes += length
+            client.dirty_bytes[file] += length
             fs, handle = client.fs, client.handles[file]
             is_taken = client.is_mount and fs.known_write(handle, offset, data, handle.flags)
             if not is_taken and await fs.write(handle, offset, data) != length:
