@@ -197,7 +197,7 @@ class MasterService:
         async def handle(context: RequestContext, request: Any, data: DataBuffer | None) -> Any:
             reply = await handler(context, request, data)
             if request.HasField("known_digest"):
-                self._sent_pages.shorten(reply, request.known_digest)
+                self._sent_pages.shorten(reply, request)
             return reply
 
         return handle

@@ -10,8 +10,8 @@ from tests.unit.client.masters import masters
 from wormfs.client.content import inode_state
 from wormfs.core.errors import InlineChecksumError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
-from wormfs.rpc.map_deltas import SentPages, complete
-from wormfs.rpc.v1.metadata_pb2 import FileMapReply
+from wormfs.rpc.map_deltas import KnownPages, SentPages
+from wormfs.rpc.v1.metadata_pb2 import FileMapReply, GetFileMapRequest
 
 pytestmark = pytest.mark.timeout(60)
 PAGE_BYTES = FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES
@@ -24,27 +24,28 @@ def page_of(lists, inode=1):
         stripes=[{"index": key, "seal": data, "policy": other} for key, (data, other) in stripes],
         patches=[{"index": key, "packed": data} for key, (data, _) in patches],
         extents=[
-            {"offset_bytes": key, "data": data, "sealed_start": other} for key, (data, other) in extents
+            {"offset_bytes": key * 2000, "data": data, "checksum": other} for key, (data, other) in extents
         ],
     )
 
 
-def travelled(master, page, known):
-    """The page as the client gets it, and the length of the reply."""
-    reply = FileMapReply.FromString(page.SerializeToString())
-    master.shorten(reply, known.digest)
+def travelled(master, page, client):
+    """The length of the reply, from which the client must get the same page."""
+    reply, request = FileMapReply.FromString(page.SerializeToString()), GetFileMapRequest()
+    base = client.name_in(request)
+    master.shorten(reply, request)
     length = len(wire := reply.SerializeToString())
-    complete(reply := FileMapReply.FromString(wire), known)
+    client.complete(reply := FileMapReply.FromString(wire), base)
     page.digest = reply.digest
     assert reply == page
-    return reply, length
+    return length
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_any_change_gives_the_same_page_and_costs_little(seed):
     random, master = Random(seed), SentPages()
     lists = [{key: (random.randbytes(300), 0) for key in range(0, 20, 2)} for _ in range(3)]
-    known, _ = travelled(master, page_of(lists), FileMapReply())
+    travelled(master, page_of(lists), known := KnownPages())
     for _ in range(200):
         items, key = random.choice(lists), random.randrange(20)
         data, other = items.pop(key, (b"new", 0))
@@ -56,15 +57,43 @@ def test_any_change_gives_the_same_page_and_costs_little(seed):
         ]
         if random.random() < 0.9:
             items[key] = random.choice(choices)
-        known, length = travelled(master, page_of(lists), known)
-        assert length < len(data) + 60
+        length = travelled(master, page_of(lists), known)
+        assert length < len(data) + 80
+
+
+def test_a_write_into_a_long_extent_costs_its_block():
+    master, data = SentPages(), Random(1).randbytes(60_000)
+    travelled(master, FileMapReply(extents=[{"data": data, "checksum": 1}]), known := KnownPages())
+    cut = [(0, data[:30_000]), (30_000, b"new"), (30_003, data[30_003:])]
+    page = FileMapReply(extents=[{"offset_bytes": at, "data": each, "checksum": 2} for at, each in cut])
+    assert travelled(master, page, known) < 4096 + 150
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_inline_data_does_not_travel_back_to_its_writer(is_restarted):
+    master, known, random = SentPages(), KnownPages(), Random(1)
+    travelled(master, FileMapReply(extents=[{"offset_bytes": 50_000, "data": bytes(1000)}]), known)
+    page = FileMapReply(
+        extents=[{"offset_bytes": at, "data": random.randbytes(9000)} for at in (5, 9005, 20_000)]
+    )
+    known.committed(0, page.extents[:2])
+    assert 9000 < travelled(SentPages() if is_restarted else master, page, known) < 9300
+
+
+def test_ciphertext_that_is_longer_than_its_block_does_not_reach_into_the_next():
+    master, known, random = SentPages(), KnownPages(), Random(1)
+    for _ in range(2):
+        extents = [
+            {"offset_bytes": at, "data": random.randbytes(4140), "sealed_bytes": 4096} for at in (0, 4096)
+        ]
+        travelled(master, FileMapReply(extents=extents), known)
 
 
 def test_a_page_that_the_master_does_not_know_for_this_file_is_sent_whole():
     master, lists = SentPages(), [{}, {}, {0: (bytes(1000), 0)}]
-    known, whole = travelled(master, page_of(lists), FileMapReply())
-    assert travelled(SentPages(), page_of(lists), known)[1] == whole
-    assert travelled(master, page_of(lists, inode=2), known)[1] == whole
+    whole = travelled(master, page_of(lists), known := KnownPages())
+    assert travelled(SentPages(), page_of(lists), known) == whole
+    assert travelled(master, page_of(lists, inode=2), known) == whole
 
 
 @pytest.mark.parametrize("is_older_master", [False, True])
@@ -111,6 +140,7 @@ async def test_inline_data_that_was_damaged_on_its_way_is_not_the_base_of_a_delt
     shorten = SentPages.shorten
 
     def damaging(pages, reply, known):
+        del known.own_blocks[:]
         shorten(pages, reply, known)
         reply.extents[0].data = bytes(1000)
 

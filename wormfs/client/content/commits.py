@@ -11,8 +11,8 @@ from operator import itemgetter
 
 import trio
 
+from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.pieces import Piece, overlay
 from wormfs.client.master.session import ClientSession
 from wormfs.core.errors import UnavailableError
@@ -86,9 +86,10 @@ def encrypted_ranges(
 class Commits:
     """Sends CommitWrite requests, and adopts their replies."""
 
-    def __init__(self, session: ClientSession, keys: Keyring) -> None:
+    def __init__(self, session: ClientSession, maps: FileMaps) -> None:
         self._session = session
-        self._keys = keys
+        self._keys = maps.keys
+        self._known = maps.known
 
     async def send_pieces(self, state: InodeState, pieces: list[tuple[int, Piece]]) -> None:
         """Commit small pieces, each with the index of its stripe, as inline ranges in the metadata."""
@@ -103,6 +104,7 @@ class Commits:
                 inline.append(_inline_range(key, state, *batch[-1]))
                 batch_bytes += len(inline[-1].data) + INLINE_OVERHEAD_BYTES
             await self.send(state, [], inline)
+            self._known.committed(state.inode, inline)
             for index, piece in batch:
                 state.committed_piece(index, piece)
 

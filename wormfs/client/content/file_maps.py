@@ -12,19 +12,15 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.master.session import ClientSession
 from wormfs.core.errors import InlineChecksumError, NoKeyError, UnavailableError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
-from wormfs.core.lru import SizedLru
 from wormfs.core.model.records import InlineRange
 from wormfs.rpc import methods
 from wormfs.rpc.inline_ranges import inline_records
-from wormfs.rpc.map_deltas import complete
+from wormfs.rpc.map_deltas import KnownPages
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 MAP_TRIES = 16
 MAP_UNTRUSTED_TRIES = 3
-KNOWN_MAX_BYTES = 32 << 20
-"""The replies with pages that are kept, so that the master need only send changes. The longest one fits."""
-KNOWN_MAX = 1024
 
 
 def _same_stripes(state: InodeState, reply: metadata_pb2.FileMapReply) -> bool:
@@ -48,10 +44,7 @@ class FileMaps:
         self._session = session
         self.reader = reader
         self.keys = keys
-        # By inode and first stripe index: the digest and the serialized reply. They need no lease.
-        self._known = SizedLru[tuple[int, int], tuple[bytes, bytes]](
-            KNOWN_MAX_BYTES, lambda each: len(each[1]), KNOWN_MAX
-        )
+        self.known = KnownPages()
 
     def trusted_s(self, state: InodeState) -> float:
         """How long the state's attributes and map may still be trusted; 0 when not at all."""
@@ -72,17 +65,16 @@ class FileMaps:
         message = reply.message
         if message.attributes.change < state.attributes.change:
             return
-        if _same_stripes(state, message):
-            pass  # so reads under way may go on
-        elif message.attributes.change > state.attributes.change or not self.trusted(state):
+        is_same = _same_stripes(state, message)  # then reads under way may go on
+        if not is_same and (message.attributes.change > state.attributes.change or not self.trusted(state)):
             state.drop_map()
         state.adopt_attributes(message.attributes)
-        if not _same_stripes(state, message):
+        if not is_same:
             inline = self.decrypted(message.attributes, message.extents)
             if inline is not None:
                 state.adopt_map(message, inline)
             else:  # the map stays unknown: `fetch` gets all of it again, and the key
-                self._known.pop((state.inode, message.first_index))
+                self.known.forget(state.inode, message.first_index)
         cacheable_s = self._session.cacheable_s(reply.pushes_seen, state.inode)
         state.leases.read_granted(cacheable_s, trio.current_time())
 
@@ -127,16 +119,9 @@ class FileMaps:
         self, method: methods.Method[Any, metadata_pb2.FileMapReply], request: Any
     ) -> CallReply[metadata_pb2.FileMapReply]:
         """Send a request whose reply has a page of a map. Only the page's changes travel, if it is known."""
-        key = request.inode, getattr(request, "first_index", 0)
-        known = self._known.get(key)
-        if known is None and method is methods.METADATA_OPEN_FILE:  # most files are opened only once
-            self._known.put(key, (b"", b""))
-            return await self._session.query(method, request)
-        request.known_digest, page = known or (b"", b"")
+        base = self.known.name_in(request)
         reply = await self._session.query(method, request)
-        complete(reply.message, metadata_pb2.FileMapReply.FromString(page))
-        if reply.message.digest:
-            self._known.put(key, (reply.message.digest, reply.message.SerializeToString()))
+        self.known.complete(reply.message, base)
         return reply
 
     async def fetch(self, state: InodeState, index: int) -> None:

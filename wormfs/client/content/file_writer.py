@@ -81,7 +81,7 @@ class FileWriter:
         self._options = options
         self.stripes = StripeWriter(session.peers, session, pool, options)
         self.merger = StripeMerger(session, self.stripes, maps, pool)
-        self.commits = Commits(session, maps.keys)
+        self.commits = Commits(session, maps)
         self._flushes = DeferredFlushes(session.peers, nursery, options)
         self._slots = self.stripes.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first

@@ -353,20 +353,22 @@ class DirectoryListing(_message.Message):
     def __init__(self, inode: _Optional[int] = ..., page: _Optional[_Union[_filesystem_pb2.ReadDirReply, _Mapping]] = ...) -> None: ...
 
 class OpenFileRequest(_message.Message):
-    __slots__ = ("caller", "inode", "write", "truncate", "append", "known_digest")
+    __slots__ = ("caller", "inode", "write", "truncate", "append", "known_digest", "own_blocks")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     WRITE_FIELD_NUMBER: _ClassVar[int]
     TRUNCATE_FIELD_NUMBER: _ClassVar[int]
     APPEND_FIELD_NUMBER: _ClassVar[int]
     KNOWN_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    OWN_BLOCKS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     write: bool
     truncate: bool
     append: bool
     known_digest: bytes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., write: _Optional[bool] = ..., truncate: _Optional[bool] = ..., append: _Optional[bool] = ..., known_digest: _Optional[bytes] = ...) -> None: ...
+    own_blocks: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., write: _Optional[bool] = ..., truncate: _Optional[bool] = ..., append: _Optional[bool] = ..., known_digest: _Optional[bytes] = ..., own_blocks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class CloseFilesRequest(_message.Message):
     __slots__ = ("session_id", "inodes", "number", "opened")
@@ -381,20 +383,22 @@ class CloseFilesRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ..., inodes: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., opened: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GetFileMapRequest(_message.Message):
-    __slots__ = ("caller", "inode", "first_index", "count", "skip_holes", "known_digest")
+    __slots__ = ("caller", "inode", "first_index", "count", "skip_holes", "known_digest", "own_blocks")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     SKIP_HOLES_FIELD_NUMBER: _ClassVar[int]
     KNOWN_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    OWN_BLOCKS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     first_index: int
     count: int
     skip_holes: bool
     known_digest: bytes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ..., known_digest: _Optional[bytes] = ...) -> None: ...
+    own_blocks: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., skip_holes: _Optional[bool] = ..., known_digest: _Optional[bytes] = ..., own_blocks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class FileMapReply(_message.Message):
     __slots__ = ("attributes", "first_index", "count", "stripes", "patches", "extents", "write_lease", "sequence", "credit", "created", "parent", "packs", "buffers_saves", "digest", "delta")
@@ -431,22 +435,35 @@ class FileMapReply(_message.Message):
     def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., first_index: _Optional[int] = ..., count: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., write_lease: _Optional[bool] = ..., sequence: _Optional[int] = ..., credit: _Optional[_Union[Credit, _Mapping]] = ..., created: _Optional[bool] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., packs: _Optional[_Union[PackOffer, _Mapping]] = ..., buffers_saves: _Optional[bool] = ..., digest: _Optional[bytes] = ..., delta: _Optional[_Union[MapDelta, _Mapping]] = ...) -> None: ...
 
 class MapDelta(_message.Message):
-    __slots__ = ("stripes", "patches", "extents")
-    STRIPES_FIELD_NUMBER: _ClassVar[int]
-    PATCHES_FIELD_NUMBER: _ClassVar[int]
-    EXTENTS_FIELD_NUMBER: _ClassVar[int]
-    stripes: ListDelta
-    patches: ListDelta
-    extents: ListDelta
-    def __init__(self, stripes: _Optional[_Union[ListDelta, _Mapping]] = ..., patches: _Optional[_Union[ListDelta, _Mapping]] = ..., extents: _Optional[_Union[ListDelta, _Mapping]] = ...) -> None: ...
-
-class ListDelta(_message.Message):
-    __slots__ = ("dropped", "grown")
-    DROPPED_FIELD_NUMBER: _ClassVar[int]
-    GROWN_FIELD_NUMBER: _ClassVar[int]
-    dropped: _containers.RepeatedScalarFieldContainer[int]
-    grown: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, dropped: _Optional[_Iterable[int]] = ..., grown: _Optional[_Iterable[int]] = ...) -> None: ...
+    __slots__ = ("parts", "is_whole")
+    class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        STRIPE: _ClassVar[MapDelta.Kind]
+        PATCHES: _ClassVar[MapDelta.Kind]
+        EXTENT: _ClassVar[MapDelta.Kind]
+        BLOCK: _ClassVar[MapDelta.Kind]
+    STRIPE: MapDelta.Kind
+    PATCHES: MapDelta.Kind
+    EXTENT: MapDelta.Kind
+    BLOCK: MapDelta.Kind
+    class Part(_message.Message):
+        __slots__ = ("kind", "key", "data", "grows", "own")
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        DATA_FIELD_NUMBER: _ClassVar[int]
+        GROWS_FIELD_NUMBER: _ClassVar[int]
+        OWN_FIELD_NUMBER: _ClassVar[int]
+        kind: MapDelta.Kind
+        key: int
+        data: bytes
+        grows: bool
+        own: int
+        def __init__(self, kind: _Optional[_Union[MapDelta.Kind, str]] = ..., key: _Optional[int] = ..., data: _Optional[bytes] = ..., grows: _Optional[bool] = ..., own: _Optional[int] = ...) -> None: ...
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    IS_WHOLE_FIELD_NUMBER: _ClassVar[int]
+    parts: _containers.RepeatedCompositeFieldContainer[MapDelta.Part]
+    is_whole: bool
+    def __init__(self, parts: _Optional[_Iterable[_Union[MapDelta.Part, _Mapping]]] = ..., is_whole: _Optional[bool] = ...) -> None: ...
 
 class PackOffer(_message.Message):
     __slots__ = ("policy", "k", "has_parity", "compress")
@@ -501,14 +518,16 @@ class PublishFileRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., parent: _Optional[int] = ..., name: _Optional[bytes] = ..., new_parent: _Optional[int] = ..., new_name: _Optional[bytes] = ..., exclusive: _Optional[bool] = ..., condition: _Optional[_Union[_filesystem_pb2.EntryCondition, _Mapping]] = ..., preserve: _Optional[bool] = ..., only_check: _Optional[bool] = ..., uid: _Optional[int] = ..., groups: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AcquireWriteLeaseRequest(_message.Message):
-    __slots__ = ("caller", "inode", "known_digest")
+    __slots__ = ("caller", "inode", "known_digest", "own_blocks")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     KNOWN_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    OWN_BLOCKS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     known_digest: bytes
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., known_digest: _Optional[bytes] = ...) -> None: ...
+    own_blocks: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., known_digest: _Optional[bytes] = ..., own_blocks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class AllocateStripesRequest(_message.Message):
     __slots__ = ("caller", "inode", "count", "suspect_disks", "abandoned", "pack")
