@@ -43,7 +43,7 @@ class ClientList:
             if (held := self._leases.sessions.get(row.session_id)) is None:
                 continue
             notes = self._admission.notes.get(row.session_id) or Notes()
-            name = notes.label or hard_sessions.marked(row.label, "")
+            name = notes.label or hard_sessions.marked(row.label, "").removesuffix(hard_sessions.LOST_LOCKS)
             info = pb.ClientInfo(
                 id=row.session_id,
                 name=name,

@@ -14,7 +14,7 @@ from typing import Any
 
 import trio
 
-from wormfs.core.errors import InvalidError
+from wormfs.core.errors import InvalidError, NoSpaceError, UnavailableError
 from wormfs.core.leases.lock_table import LockTable, LockVerdict, Waiter
 from wormfs.core.leases.locks import RangeLock
 from wormfs.master.admission import SessionAdmission
@@ -51,6 +51,7 @@ class LockService:
         self.table = LockTable(shared_s=SHARED_S)
         self._granted: dict[Waiter, trio.Event] = {}  # waiting calls
         self._latest: dict[tuple[int, int], metadata_pb2.AcquireLockRequest] = {}  # by session and ticket
+        self._last_loss = 0  # the log has all lost locks when it has this entry
 
     def handlers(self) -> dict[Operation[Any, Any], Any]:
         """The handler of each operation on locks."""
@@ -117,7 +118,28 @@ class LockService:
         right = verdict is LockVerdict.GRANTED and self.table.give_right(
             request.session_id, request.inode, trio.current_time()
         )
+        if verdict is LockVerdict.GRANTED:
+            await self._log_losses()
         return metadata_pb2.AcquireLockReply(state=_STATES[verdict], right=right)
+
+    async def _log_losses(self) -> None:
+        """Return when no later master can give a lock back to a session that has lost it."""
+        for session in sorted(self.table.unlogged_losses):
+            try:
+                self._machine.sessions.mark_lost_locks(session, has_lost=True)
+            except NoSpaceError as error:  # the client must resume, or the lock would stay without an owner
+                raise UnavailableError(f"a lost lock cannot be logged: {error.message}") from error
+            self.table.unlogged_losses.remove(session)
+            self._last_loss = self._machine.log.last_sequence
+        await self._machine.log.wait_durable(self._last_loss)
+
+    def renewed(self, session: int) -> None:
+        """A renewal proves that a session has got the reply to its resume, and knows what it has lost."""
+        if self.table.forget_loss(session):
+            try:
+                self._machine.sessions.mark_lost_locks(session, has_lost=False)
+            except NoSpaceError:  # the next renewal tries again
+                self.table.note_loss(session)
 
     async def _ask(
         self, connection: Connection, request: metadata_pb2.AcquireLockRequest, lock: RangeLock

@@ -110,6 +110,8 @@ class SessionService:
                 self._leases.sessions[row.session_id].keep_s = HARD_KEEP_S
             if row.label.endswith(hard_sessions.EXPIRED) or row.label == MIRROR_LABEL:
                 self._leases.sessions[row.session_id].expires_s = trio.current_time()
+            if hard_sessions.has_lost_locks(row.label):
+                self.locks.table.note_loss(row.session_id)
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             try:
@@ -170,6 +172,8 @@ class SessionService:
                 self._admission.notes[session].expired_writes = self._changes(writes)
             self._keep_orphans(session)
             self._note_unflushed(session)
+            if not self._leases.sessions[session].resumed:  # any grant may be of a lock that it has
+                self.locks.table.note_loss(session)
             self._leases.expire(session, now_s)
             self.locks.table.expire(session)
             self.locks.wake()
@@ -417,6 +421,8 @@ class SessionService:
         if self._is_evicted(request.session_id):
             raise BusyError(f"an administrator has evicted session {request.session_id}: it loses its locks")
         known = self._leases.renew(request.session_id, trio.current_time(), request.forgotten)
+        if known:
+            self.locks.renewed(request.session_id)
         notes = self._admission.notes.get(request.session_id)
         if notes is not None and len(request.activity) <= ACTIVITY_MAX_BYTES:
             notes.activity = request.activity

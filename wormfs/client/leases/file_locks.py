@@ -19,7 +19,7 @@ evicted. Until the owner unlocks, reads and writes fail through each descriptor 
 """
 
 import logging
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
@@ -87,7 +87,7 @@ class FileLocks:
         self._used: dict[int, dict[LockOwner, set[LockableFile]]] = {}  # files used to take locks
         self._lost: dict[int, InodeLocks] = {}
         self._reports = LockReports(link, nursery, self._held)
-        self._asking: Counter[int] = Counter()  # lock requests without a reply, by inode
+        self._asking: dict[int, list[_LockRequest]] = {}  # those without a reply, by inode
         self._answered = trio.Event()  # set when one of them was answered
         self._tickets = 0
         self._kept: KeptLocks | None = None
@@ -254,11 +254,11 @@ class FileLocks:
 
     async def _ask(self, wanted: _LockRequest, wait: bool) -> None:
         """Let the master decide. Runs in its own task: if the caller is cancelled, the reply still counts."""
-        self._asking[wanted.inode] += 1
+        self._asking.setdefault(wanted.inode, []).append(wanted)
         try:
             await self._ask_until_decided(wanted, wait)
         finally:
-            self._asking[wanted.inode] -= 1
+            self._asking[wanted.inode].remove(wanted)
             if not self._asking[wanted.inode]:
                 del self._asking[wanted.inode]
             self._answered.set()
@@ -367,6 +367,9 @@ class FileLocks:
         """Report a change to the master, unless the mount has the lock right."""
         if inode not in self._rights:
             self._reports.changed(inode, lock, unlock=unlock)
+            asked = [each.lock for each in self._asking.get(inode, ()) if not each.over.is_set()]
+            if any(each.owner == lock.owner and each.overlaps(lock) for each in asked):
+                self._link.give_up_connection()  # else the report could undo a grant that is on its way
 
     @property
     def is_reported(self) -> bool:
@@ -391,13 +394,18 @@ class FileLocks:
         """The master took the locks of these inodes from this mount."""
         for inode in inodes:
             self._rights.pop(inode, None)
-            held = self._held.pop(inode, None)
-            if held is not None:
+            if inode in self._held:
                 log.error(
                     "inode %d: its locks are lost: this mount was evicted, or cut off for too long", inode
                 )
-                self._lost[inode] = held
-                self._keep(inode, LOSE_ALL, next(iter(held)))
+                self._keep(inode, LOSE_ALL, next(iter(self._lose(inode))))
+
+    def _lose(self, inode: int) -> InodeLocks:
+        """Add the locks of an inode to those that were lost earlier, and return them all."""
+        lost = self._lost.setdefault(inode, InodeLocks())
+        for lock in self._held.pop(inode):
+            lost.put(lock)
+        return lost
 
     # --- the mount's journal
 
@@ -416,7 +424,7 @@ class FileLocks:
                 for locks in (held, self._lost.get(inode, held)):
                     locks.release(lock.owner, lock.start, lock.end)
             elif step == LOSE_ALL:
-                self._lost[inode] = self._held.pop(inode)
+                self._lose(inode)
         for table in (self._held, self._lost):
             for inode in [inode for inode, locks in table.items() if not locks]:
                 del table[inode]

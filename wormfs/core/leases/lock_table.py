@@ -20,6 +20,9 @@ does not prove that the others wait too.
 
 A session whose leases expired keeps its locks until another session wants them, so a short network failure
 loses none. When the session resumes, the master names the inodes whose locks were lost.
+
+A new master trusts claims, so it must know who has *lost* locks and may not have heard of it. That alone is
+logged, before anybody is told of a grant.
 """
 
 from collections.abc import Iterable
@@ -79,6 +82,9 @@ class LockTable:
         self._waiting: dict[int, dict[LockOwner, list[Waiter]]] = {}  # the same, by session and owner
         self._of: dict[int, set[int]] = {}  # session -> inodes where it has locks or the lock right
         self._expired: set[int] = set()
+        self._lost: set[int] = set()  # sessions that may claim locks which they have lost
+        self.unlogged_losses: set[int] = set()
+        """Sessions that have lost locks. The caller removes those of which the log says so."""
         self._shared_until_s: dict[int, float] = {}
         self._granted: list[Waiter] = []
 
@@ -139,6 +145,7 @@ class LockTable:
             return iter(())
         for session in {held.owner.session for held in locks.in_the_way(wanted)} & self._expired:
             self._drop(session, inode)
+            self.note_loss(session)
         return locks.in_the_way(wanted)
 
     def _holds(self, inode: int, lock: RangeLock) -> bool:
@@ -254,6 +261,7 @@ class LockTable:
         holder = self.rights.get(inode, 0)
         if holder in self._expired:
             self._drop(holder, inode)
+            self.note_loss(holder)
             return 0
         return 0 if holder == session else holder
 
@@ -297,10 +305,25 @@ class LockTable:
         for inode in tuple(self._of.get(session, ())):
             self._grant_waiting(inode)
 
+    def note_loss(self, session: int) -> None:
+        """Others may get locks that the session believes it has. Its claims are not trusted any more."""
+        self._lost.add(session)
+        self.unlogged_losses.add(session)
+
+    def forget_loss(self, session: int) -> bool:
+        """The session has got the reply to its claims. True if it had lost locks."""
+        had_lost = session in self._lost
+        self._lost.discard(session)
+        self.unlogged_losses.discard(session)
+        return had_lost
+
     def end_session(self, session: int) -> None:
         """Release all locks of a session, and drop its requests."""
         self._forget_waiters(session)
+        if session in self._expired and session in self._of:  # its client may live, and its end may be lost
+            self.unlogged_losses.add(session)
         self._expired.discard(session)
+        self._lost.discard(session)
         for inode in tuple(self._of.get(session, ())):
             self._drop(session, inode)
             self._grant_waiting(inode)
@@ -309,9 +332,11 @@ class LockTable:
         """Replace a session's locks by those that it claims; returns the inodes whose locks it lost.
 
         `known`: the table already has all locks of the session, so a claim for any other inode is refused.
-        False on a master that started after the locks were granted. An expired session is always known.
+        False on a master that started after the locks were granted. A session that has expired, or has lost
+        locks, is always known.
         """
-        kept = set(self._of.get(session, ())) if known or session in self._expired else None
+        known = known or session in self._expired or session in self._lost
+        kept = set(self._of.get(session, ())) if known else None
         self._expired.discard(session)
         self._forget_waiters(session)
         had = {inode: self.rights.get(inode) == session for inode in self._of.get(session, ())}
@@ -324,6 +349,8 @@ class LockTable:
         ]
         for inode in had:
             self._grant_waiting(inode)
+        if lost:
+            self.note_loss(session)
         return lost
 
     def _claim(self, session: int, claim: HeldLocks) -> bool:

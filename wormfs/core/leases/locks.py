@@ -32,12 +32,15 @@ class RangeLock(NamedTuple):
     exclusive: bool
     pid: int = 0
 
+    def overlaps(self, other: "RangeLock") -> bool:
+        """Whether the two locks have a byte in common."""
+        return self.start <= other.end and other.start <= self.end
+
     def meets(self, other: "RangeLock") -> bool:
         """Whether the two locks conflict."""
         return (
             (self.exclusive or other.exclusive)
-            and self.start <= other.end
-            and other.start <= self.end
+            and self.overlaps(other)
             and self.owner != other.owner
             and self.owner.flock == other.owner.flock
         )

@@ -5,7 +5,7 @@ serves requests (docs/design/many-servers.md, speculative replies).
 """
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 
 from wormfs.core import events as ev
@@ -58,10 +58,21 @@ class SessionRegistry:
 
     def mark(self, session_id: int, mark: str) -> None:
         """Change the end of a session's label, if the cluster has that feature. Idempotent."""
-        old = self._read(lambda state: state.sessions.label(session_id))
-        new = hard_sessions.marked(old, mark)
-        if new != old and self._read(lambda state: state.features.has(Feature.HARD_SESSIONS)):
-            self._change(lambda _: Decision((SessionRelabelled(session_id, new),)))
+        self._relabel(session_id, lambda label: hard_sessions.marked(label, mark))
+
+    def mark_lost_locks(self, session_id: int, *, has_lost: bool) -> None:
+        """As `mark`, for LOST_LOCKS."""
+        self._relabel(session_id, lambda label: hard_sessions.with_lost_locks(label, has_lost=has_lost))
+
+    def _relabel(self, session_id: int, change: Callable[[str], str]) -> None:
+        def decide(state: SqliteState) -> Decision:
+            new = change(old := state.sessions.label(session_id))
+            is_due = (
+                new != old and state.sessions.has(session_id) and state.features.has(Feature.HARD_SESSIONS)
+            )
+            return Decision((SessionRelabelled(session_id, new),) if is_due else ())
+
+        self._change(decide)
 
     def close(self, session_id: int, *, may_return: bool = False) -> None:
         """End a session: its allocated stripes become garbage. Idempotent.

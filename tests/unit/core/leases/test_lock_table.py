@@ -174,4 +174,6 @@ def test_nothing_is_kept_of_sessions_that_ended() -> None:
         table.expire(session)
         table.end_session(session)
     table.age(now_s=3)
+    assert table.unlogged_losses == {1}
+    table.unlogged_losses.clear()
     assert not any(vars(table)[name] for name in vars(table) if name not in ("shared_s", "tickets"))
