@@ -100,6 +100,7 @@ OTHER_NUMBERS = frozenset(
         "length_bytes",
         "offsets_bytes",
         "lengths_bytes",
+        "wanted_bytes",
         "start",
         "end",
         "owner",

@@ -312,7 +312,7 @@ def _fold_patches(state: "SqliteState", _: At, request: md.FoldPatchesRequest) -
 COMPACT_PATCHES = Operation(
     m.Method("FoldPatches", md.FoldPatchesRequest, types_pb2.Empty),
     Permission.SERVE,
-    inodes=("files.inode",),
+    inodes=("inode", "files.inode"),
     decide=_fold_patches,
     reaches=lambda _, request: [each.inode for each in request.files],
 )
