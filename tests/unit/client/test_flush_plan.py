@@ -202,6 +202,15 @@ async def test_overwrites_pay_for_the_merges_that_bound_their_waste(world_with):
         assert world.stripes.read_bytes <= 1.5 * needed_bytes
 
 
+async def test_a_ring_of_synced_overwrites_is_rewritten_rarely(world_with):
+    async with world_with(**UNCACHED) as world:
+        file = await world.file(STRIPE)
+        for number in range(130):
+            await world.write(file, number % 8 * 128 * KIB, 128 * KIB)
+        moved_bytes = 1.5 * world.stripes.put_bytes + world.stripes.read_bytes
+        assert moved_bytes <= 2.2 * 1.5 * 130 * 128 * KIB
+
+
 async def test_a_page_never_gets_too_many_overlays(world_with, monkeypatch):
     monkeypatch.setattr(flush_plan, "PAGE_OVERLAYS_MAX", 40)
     async with world_with(**UNCACHED) as world:

@@ -21,7 +21,6 @@ from wormfs.client.content.flush_plan import (
     Range,
     Reason,
     is_kept,
-    is_save,
     plan_flush,
 )
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
@@ -379,7 +378,7 @@ class FileWriter:
         """Commit these ranges, which are in `storing`, as inline data."""
         begun = [state.storing[each.index] for each in small]
         try:
-            pieces = [(each.index, piece) for each in small for piece in self._short(state, each.dirty)]
+            pieces = [(each.index, piece) for each in small for piece in self.short_pieces(state, each.dirty)]
             await self.commits.send_pieces(state, pieces)
         except BaseException as error:
             why = error if isinstance(error, WormError) else UnavailableError("the commit was cancelled")
@@ -393,18 +392,13 @@ class FileWriter:
             for storing in begun:
                 storing.ended.set()
 
-    def _short(self, state: InodeState, dirty: DirtyStripe) -> list[Piece]:
+    def short_pieces(self, state: InodeState, dirty: DirtyStripe) -> list[Piece]:
         """Dirty bytes as pieces that are short enough for inline data."""
         if not dirty.has_short_pieces:
             state.version += 1  # reads under way may have the buffer
             if (buffer := dirty.into_short_pieces()) is not None:
                 self._pool.release(buffer)
         return dirty.pieces
-
-    def prepare_save(self, state: InodeState) -> bool:
-        """True: a synced file goes into the write buffer, and its dirty pieces are fit for that now."""
-        saves = is_save(state, are_disks_slow=self._are_disks_slow)
-        return saves and bool(self._short(state, state.dirty[0]))
 
     # --- flushes ------------------------------------------------------------------------------
 
@@ -501,12 +495,13 @@ class FileWriter:
             has_overlays=trio.current_time() >= self._overlays_from_s,
             replaces_ranges=Feature.DENSE_OVERLAYS in self._peers.map.features,
             scatters_inline=not self._session.link.master_is_older,
-            are_disks_slow=self._are_disks_slow,
+            are_disks_slow=self.are_disks_slow,
             is_cached=lambda segment: self._reader.segments.in_memory(state.inode, segment) is not None,
         )
 
     @property
-    def _are_disks_slow(self) -> bool:
+    def are_disks_slow(self) -> bool:
+        """See Conditions."""
         return bool(self._peers.spinning_disks) or self._slots.is_used
 
     def _clean(self, state: InodeState) -> None:

@@ -1,4 +1,4 @@
-"""Plans a flush: which dirty bytes become inline data, patches in an overlay, or stripes.
+"""Plans a flush: which dirty bytes become inline data, a part of a pack, patches in an overlay, or stripes.
 
 A flush sends what is dirty. A range becomes a stripe if that costs about the same as a patch, or once, when
 it has grown full and the client still has its earlier bytes. Stored bytes are read again only if a range or a
@@ -17,7 +17,8 @@ from typing import NamedTuple
 from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.patch_map import PatchPage
 from wormfs.client.content.pieces import PIECES_MAX, DirtyStripe, Piece, Runs, runs_bytes, total_bytes, union
-from wormfs.core.content.packs import save_max_bytes
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.content.packs import file_max_bytes, save_max_bytes
 from wormfs.core.layout.file_map import inline_limit_bytes
 from wormfs.core.layout.holes import holes_between, is_dense
 from wormfs.core.limits import (
@@ -37,6 +38,8 @@ COMPACTIONS_PER_OVERLAY = 2
 """While a page has too many overlays, each new one pays for so many rewrites that empty the oldest one."""
 COMMIT_SLACK_BYTES = 1 << 20
 """Space kept free on a page of the map: the master also counts the commit's inline ranges on other pages."""
+NEW_PIECES_MAX = 64
+"""One delegated command commits so many pieces."""
 _STAGGER = 16
 
 
@@ -46,6 +49,13 @@ class Reason(Enum):
     WRITE_BACK = auto()  # it is old, or memory is short; no program waits
     SYNC = auto()  # a program waits until it is durable
     COMMIT = auto()  # the file is closed, recalled, or changed in another way
+
+
+class NewFile(Enum):
+    """Where all bytes of a new, small file go."""
+
+    INLINE = auto()
+    PACK = auto()
 
 
 class Conditions(NamedTuple):
@@ -87,7 +97,7 @@ def plan_flush(
 ) -> FlushPlan:
     """Plan the flush of dirty ranges, by index. They lie on one page, and the state has its map."""
     ranges = [Range(index, each, state.inline.get(index, ())) for index, each in dirty.items()]
-    if reason is Reason.SYNC and is_save(state, are_disks_slow=conditions.are_disks_slow):
+    if plan_new_file(state, reason, None, are_disks_slow=conditions.are_disks_slow) is NewFile.INLINE:
         return FlushPlan(inline=ranges)
     plan, space = FlushPlan(), InlineSpace(state, scattered=conditions.scatters_inline)
     patched = []
@@ -108,11 +118,32 @@ def plan_flush(
     return plan
 
 
-def is_save(state: InodeState, *, are_disks_slow: bool) -> bool:
-    """Whether a new file that a program syncs goes into the master's write buffer as a whole."""
-    if not (are_disks_slow and state.buffers_saves):
-        return False
-    return state.size_bytes <= save_max_bytes(state.stripe_size_bytes) and state.is_all_new
+def plan_new_file(
+    state: InodeState,
+    reason: Reason,
+    kind: PackKind | None,
+    *,
+    are_disks_slow: bool = False,
+    is_crowded: bool = False,
+) -> NewFile | None:
+    """The first rule of `plan_flush`, which needs no map. None: the file is not new, or not small.
+
+    `kind`: of the packs that the caller can write. `is_crowded`: other files would share the pack.
+    """
+    dirty, size, stripe_bytes = state.dirty.get(0), state.size_bytes, state.stripe_size_bytes
+    if dirty is None or state.storing or state.attributes.allocated_bytes:
+        return None
+    is_small, is_whole = size <= min(INLINE_MAX_BYTES, stripe_bytes), dirty.covers(0, size)
+    may_buffer = reason is Reason.SYNC and are_disks_slow and state.buffers_saves
+    if is_whole and may_buffer and size <= save_max_bytes(stripe_bytes):
+        return NewFile.INLINE
+    # A pack without parity is less safe than the metadata.
+    wants_pack = kind is not None and (not is_small or (is_crowded and kind.has_parity))
+    if is_whole and wants_pack and size <= file_max_bytes(stripe_bytes):
+        return NewFile.PACK
+    return (
+        NewFile.INLINE if is_small and dirty.buffer is None and len(dirty.pieces) <= NEW_PIECES_MAX else None
+    )
 
 
 def is_kept(state: InodeState, ranges: Sequence[Range], reason: Reason) -> bool:
@@ -190,7 +221,8 @@ def _is_overfull(state: InodeState, index: int, added: Runs) -> bool:
     if patches.count + len(added) > share * RANGE_PATCHES_MAX:
         return True
     base = [] if stripe is None else [(0, stripe.valid_bytes)]
-    live_min_bytes = (runs_bytes(base) + patches.total_bytes + runs_bytes(added)) / (1 + share * WASTE_FACTOR)
+    waste_factor = WASTE_FACTOR * (1 + share) / 2  # with less, the rewrites would cost more than the writes
+    live_min_bytes = (runs_bytes(base) + patches.total_bytes + runs_bytes(added)) / (1 + waste_factor)
     if runs_bytes(base) >= live_min_bytes:  # mostly, and without a look at each patch
         return False
     patched = [(start, start + length) for start, length, _, _ in unpack(patches.packed)]

@@ -168,14 +168,6 @@ class InodeState:
         """Whether bytes wait to be committed."""
         return bool(self.dirty or self.storing)
 
-    @property
-    def is_all_new(self) -> bool:
-        """Whether the file has no committed bytes, and the dirty ones of its first stripe fill it."""
-        dirty = self.dirty.get(0)
-        if dirty is None or self.storing or self.attributes.allocated_bytes:
-            return False
-        return dirty.covers(0, self.size_bytes)
-
     def _dirty_new_bytes(self) -> int:
         """About how many more bytes the file will have allocated when all its bytes are flushed."""
         added = 0

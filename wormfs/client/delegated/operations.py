@@ -18,8 +18,9 @@ from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
 from wormfs.client.content.commits import encrypted_ranges
 from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_writing
+from wormfs.client.content.flush_plan import NEW_PIECES_MAX, NewFile, Reason, plan_new_file
 from wormfs.client.content.inode_state import InodeState
-from wormfs.client.content.pieces import DirtyStripe, Piece, pieces_of
+from wormfs.client.content.pieces import Piece, pieces_of
 from wormfs.client.content.shared_packs import PackBatcher
 from wormfs.client.delegated.closed_files import ClosedStripes
 from wormfs.client.delegated.grants import Grants
@@ -46,7 +47,6 @@ from wormfs.rpc.inline_ranges import inline_checksum
 from wormfs.rpc.v1 import metadata_pb2
 
 T = TypeVar("T")
-_PIECES_MAX = 64
 
 
 class DelegatedOperations:
@@ -234,36 +234,16 @@ class DelegatedOperations:
 
     def can_commit(self, state: InodeState) -> bool:
         """Whether the dirty bytes are the first ones of a held file that is small, or fits into a pack."""
-        row, dirty = self._held.rows.get(state.inode), state.dirty.get(0)
-        if row is None or dirty is None or row.allocated_bytes:
+        row = self._held.rows.get(state.inode)
+        if row is None or row.allocated_bytes or not plan_new_file(state, Reason.COMMIT, self._kind(state)):
             return False
-        if state.size_bytes > min(INLINE_MAX_BYTES, row.stripe_size_bytes):
-            if not self._fits_pack(state, dirty):
-                return False
-        elif dirty.buffer is not None or len(dirty.pieces) > _PIECES_MAX:
-            return False
-        if state.storing or state.stripes or state.unanswered or state.gate.lock.locked():
+        if state.stripes or state.unanswered or state.gate.lock.locked():
             return False
         return state.leases.can_write and state.leases.read and self._keys.can_write(row.share)
 
-    @property
-    def _writes_packs(self) -> bool:
-        return self._wants_packs and not self._packs.is_paused
-
-    def _fits_pack(self, state: InodeState, dirty: DirtyStripe) -> bool:
-        kind = state.pack_kind
-        if kind is None or not self._writes_packs:
-            return False
-        most_bytes = file_max_bytes(kind.stripe_size_bytes)
-        return state.size_bytes <= most_bytes and dirty.covers(0, state.size_bytes)
-
-    def _pack_kind(self, state: InodeState, dirty: DirtyStripe, now_s: float) -> PackKind | None:
-        """The kind of pack for a file that is committed now. None: its bytes go into the metadata."""
-        kind, is_in_burst = state.pack_kind, self._commands.burst.takes(state.size_bytes, now_s)
-        if kind is None or state.size_bytes > INLINE_MAX_BYTES:
-            return kind
-        # A pack without parity is less safe than the metadata.
-        return kind if is_in_burst and kind.has_parity and self._fits_pack(state, dirty) else None
+    def _kind(self, state: InodeState) -> PackKind | None:
+        """The kind of packs that a file may join now."""
+        return state.pack_kind if self._wants_packs and not self._packs.is_paused else None
 
     def commit(self, state: InodeState, *, synced: bool = False) -> Inode | None:
         """Commit a file's dirty data, if `can_commit`. `synced`: a program waits until they are durable."""
@@ -272,9 +252,17 @@ class DelegatedOperations:
             return None
         row, dirty, mtime_ns = self._held.rows[state.inode], state.dirty[0], state.local_mtime_ns
         row = row.written(state.size_bytes, dirty.dirty_bytes, mtime_ns, row.change)
-        kind = None if synced and self._writer.prepare_save(state) else self._pack_kind(state, dirty, now_s)
-        file = None if kind is None else PackFile.closed(kind, row.inode, dirty.joined(), now_s)
-        pieces = dirty.pieces if file is None else pieces_of(bytes(file.data))
+        kind, file = self._kind(state), None
+        form = plan_new_file(
+            state,
+            Reason.SYNC if synced else Reason.COMMIT,
+            kind,
+            are_disks_slow=synced and self._writer.are_disks_slow,
+            is_crowded=self._commands.burst.takes(state.size_bytes, now_s),
+        )
+        if kind is not None and form is NewFile.PACK:
+            file = PackFile.closed(kind, row.inode, dirty.joined(), now_s)
+        pieces = self._writer.short_pieces(state, dirty) if file is None else pieces_of(bytes(file.data))
         commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)
         if not self._send([row.inode], self._now_ns(), commands, file):
             return None
@@ -288,7 +276,7 @@ class DelegatedOperations:
     ) -> list[dict[str, Any]]:
         """The commands that commit a file's last range. A pack may take their bytes."""
         fields = {"inode": state.inode, "size_bytes": state.size_bytes, "mtime_ns": state.local_mtime_ns}
-        count = DELEGATED_PART_MAX_BYTES // INLINE_MAX_BYTES if for_pack else _PIECES_MAX
+        count = DELEGATED_PART_MAX_BYTES // INLINE_MAX_BYTES if for_pack else NEW_PIECES_MAX
         parts = [pieces[first : first + count] for first in range(0, len(pieces), count)] or [pieces]
         return [
             {
@@ -350,7 +338,7 @@ class DelegatedOperations:
         async with locked_for_writing(state):
             if self._long_kind(state) is None:
                 return
-            most_bytes = file_max_bytes(kind.stripe_size_bytes) if self._writes_packs else 0
+            most_bytes = file_max_bytes(kind.stripe_size_bytes) if self._kind(state) else 0
             for index in [index for index, tail in state.dirty.items() if tail.dirty_bytes > most_bytes]:
                 if state.dirty[index].dirty_bytes >= FILE_MIN_BYTES:
                     await self._writer.store_deferred(state, index)

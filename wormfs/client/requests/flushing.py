@@ -12,6 +12,7 @@ import trio
 
 from wormfs.client.content.entries import Handle, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
+from wormfs.client.content.flush_plan import NewFile, Reason, plan_new_file
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.shared_packs import PackPlace, SharedPacks
 from wormfs.client.delegated.operations import DelegatedOperations
@@ -20,7 +21,6 @@ from wormfs.client.leases.lost_changes import LOST
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.options import ClientOptions
-from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import DataLossError, SessionExpiredError, StaleError, WormError
 from wormfs.core.limits import DELEGATED_PART_MAX_BYTES
 from wormfs.core.model.patches import PACK_NUMBER, pack
@@ -36,11 +36,11 @@ def _offered_kind(reply: metadata_pb2.FileMapReply) -> PackKind | None:
     return PackKind(offer.policy, file.share, *shape, offer.compress, offer.has_parity, for_objects=True)
 
 
-def _fits(state: InodeState) -> bool:
-    """Whether all bytes of a file are dirty, and are its first ones."""
+def _fits(state: InodeState, kind: PackKind) -> bool:
+    """Whether a file goes into a pack, if others share it."""
     if state.kernel_attributes is not None or not state.leases.can_write or state.unanswered:
         return False
-    return state.size_bytes <= file_max_bytes(state.stripe_size_bytes) and state.is_all_new
+    return plan_new_file(state, Reason.COMMIT, kind, is_crowded=True) is NewFile.PACK
 
 
 class UploadPacks:
@@ -69,7 +69,7 @@ class UploadPacks:
         """
         kind = state.upload_kind
         self.end(state)
-        if kind is None or not _fits(state):
+        if kind is None or not _fits(state, kind):
             return bool(await flush(state))
         result: bool | None = None
 
@@ -81,15 +81,15 @@ class UploadPacks:
             if place is None:
                 result = await flush(state)
             else:
-                await self._commit(state, place)
+                await self._commit(state, kind, place)
 
         spans = [span for _, span in state.dirty[0].spans()]
         data = spans[0] if len(spans) == 1 else b"".join(spans)
         await self._packs.store(data, state.inode, find_kind, commit, only_shared=True)
         return bool(result)
 
-    async def _commit(self, state: InodeState, place: PackPlace) -> None:
-        if not _fits(state):
+    async def _commit(self, state: InodeState, kind: PackKind, place: PackPlace) -> None:
+        if not _fits(state, kind):
             raise StaleError(f"inode {state.inode}: its write lease has ended")
         patch = types_pb2.RangePatches(packed=pack([(0, state.size_bytes, PACK_NUMBER, place.offset_bytes)]))
         try:
