@@ -21,7 +21,6 @@ def without_confirmations(monkeypatch):
     """A client has its commands confirmed only when a test asks for that."""
     monkeypatch.setattr(delegated_commands, "LINGER_S", 3600)
     monkeypatch.setattr(delegated_commands, "UNCONFIRMED_MAX_S", 3600)
-    monkeypatch.setattr(delegated_commands, "AHEAD_FILES", 10_000)
 
 
 async def write_and_stop(site):
