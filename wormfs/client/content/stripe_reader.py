@@ -5,7 +5,6 @@ from the same range of any k others. Of copies, and of parity, those in the clie
 """
 
 import logging
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -42,17 +41,18 @@ LONE_CALL_MAX_BYTES = 256 << 10
 
 @dataclass(slots=True)
 class _Gather:
-    """Chunk ranges being fetched for one read; `have` maps chunk index to its bytes."""
+    """The fetches of one read: the same range of several chunks, by the chunk's index."""
 
-    needed: int  # from so many chunks all others can be rebuilt
+    inode: int
+    stripe: types_pb2.Stripe
+    start: int
+    length: int
     have: dict[int, memoryview] = field(default_factory=dict)
     problems: dict[int, WormError] = field(default_factory=dict)
+    running: set[int] = field(default_factory=set)
+    slow: set[int] = field(default_factory=set)  # no read relies on these
+    scratch: list[bytearray] = field(default_factory=list)  # for chunks that were not wanted
     changed: trio.Event = field(default_factory=trio.Event)
-
-    def notify(self) -> None:
-        """Wake the reader that waits for progress."""
-        self.changed.set()
-        self.changed = trio.Event()
 
 
 class StripeReader:
@@ -129,74 +129,77 @@ class StripeReader:
     async def _read_chunks(
         self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]
     ) -> None:
-        gather = _Gather(stripe.k)
-        scratch: list[bytearray] = []
+        gather = _Gather(inode, stripe, start, length)
         try:
             async with trio.open_nursery() as nursery:
-                fetch = _Fetcher(self, inode, stripe, start, length, gather, nursery)
-                await self._drive(stripe, wanted, fetch, scratch)
+                await self._drive(gather, wanted, nursery)
                 nursery.cancel_scope.cancel()
             # Raised outside the nursery, which would wrap the error in an exception group.
             missing = [j for j in wanted if j not in gather.have]
-            if missing and len(gather.have) < gather.needed:
+            if missing and len(gather.have) < stripe.k:
                 raise self._kind_of_failure(stripe, gather)(self._explain(stripe, gather))
             if missing:
-                self._rebuild(stripe, gather, missing, wanted)
-                for j in fetch.slow.difference(gather.have):
+                codec = get_codec(stripe.codec, stripe.k, stripe.m)
+                codec.decode(gather.have, missing, [wanted[j] for j in missing])
+                for j in gather.slow.difference(gather.have):
                     self._peers.probe_node_of(stripe.disks[j])
         finally:
             gather.have.clear()
-            for buffer in scratch:
+            for buffer in gather.scratch:
                 self._pool.release(buffer)
 
-    async def _drive(
-        self,
-        stripe: types_pb2.Stripe,
-        wanted: dict[int, memoryview],
-        fetch: "_Fetcher",
-        scratch: list[bytearray],
-    ) -> None:
+    async def _drive(self, gather: _Gather, wanted: dict[int, memoryview], nursery: trio.Nursery) -> None:
         """Start fetches until all wanted chunks, or any k chunks, have arrived, or none is left to fetch."""
-        gather = fetch.gather
+        stripe, have, running = gather.stripe, gather.have, gather.running
         doubtful = {j for j in wanted if self._peers.likely_down(stripe.disks[j])}
-        sound = [j for j in wanted if j not in doubtful]
-        for j in sound:
-            fetch.start(j, wanted[j])
         spare = [j for j in range(stripe.k + stripe.m) if j not in wanted]
         near = self._peers.near_disks
         spare.sort(key=lambda j: (self._peers.likely_down(stripe.disks[j]), stripe.disks[j] not in near))
         queue = [*spare, *sorted(doubtful)]
 
-        def start_next() -> bool:
-            if not queue:
-                return False
-            j = queue.pop(0)
-            if j in wanted:
-                fetch.start(j, wanted[j])
-            else:
-                buffer = self._pool.acquire(fetch.length)
-                scratch.append(buffer)
-                fetch.start(j, memoryview(buffer))
-            return True
+        def start(j: int) -> None:
+            if (out := wanted.get(j)) is None:
+                gather.scratch.append(self._pool.acquire(gather.length))
+                out = memoryview(gather.scratch[-1])
+            running.add(j)
+            nursery.start_soon(self._fetch, gather, j, out)
 
+        for j in wanted:
+            if j not in doubtful:
+                start(j)
         hedge_at_s = trio.current_time() + self._options.hedge_s
-        while not all(j in gather.have for j in wanted) and len(gather.have) < gather.needed:
+        while not all(j in have for j in wanted) and len(have) < stripe.k:
             impaired = bool(doubtful or gather.problems)
             if impaired or trio.current_time() >= hedge_at_s:
-                while len(gather.have) + fetch.in_flight < gather.needed and start_next():
-                    pass
-            if fetch.in_flight == 0:
+                while queue and len(have) + len(running) < stripe.k:
+                    start(queue.pop(0))
+            if not running:
                 return
-            changed = gather.changed
             if impaired or not queue:
                 hedge_at_s = max(hedge_at_s, trio.current_time() + self._options.hedge_s)
             with trio.move_on_at(hedge_at_s) as scope:
-                await changed.wait()
+                await gather.changed.wait()
             if scope.cancelled_caught:  # slow, not failed: fetch other chunks, too
-                fetch.mark_slow()
-                while fetch.fresh_in_flight + len(gather.have) < gather.needed and start_next():
-                    pass
+                gather.slow |= running
+                while queue and len(have) + len(running - gather.slow) < stripe.k:
+                    start(queue.pop(0))
                 hedge_at_s = trio.current_time() + self._options.hedge_s
+
+    async def _fetch(self, gather: _Gather, chunk: int, out: memoryview) -> None:
+        inode, stripe, start = gather.inode, gather.stripe, gather.start
+        each_s, all_s = self._options.chunk_read_s, self._options.deadline_s
+        try:
+            peer = self._peers.peer_of_disk(stripe.disks[chunk])
+            if not await self._read_local(inode, stripe, chunk, out):
+                await get_chunk(peer, inode, stripe, chunk, start, out, timeout_s=each_s, longest_s=all_s)
+            gather.have[chunk] = out
+        except WormError as error:
+            gather.problems[chunk] = error
+            log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, error.message)
+        finally:
+            gather.running.discard(chunk)
+            gather.changed.set()
+            gather.changed = trio.Event()
 
     def _kind_of_failure(self, stripe: types_pb2.Stripe, gather: _Gather) -> type[TooFewChunksError]:
         if any(isinstance(error, RefusedError) for error in gather.problems.values()):
@@ -205,7 +208,7 @@ class StripeReader:
             isinstance(error, UnavailableError) or stripe.disks[chunk] in self._peers.offline_disks
             for chunk, error in gather.problems.items()
         )
-        if len(gather.have) + offline < gather.needed:
+        if len(gather.have) + offline < stripe.k:
             return TooFewChunksError
         is_starting = any(
             type(each) is UnavailableError and each.is_reply for each in gather.problems.values()
@@ -218,78 +221,6 @@ class StripeReader:
             f"stripe {stripe.stripe_id}: {len(gather.have)} of the {stripe.k} chunks needed can be read "
             f"({causes}); bring the nodes or disks back"
         )
-
-    def _rebuild(
-        self, stripe: types_pb2.Stripe, gather: _Gather, missing: Sequence[int], wanted: dict[int, memoryview]
-    ) -> None:
-        codec = get_codec(stripe.codec, stripe.k, stripe.m)
-        codec.decode(gather.have, missing, [wanted[j] for j in missing])
-
-
-class _Fetcher:
-    """Starts chunk fetches of one read and keeps count of them."""
-
-    def __init__(
-        self,
-        reader: StripeReader,
-        inode: int,
-        stripe: types_pb2.Stripe,
-        start: int,
-        length: int,
-        gather: _Gather,
-        nursery: trio.Nursery,
-    ) -> None:
-        self._reader = reader
-        self._inode = inode
-        self._stripe = stripe
-        self._start = start
-        self.length = length
-        self.gather = gather
-        self._nursery = nursery
-        self._running: set[int] = set()
-        self.slow: set[int] = set()
-
-    @property
-    def in_flight(self) -> int:
-        """Fetches not ended yet."""
-        return len(self._running)
-
-    @property
-    def fresh_in_flight(self) -> int:
-        """Fetches not ended and not known to be slow."""
-        return len(self._running - self.slow)
-
-    def mark_slow(self) -> None:
-        """Do not rely on any fetch that is under way now."""
-        self.slow |= self._running
-
-    def start(self, chunk: int, out: memoryview) -> None:
-        """Begin fetching a chunk's range into `out`."""
-        self._running.add(chunk)
-        self._nursery.start_soon(self._fetch, chunk, out)
-
-    async def _fetch(self, chunk: int, out: memoryview) -> None:
-        try:
-            peer = self._reader._peers.peer_of_disk(self._stripe.disks[chunk])
-            options = self._reader._options
-            if not await self._reader._read_local(self._inode, self._stripe, chunk, out):
-                await get_chunk(
-                    peer,
-                    self._inode,
-                    self._stripe,
-                    chunk,
-                    self._start,
-                    out,
-                    timeout_s=options.chunk_read_s,
-                    longest_s=options.deadline_s,
-                )
-            self.gather.have[chunk] = out
-        except WormError as error:
-            self.gather.problems[chunk] = error
-            log.debug("stripe %d chunk %d: %s", self._stripe.stripe_id, chunk, error.message)
-        finally:
-            self._running.discard(chunk)
-            self.gather.notify()
 
 
 def block_range(start: int, end: int, chunk_length: int) -> tuple[int, int]:
