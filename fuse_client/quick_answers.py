@@ -111,11 +111,7 @@ class QuickAnswers:
         opened = self._files.get(number)
         if not self._may_fill(opened.handle):
             return None
-        content: bytes | memoryview | None = None
-        if opened.handle.state.stripes or opened.handle.state.patch_pages:
-            content = self._filesystem.read_now(opened.handle, offset_bytes, length_bytes, others_wait)
-        if content is None:
-            content = self._filesystem.known_read(opened.handle, offset_bytes, length_bytes)
+        content = self._filesystem.read_now(opened.handle, offset_bytes, length_bytes, others_wait)
         if content is not None:
             self._reads.note(opened)
             traffic.read_bytes += len(content)

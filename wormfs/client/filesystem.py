@@ -146,13 +146,14 @@ class FileSystem:
         self, files: OpenFiles, known: KnownAnswers, uploads: UploadPacks, options: ClientOptions
     ) -> None:
         """Operations on the content of open files."""
-        reading = ReadRequests(files, known)
+        quick = QuickReader(files, options)
+        reading = ReadRequests(files, quick)
         writing = WriteRequests(files, options)
         flushing = FlushRequests(files, self.delegated, uploads, options)
         sparse = SparseFiles(files, self.caches, writing, options)
         copying = CopyRequests(files, reading, writing, sparse)
         self.read = reading.read
-        self.read_now = QuickReader(files, options).read_now
+        self.read_now = quick.read_now
         self.write = writing.write
         self.known_write = writing.known_write
         self.flush = flushing.flush
@@ -163,7 +164,7 @@ class FileSystem:
         self.seek = sparse.seek
         self.copy_range = copying.copy_range
         self.share_slices = copying.share_slices
-        self.known_read = known.known_read
+        self.known_read = quick.known_read
         self.known_flush = known.known_flush
 
     async def run(

@@ -20,7 +20,7 @@ from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.leases.open_inodes import only_appends
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError, WormError
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, JOINED_PATCHES_MAX, NAME_MAX_BYTES
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NAME_MAX_BYTES
 from wormfs.core.model.mirrors import SET_ASIDE_LINK
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import BY_TIME_NAME, LIST_NAME
@@ -57,7 +57,7 @@ class KnownAnswers:
         self._locks = files.locks
         self._kernel = files.kernel
         self._nursery = nursery
-        self._reader = reader = files.maps.reader
+        reader = files.maps.reader
         self._next_files = NextFiles(reader.stripes.packs, reader.segments.expect, options.ahead_bytes // 2)
 
     # --- answers ----------------------------------------------------------------------------------
@@ -173,33 +173,6 @@ class KnownAnswers:
             return state
         shown = metadata_pb2.FileMapReply(attributes=attributes_message(row), count=FILE_MAP_PAGE_DEFAULT)
         return _unopened_state(shown, [InlineRange(0, data)], trio.current_time() + left_s)
-
-    def known_read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> bytes | None:
-        """Read a clean file from its inline ranges, or from cached patches. Fewer bytes only at the end."""
-        state = handle.state
-        if not handle.open or handle.flags & os.O_ACCMODE == os.O_WRONLY:
-            return None
-        if state.gate.map_recall_over is not None or state.has_dirty or self._trusted_s(state) <= 0:
-            return None
-        if self._locks.has_lost(handle):
-            return None
-        size = state.stripe_size_bytes
-        index, start = divmod(offset_bytes, size)
-        end = start + min(length_bytes, state.size_bytes - offset_bytes)
-        if end <= start:
-            return b""
-        if end > size or index in state.stripes or not state.has_map(index):
-            return None
-        if state.patches(index).count > JOINED_PATCHES_MAX:  # they are slow to resolve twice
-            return None
-        segments = state.segments(index, start, end)
-        if (found := self._reader.in_memory(state, segments)) is None:
-            return None
-        found = bytes(found)
-        self._reader.end(
-            state, self._reader.begin(state, handle.pattern, offset_bytes, end - start), segments
-        )
-        return found
 
     def known_flush(self, handle: Handle) -> bool:
         """Whether closing a descriptor needs no work: no byte is dirty, and no error must be reported."""

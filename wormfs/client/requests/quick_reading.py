@@ -1,4 +1,4 @@
-"""Reads stripes without a task: from the stripe cache, or a range of one chunk from a fast node or disk.
+"""Reads without a task: from memory, or a range of one chunk from a fast node or disk.
 
 No other task runs during such a read. So no recall and no write can change the file's map under it.
 """
@@ -42,26 +42,36 @@ class QuickReader:
         self._local = LocalBlocks(self._peers.meter) if options.local_reads else None
         self._backoff = Backoff()
 
+    def known_read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> bytes | None:
+        """A copy of bytes that are in memory. Fewer than asked for only at the end of the file."""
+        found = self.read_now(handle, offset_bytes, length_bytes, None)
+        return None if found is None else bytes(found)
+
     def read_now(
-        self, handle: Handle, offset_bytes: int, length_bytes: int, others_wait: Callable[[], bool]
+        self, handle: Handle, offset_bytes: int, length_bytes: int, others_wait: Callable[[], bool] | None
     ) -> bytes | memoryview | None:
         """Return bytes as `ReadRequests.read` does, valid until the next await. None: call that.
 
         `others_wait()`: whether the client has other requests. Their reads should then run side by side.
+        Without `others_wait`, nothing is fetched.
         """
         state = handle.state
         size = state.stripe_size_bytes
         index, start = divmod(offset_bytes, size)
         end = start + min(length_bytes, state.size_bytes - offset_bytes)
-        if not start < end <= size or not self._is_readable(handle, index):
+        if end > size or not self._is_readable(handle, index):
             return None
+        if end <= start:
+            return b""
         if state.patch_pages and state.patches(index).count > JOINED_PATCHES_MAX:
             return None  # so many are slow to resolve, and the task would do that again
-        run = self._reader.begin(state, handle.pattern, offset_bytes, end - start)
         segments = state.segments(index, start, end)
         found = self._reader.in_memory(state, segments)
+        if found is None and others_wait is None:
+            return None
+        run = self._reader.begin(state, handle.pattern, offset_bytes, end - start)
         # The later reads of a run come side by side, so tasks serve them sooner.
-        if found is None and len(segments) == 1 and run.start_bytes == offset_bytes:
+        if found is None and others_wait and len(segments) == 1 and run.start_bytes == offset_bytes:
             _, length, stripe, at = segments[0]
             if isinstance(stripe, types_pb2.Stripe):
                 found = self._fetch(state.inode, stripe, at, at + length, others_wait)
