@@ -30,7 +30,7 @@ from wormfs.core.namespace.renaming import decide_rename
 from wormfs.core.placement.moving import Move, decide_adopt_chunks
 from wormfs.core.state import Decision
 from wormfs.metadata.state.checks import check_namespace
-from wormfs.metadata.state.undo_records import IN_SNAPSHOT, TABLES
+from wormfs.metadata.state.undo_records import TABLES
 
 NAMES = [b"a", b"b", b"c", b"d"]
 Dump = dict[bytes, object]
@@ -246,17 +246,3 @@ def test_snapshots_hold_what_they_held_and_free_the_rest(seed: int) -> None:
 
 
 REFUSALS = [kind for kind in WormError.__subclasses__() if kind is not DataLossError]
-
-
-@pytest.mark.parametrize(
-    "query",
-    [
-        "SELECT name, inode FROM entries WHERE parent = ? AND name > ? ORDER BY name LIMIT 9",
-        "SELECT stripe_index, file FROM stripes WHERE inode = ? AND stripe_index >= ? ORDER BY 1 LIMIT 9",
-        "SELECT offset_bytes, data FROM extents WHERE inode = ? AND offset_bytes >= ? ORDER BY offset_bytes",
-        "SELECT stripe_index, packed FROM patches WHERE inode = ? AND stripe_index >= ? ORDER BY 1",
-    ],
-)
-def test_a_page_of_a_snapshot_reads_no_other_rows(query: str) -> None:
-    rows = FileWorld().state.connection.execute(f"EXPLAIN QUERY PLAN {IN_SNAPSHOT}{query}", (1, 2, 3))
-    assert [row[3] for row in rows if "SCAN" in row[3] or "TEMP" in row[3]] == []

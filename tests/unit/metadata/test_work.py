@@ -1,4 +1,4 @@
-"""A request about a range of a file, or a page of a directory, costs nothing for what lies behind it."""
+"""A request costs nothing for the rows, snapshots, shares and keys that it does not concern."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT as PAGE
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import InlineRange
-from wormfs.core.model.snapshot_inodes import number_in
+from wormfs.core.model.snapshot_inodes import Shown, number_in, parts_of
 from wormfs.core.namespace.changes import decide_set_attr, decide_unlink
 from wormfs.core.namespace.snapshots import decide_take
 from wormfs.master.snapshots.comparing import changes_in
@@ -141,3 +141,50 @@ def test_the_pages_of_a_directory_in_a_snapshot_are_full_among_names_of_other_ti
             assert [name for name, _ in page] == listed[at : at + limit]
             if limit > len(listed):
                 break
+
+
+def rewrite_stripe(world):
+    world.fill_in([0])
+
+
+def replace_name(world):
+    world.file(b"new")
+    world.rename(ROOT_INODE, b"new", ROOT_INODE, b"name")
+
+
+VERSIONED = {
+    "map": (rewrite_stripe, lambda world, old: len(map_reply(world.state, old, 0, PAGE).stripes) == 1),
+    "lookup": (replace_name, lambda world, old: world.state.names.get(top_beside(old), b"name")),
+    "listing": (replace_name, lambda world, old: world.state.names.page(top_beside(old), b"", 10)),
+}
+
+
+def top_beside(shown):
+    return Shown(ROOT_INODE, parts_of(shown.inode).slot).number
+
+
+@pytest.mark.parametrize("age", [0, -2], ids=["oldest", "recent"])
+@pytest.mark.parametrize("name", VERSIONED)
+def test_a_snapshot_costs_nothing_for_the_versions_that_other_snapshots_have(name, age):
+    work, (change, read) = Work(), VERSIONED[name]
+    for count in sizes(10):
+        world, shown = World(), []
+        for _ in range(count):
+            change(world)
+            shown.append(world.snapshot())
+        with work.counting(world.state.connection):
+            assert read(world, shown[age])
+    work.assert_flat()
+
+
+def test_the_first_rows_of_a_snapshot_cost_nothing_for_those_behind_them():
+    work = Work()
+    for count in sizes(10):
+        world = World()
+        world.fill_in(range(count))
+        old, content = world.snapshot(), world.state.content
+        world.fill_in(range(0, count, 2))
+        with work.counting(world.state.connection):
+            assert [each.index for each in content.stripes_from(old.inode, 1, 2)] == [1, 2]
+            assert content.stripe(old.inode, 1).index == content.next_held_stripe(old, 1) == 1
+    work.assert_flat()

@@ -21,7 +21,6 @@ from wormfs.metadata.state.stripe_index import Key, StripeIndex
 from wormfs.metadata.state.undo_records import (
     CHECKED_EXTENTS,
     EXTENTS,
-    IN_CHECKED_SNAPSHOT,
     PATCHES,
     STRIPES,
     SqliteUndoRecords,
@@ -33,8 +32,10 @@ _STRIPE_COLUMNS = (
     "policy, file, seal, "
     "coalesce((SELECT compressed_bytes FROM compressed_stripes c WHERE c.stripe_id = stripes.stripe_id), 0)"
 )
+_INDEXES = "WHERE inode = ? AND stripe_index >= ? AND stripe_index < ?"
 _IN_RANGE = "FROM extents WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes"
 _EXTENTS, _CHECKED_EXTENTS = f"SELECT {ROW}, NULL {_IN_RANGE}", f"SELECT {ROW}, checksum {_IN_RANGE}"
+_SPANS = f"SELECT offset_bytes, length_bytes {_IN_RANGE}"
 
 
 def _stripe(row: Sequence[Any]) -> Stripe:
@@ -77,27 +78,22 @@ class SqliteContent:
 
     def stripe(self, inode: int, index: int) -> Stripe | None:
         """The stripe at an index."""
-        row = self._select(
-            f"SELECT {_STRIPE_COLUMNS} FROM stripes WHERE inode = ? AND stripe_index = ?", (inode, index)
-        ).fetchone()
+        query = f"SELECT {_STRIPE_COLUMNS} FROM stripes WHERE inode = ? AND stripe_index = ?"
+        row = self._select(STRIPES, query, inode, index).fetchone()
         return None if row is None else _stripe(row)
 
     def stripes_from(
         self, inode: int, first_index: int, limit: int = -1, end_index: int = OVERLAY_FIRST_INDEX
     ) -> Iterator[Stripe]:
         """Stripes in [first, end), in order. The usual end leaves overlays out."""
-        rows = self._select(
-            f"SELECT {_STRIPE_COLUMNS} FROM stripes WHERE inode = ? AND stripe_index >= ? "
-            "AND stripe_index < ? ORDER BY stripe_index LIMIT ?",
-            (inode, first_index, end_index, limit),
-        )
-        for row in rows:
+        query = f"SELECT {_STRIPE_COLUMNS} FROM stripes {_INDEXES} ORDER BY stripe_index LIMIT ?"
+        for row in self._select(STRIPES, query, inode, first_index, end_index, limit):
             yield _stripe(row)
 
     def stripe_count(self, inode: int, first_index: int, end_index: int) -> int:
         """How many stripes or overlays a file has in [first, end)."""
-        query = "SELECT count(*) FROM stripes WHERE inode = ? AND stripe_index >= ? AND stripe_index < ?"
-        return int(self._select(query, (inode, first_index, end_index)).fetchone()[0])
+        query = f"SELECT count(*) FROM stripes {_INDEXES}"
+        return int(self._select(STRIPES, query, inode, first_index, end_index).fetchone()[0])
 
     def stripe_by_id(self, inode: int, stripe_id: int) -> Stripe | None:
         """A file's stripe of that id; looks at every stripe of the file."""
@@ -240,12 +236,8 @@ class SqliteContent:
         """The packed patches of the stripes [first, end) that have some, by index, in order."""
         if not self.new_format_used:
             return {}
-        rows = self._select(
-            "SELECT stripe_index, packed FROM patches WHERE inode = ? AND stripe_index >= ? "
-            "AND stripe_index < ? ORDER BY stripe_index LIMIT ?",
-            (inode, first_index, end_index, limit),
-        )
-        return dict(rows)
+        query = f"SELECT stripe_index, packed FROM patches {_INDEXES} ORDER BY stripe_index LIMIT ?"
+        return dict(self._select(PATCHES, query, inode, first_index, end_index, limit))
 
     def uneven_after(self, after: Key, limit: int) -> tuple[list[Key], Key | None]:
         """The overlays and the cut or punched stripes among the next rows, and the next `after`."""
@@ -272,38 +264,24 @@ class SqliteContent:
 
     def inline_spans(self, inode: int, start_bytes: int, end_bytes: int) -> list[Span]:
         """Inline ranges that begin in [start, end), in order."""
-        rows = self._select(
-            "SELECT offset_bytes, length_bytes FROM extents "
-            "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? ORDER BY offset_bytes",
-            (inode, start_bytes, end_bytes),
-        )
-        return list(map(make_span, rows))
+        return list(map(make_span, self._select(EXTENTS, _SPANS, inode, start_bytes, end_bytes)))
 
     def inline_bytes(self, inode: int, start_bytes: int, end_bytes: int) -> int:
         """Bytes of all inline ranges that begin in [start, end)."""
-        (total_bytes,) = self._select(
-            "SELECT coalesce(sum(length_bytes), 0) FROM extents "
-            "WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ?",
-            (inode, start_bytes, end_bytes),
-        ).fetchone()
-        return int(total_bytes)
+        query = f"SELECT coalesce(sum(length_bytes), 0) {_IN_RANGE}"
+        return int(self._select(EXTENTS, query, inode, start_bytes, end_bytes).fetchone()[0])
 
     def inline_spans_from(self, inode: int, start_bytes: int) -> Iterator[Span]:
         """Inline ranges that begin at `start_bytes` or beyond, in order."""
-        rows = self._select(
-            "SELECT offset_bytes, length_bytes FROM extents "
-            "WHERE inode = ? AND offset_bytes >= ? ORDER BY offset_bytes",
-            (inode, start_bytes),
-        )
-        for row in rows:
+        for row in self._select(EXTENTS, _SPANS, inode, start_bytes, NUMBER_MAX):
             yield Span._make(row)
 
     def inline_ranges(self, inode: int, start_bytes: int, end_bytes: int) -> list[InlineRange]:
         """Inline ranges that begin in [start, end), in order, with their bytes. Raises InlineDamageError."""
         if self._features.has_inline_checksums:
-            rows = self._select(_CHECKED_EXTENTS, (inode, start_bytes, end_bytes), IN_CHECKED_SNAPSHOT)
+            rows = self._select(CHECKED_EXTENTS, _CHECKED_EXTENTS, inode, start_bytes, end_bytes)
         else:
-            rows = self._select(_EXTENTS, (inode, start_bytes, end_bytes))
+            rows = self._select(EXTENTS, _EXTENTS, inode, start_bytes, end_bytes)
         found = []
         for offset, data, length, start, checksum in rows.fetchall():
             if checksum is not None and checksum != row_checksum(offset, data, length, start):
@@ -317,9 +295,10 @@ class SqliteContent:
 
     def has_encrypted(self, inode: int) -> bool:
         """Whether any bytes of a file are encrypted."""
+        query = "SELECT 1 FROM {} WHERE inode = ? AND {} LIMIT 1"
         return any(
-            self._select(f"SELECT 1 FROM {encrypted} AND inode = ? LIMIT 1", (inode,)).fetchone()
-            for encrypted in ("stripes WHERE seal != x''", "extents WHERE sealed_start IS NOT NULL")
+            self._select(table, query.format(table.name, encrypted), inode).fetchone()
+            for table, encrypted in ((STRIPES, "seal != x''"), (EXTENTS, "sealed_start IS NOT NULL"))
         )
 
     def listed_bytes(self, inode: int) -> int:
@@ -420,11 +399,8 @@ class SqliteContent:
         size = row.stripe_size_bytes
         found = [stripe.index for stripe in self.stripes_from(row.inode, first_index, 1, end_index)]
         found += self.patches(row.inode, first_index, end_index, 1)
-        query = (
-            "SELECT offset_bytes FROM extents WHERE inode = ? AND offset_bytes >= ? AND offset_bytes < ? "
-            "ORDER BY offset_bytes LIMIT 1"
-        )
-        inline = self._select(query, (row.inode, first_index * size, min(end_index * size, NUMBER_MAX)))
+        query, end_bytes = f"SELECT offset_bytes {_IN_RANGE} LIMIT ?", min(end_index * size, NUMBER_MAX)
+        inline = self._select(EXTENTS, query, row.inode, first_index * size, end_bytes, 1)
         return min([*found, *[offset_bytes // size for (offset_bytes,) in inline]], default=None)
 
     def tail_offset(self, row: Inode, rows: int) -> int:

@@ -9,7 +9,7 @@ from collections import ChainMap, Counter
 from collections.abc import Callable, Mapping
 from itertools import islice
 
-from wormfs.core.limits import NUMBER_MAX
+from wormfs.core.limits import NAMES_END, NUMBER_MAX
 from wormfs.core.model.records import Inode, Snapshot
 from wormfs.core.model.snapshot_inodes import (
     BY_TIME,
@@ -23,7 +23,7 @@ from wormfs.core.model.snapshot_inodes import (
 from wormfs.core.namespace.snapshots import HIDDEN
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import INLINE_XATTRS_VERSION
-from wormfs.metadata.state.undo_records import XATTRS, SqliteUndoRecords
+from wormfs.metadata.state.undo_records import ENTRIES, XATTRS, SqliteUndoRecords
 
 CACHED_ROWS = 16_384  # about 10 MiB
 CHANGED_ROWS = 1_000
@@ -127,7 +127,8 @@ def shown_entry(kept: SqliteUndoRecords, parent: int, name: bytes) -> int | None
             by_time = shown._replace(depth=BY_TIME)
             return by_time.number if _row_of_slot_0(kept, by_time) else None
         return top_of(kept, shown.inode, _by_name(kept, shown.inode).get(name.decode(errors="replace")))
-    row = kept.select("SELECT inode FROM entries WHERE parent = ? AND name = ?", (parent, name)).fetchone()
+    query = "SELECT inode FROM entries WHERE parent = ? AND name = ?"
+    row = kept.select(ENTRIES, query, parent, name).fetchone()
     return None if row is None else _child(kept, shown, row[0])
 
 
@@ -242,17 +243,18 @@ class SqliteInodes:
     def xattr(self, inode: int, name: bytes) -> bytes | None:
         """An extended attribute's value."""
         query = "SELECT value FROM xattrs WHERE inode = ? AND name = ?"
-        row = self._kept.select(query, (inode, name)).fetchone()
+        row = self._kept.select(XATTRS, query, inode, name).fetchone()
         return None if row is None else row[0]
 
     def xattr_names(self, inode: int, after: bytes = b"", limit: int = -1) -> list[bytes]:
         """Names behind `after`, in byte order. `limit` -1: all."""
-        query = "SELECT name FROM xattrs WHERE inode = ? AND name > ? ORDER BY name LIMIT ?"
-        return [row[0] for row in self._kept.select(query, (inode, after, limit))]
+        query = "SELECT name FROM xattrs WHERE inode = ? AND name BETWEEN ? AND ? ORDER BY name LIMIT ?"
+        return [row[0] for row in self._kept.select(XATTRS, query, inode, after + b"\0", NAMES_END, limit)]
 
     def xattr_sizes(self, inode: int) -> dict[bytes, int]:
         """The length of each value, by name."""
-        return dict(self._kept.select("SELECT name, length(value) FROM xattrs WHERE inode = ?", (inode,)))
+        query = "SELECT name, length(value) FROM xattrs WHERE inode = ?"
+        return dict(self._kept.select(XATTRS, query, inode))
 
     def _xattr_bytes(self, inode: int, name: bytes) -> int:
         query = "SELECT length(name) + length(value) FROM xattrs WHERE inode = ? AND name = ?"

@@ -72,7 +72,8 @@ class SqliteNames:
 
     def of_inode(self, parent: int, inode: int) -> bytes:
         """A name of an inode that the directory holds. Looks through all of the directory's names."""
-        row = self._kept.select("SELECT name FROM entries WHERE parent = ? AND inode = ?", (parent, inode))
+        query = "SELECT name FROM entries WHERE parent = ? AND inode = ?"
+        row = self._kept.select(ENTRIES, query, parent, more=(inode,))
         return bytes(row.fetchone()[0]) or SET_ASIDE_PATH
 
     def put(self, parent: int, name: bytes, inode: int) -> None:

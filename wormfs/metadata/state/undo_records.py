@@ -43,10 +43,6 @@ class UndoTable(NamedTuple):
     keys: tuple[str, ...]  # the first one is an inode
     values: tuple[str, ...]  # the first one is never NULL in the real table
 
-    def same_key(self, one: str, other: str) -> str:
-        """The condition that the rows with these aliases have one key."""
-        return " AND ".join(f"{one}.{key} = {other}.{key}" for key in self.keys)
-
     @property
     def given_key(self) -> str:
         """The condition that a row has the key in the parameters ?2 and ?3."""
@@ -72,22 +68,42 @@ class UndoTable(NamedTuple):
         return f"INSERT INTO kept_{self.name} ({', '.join(columns)}) VALUES ({','.join('?' * len(columns))})"
 
     @property
+    def kept_keys(self) -> str:
+        """Defines `kept_keys`: those of inode ?2 from ?3 to ?4 with undo records, in order, and then NULL.
+
+        Each takes one seek, however many snapshots have a record of it.
+        """
+        inode, key = self.keys
+        first = f"SELECT min({key}) FROM kept_{self.name} WHERE {inode} = ?2 AND {key} <= ?4 AND {key}"
+        return (
+            f"WITH RECURSIVE kept_keys(found) AS (SELECT ({first} >= ?3) "
+            f"UNION ALL SELECT ({first} > found) FROM kept_keys WHERE found IS NOT NULL)"
+        )
+
+    @property
     def shown(self) -> str:
-        """Put before a query of the real table, it makes the query read snapshot ?1 instead."""
-        name, keys = self.name, ", ".join(f"o.{key}" for key in self.keys)
-        later = f"FROM kept_{name} n WHERE {self.same_key('n', 'o')} AND n.snapshot >= ?1"
-        values = ", ".join(self.values)
-        real, kept = f"{values} FROM main.{name} o", f"{values} FROM kept_{name} o"
+        """Put before a query of the real table, it makes the query read snapshot ?1 instead.
+
+        The query must need no more than the first ?5 rows that the snapshot has in the range of `kept_keys`.
+        """
+        name, (inode, key), values = self.name, self.keys, ", ".join(self.values)
+        later = f"FROM kept_{name} n WHERE n.{inode} = ?2 AND n.snapshot >= ?1 AND n.{key} ="
+        record = f"CROSS JOIN kept_{name} o ON o.{inode} = ?2 AND o.{key} = found AND o.snapshot ="
+        records = (
+            f"(SELECT found, snapshot AS number FROM kept_keys "
+            f"{record} (SELECT min(n.snapshot) {later} found) "
+            f"WHERE o.{self.values[0]} IS NOT NULL LIMIT ?5) {record} number"
+        )
+        real, kept = f"{values} FROM main.{name} o", f"{values} FROM {records}"
         if self is STRIPES:
             real = f"{_NAMING_FILE.replace('s.inode', 'o.inode')} FROM main.stripes o"
             kept = (
-                f"{_NAMING_FILE} FROM kept_stripes o CROSS JOIN main.stripes s "
+                f"{_NAMING_FILE} FROM {records} CROSS JOIN main.stripes s "
                 f"ON s.inode = o.inode + {MADE_UP} AND s.stripe_index = o.kept_index"
             )
         return (
-            f"{name} AS NOT MATERIALIZED (SELECT {keys}, {real} WHERE NOT EXISTS (SELECT 1 {later}) "
-            f"UNION ALL SELECT {keys}, {kept} WHERE o.{self.values[0]} IS NOT NULL "
-            f"AND o.snapshot >= ?1 AND o.snapshot = (SELECT min(n.snapshot) {later}))"
+            f"{self.kept_keys}, {name} AS NOT MATERIALIZED (SELECT o.{inode}, o.{key}, {real} "
+            f"WHERE NOT EXISTS (SELECT 1 {later} o.{key}) UNION ALL SELECT o.{inode}, o.{key}, {kept}) "
         )
 
 
@@ -102,10 +118,7 @@ PATCHES = UndoTable("patches", ("inode", "stripe_index"), ("packed",))
 TABLES = (STRIPES, EXTENTS, PATCHES, XATTRS, ENTRIES, INODES)
 """In the order of a purge. Inodes are last: they tell which snapshots need the other rows."""
 _KEEP = {table: (table.is_kept, table.keep, table.keep_absent) for table in (*TABLES, CHECKED_EXTENTS)}
-
-IN_SNAPSHOT = f"WITH {', '.join(table.shown for table in TABLES if table is not INODES)} "
-"""Put before a query, it makes the query read a snapshot, whose number is one more, first parameter."""
-IN_CHECKED_SNAPSHOT = IN_SNAPSHOT.replace(EXTENTS.shown, CHECKED_EXTENTS.shown)
+_SHOWN = {table: table.shown for table in _KEEP if table is not INODES}
 
 COPY_STRIPE = (
     f"INSERT INTO stripes SELECT inode + {MADE_UP}, ?3, {_NAMING_FILE} FROM stripes s "
@@ -120,12 +133,12 @@ _KEEP_INODE = (
     f"WHERE NOT EXISTS ({INODES.is_kept})"
 )
 
-_NAME_BEHIND = " UNION ALL ".join(
-    f"SELECT * FROM (SELECT name FROM {table} WHERE parent = ?1 AND name > ?2 "
-    "ORDER BY name LIMIT 1 OFFSET ?3)"
-    for table in ("entries", "kept_entries")
+_NAME_BEHIND = (
+    f"{ENTRIES.kept_keys} SELECT * FROM (SELECT found FROM kept_keys WHERE found NOT NULL LIMIT 1 OFFSET ?1) "
+    "UNION ALL SELECT * FROM "
+    "(SELECT name FROM entries WHERE parent = ?2 AND name >= ?3 ORDER BY name LIMIT 1 OFFSET ?1)"
 )
-"""In each of the two tables, the name that follows ?3 rows behind the name ?2 of directory ?1."""
+"""In each of the two tables, the name that follows ?1 names of directory ?2 from ?3 on."""
 
 _NO_ROW = (None,) * len(INODES.values)
 Older = Callable[[int], Sequence[Snapshot]]
@@ -163,15 +176,21 @@ class SqliteUndoRecords:
 
     # --- reading ------------------------------------------------------------------------------
 
-    def select(self, query: str, parameters: Sequence[Any], prefix: str = IN_SNAPSHOT) -> sqlite3.Cursor:
-        """Run a query about one inode, which is the first parameter, and may be in a snapshot."""
-        if parameters[0] < MADE_UP:
-            return self._execute(query, parameters)
-        shown = parts_of(parameters[0])
-        snapshot = self.snapshot_of(shown)
+    def select(
+        self, table: UndoTable, query: str, inode: int, *bounds: int | bytes, more: Sequence[int] = ()
+    ) -> sqlite3.Cursor:
+        """Run a query about an inode, which may be in a snapshot. The other arguments are its parameters.
+
+        `bounds` are nothing, one key, or the first key and the last one or end. Those two may be followed by
+        the query's LIMIT, if it orders by the key and has no other condition.
+        """
+        snapshot = None if inode < MADE_UP else self.snapshot_of(parts_of(inode))
         if snapshot is None:
-            return self._execute(query, parameters)
-        return self._execute(prefix + query, (snapshot.number, shown.inode, *parameters[1:]))
+            return self._execute(query, (inode, *bounds, *more))
+        first, last = (bounds[0], bounds[:2][-1]) if bounds else (0, NAMES_END)  # numbers sort before names
+        limit, inode = bounds[2] if len(bounds) > 2 else -1, real_inode(inode)
+        parameters = snapshot.number, inode, first, last, limit, inode, *bounds, *more
+        return self._execute(_SHOWN[table] + query, parameters)
 
     def names_page(self, parent: int, after: bytes, limit: int) -> list[tuple[bytes, int]]:
         """The first names behind `after` of a directory in a snapshot, with their real inodes.
@@ -180,15 +199,16 @@ class SqliteUndoRecords:
         one. So it is asked for ranges that hold about a page of rows.
         """
         query = (
-            "SELECT name, inode FROM entries WHERE parent = ? AND name > ? AND name <= ? "
+            "SELECT name, inode FROM entries WHERE parent = ? AND name >= ? AND name <= ? "
             "ORDER BY name LIMIT ?"
         )
         page: list[tuple[bytes, int]] = []
         count = limit
         while len(page) < limit and after != NAMES_END:
-            ends = self._execute(_NAME_BEHIND, (real_inode(parent), after, count)).fetchall()
+            first = after + b"\0"
+            ends = self._execute(_NAME_BEHIND, (count, real_inode(parent), first, NAMES_END)).fetchall()
             last = min([name for (name,) in ends], default=NAMES_END)
-            page += self.select(query, (parent, after, last, limit - len(page)))
+            page += self.select(ENTRIES, query, parent, first, last, limit - len(page))
             after, count = last, 2 * count
         return page
 
