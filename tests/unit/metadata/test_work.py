@@ -13,9 +13,10 @@ from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT as PAGE
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import InlineRange
-from wormfs.core.model.snapshot_inodes import Shown, number_in, parts_of
+from wormfs.core.model.snapshot_inodes import BY_TIME, Shown, number_in, parts_of
 from wormfs.core.namespace.changes import decide_set_attr, decide_unlink
 from wormfs.core.namespace.snapshots import decide_take
+from wormfs.core.shares.membership import decide_make_share
 from wormfs.master.snapshots.comparing import changes_in
 from wormfs.metadata.operations.replies import map_reply
 
@@ -175,6 +176,24 @@ def test_a_snapshot_costs_nothing_for_the_versions_that_other_snapshots_have(nam
         with work.counting(world.state.connection):
             assert read(world, shown[age])
     work.assert_flat()
+
+
+def test_a_name_in_by_time_costs_nothing_for_other_snapshots():
+    lookup, page = Work(), Work()
+    for count in sizes(10):
+        world = World()
+        top = world.folder().inode
+        world.take(decide_make_share(world.state, "share", world.row(top)))
+        for _ in range(count):
+            world.at = world.at._replace(time_ns=world.at.time_ns + 10**9)
+            world.snapshot()
+        names, by_time = world.state.names, Shown(top, 0, BY_TIME).number
+        with page.counting(world.state.connection):
+            _, (name, inode) = names.page(by_time, b"", 2)
+        with lookup.counting(world.state.connection):
+            assert names.get(by_time, name) == inode
+    lookup.assert_flat()
+    page.assert_flat()
 
 
 def test_the_first_rows_of_a_snapshot_cost_nothing_for_those_behind_them():

@@ -17,7 +17,6 @@ a real one, so mounts, leases, shares and copies need no rule for snapshots.
 """
 
 from datetime import UTC, datetime
-from functools import lru_cache
 from typing import NamedTuple
 
 from wormfs.core.errors import InvalidError, ReadOnlyError
@@ -93,7 +92,6 @@ def in_mirror(directory: int) -> int:
     return Shown(directory, MIRROR_SLOT, BY_TIME).number
 
 
-@lru_cache(maxsize=4096)  # each lookup in `.by-time` asks for all snapshots
 def time_name(taken_ns: int) -> bytes:
     """The name of a snapshot in `.by-time`."""
     return datetime.fromtimestamp(taken_ns // 10**9, UTC).strftime(TIME_FORMAT).encode()

@@ -6,8 +6,10 @@ Rows are kept in memory and written back by `flush`, so that a hot directory cos
 import sqlite3
 import stat
 from collections import ChainMap, Counter
-from collections.abc import Callable, Mapping
-from itertools import islice
+from collections.abc import Iterator, Mapping
+from heapq import merge
+from itertools import groupby, islice
+from operator import itemgetter
 
 from wormfs.core.limits import NAMES_END, NUMBER_MAX
 from wormfs.core.model.records import Inode, Snapshot
@@ -18,8 +20,8 @@ from wormfs.core.model.snapshot_inodes import (
     Shown,
     parts_of,
     slot_of,
-    time_name,
 )
+from wormfs.core.model.snapshot_sets import CLUSTER
 from wormfs.core.namespace.snapshots import HIDDEN
 from wormfs.metadata.state.head import StateHead
 from wormfs.metadata.state.schema import INLINE_XATTRS_VERSION
@@ -89,14 +91,14 @@ def top_of(kept: SqliteUndoRecords, directory: int, snapshot: Snapshot | None) -
 
 
 def _tops_by_time(
-    kept: SqliteUndoRecords, directory: int, wanted: Callable[[bytes], bool]
-) -> dict[bytes, int]:
-    """The wanted entries of `.by-time`. Of the snapshots of one second it has the last."""
-    tops = {}
-    for snapshot in reversed(list(kept.snapshots.showing(kept.share_of(directory)))):
-        if wanted(name := time_name(snapshot.taken_ns)) and top_of(kept, directory, snapshot):
-            tops[name] = Shown(directory, slot_of(snapshot.number), BY_TIME).number
-    return tops
+    kept: SqliteUndoRecords, directory: int, first: bytes, last: bytes
+) -> Iterator[tuple[bytes, int]]:
+    """The entries of `.by-time` in a range, in order. Of the snapshots of one second it has the last."""
+    shares = {CLUSTER, kept.share_of(directory)}
+    found = merge(*[kept.snapshots.of(each).with_time_names(first, last) for each in shares])
+    for name, named in groupby(found, key=itemgetter(0)):
+        if numbers := [snapshot.number for _, snapshot in named if top_of(kept, directory, snapshot)]:
+            yield name, Shown(directory, slot_of(numbers[-1]), BY_TIME).number
 
 
 def _by_name(kept: SqliteUndoRecords, directory: int) -> Mapping[str, Snapshot]:
@@ -111,7 +113,7 @@ def shown_page(kept: SqliteUndoRecords, parent: int, after: bytes, limit: int) -
     if shown.slot:
         return [(name, _child(kept, shown, inode)) for name, inode in kept.names_page(parent, after, limit)]
     if shown.depth:
-        return sorted(_tops_by_time(kept, shown.inode, lambda name: name > after).items())[:limit]
+        return list(islice(_tops_by_time(kept, shown.inode, after + b"\0", NAMES_END), limit))
     named = sorted((name.encode(), snapshot) for name, snapshot in _by_name(kept, shown.inode).items())
     tops = ((name, top_of(kept, shown.inode, snapshot)) for name, snapshot in named if name > after)
     return list(islice(((name, top) for name, top in tops if top is not None), limit))
@@ -122,7 +124,7 @@ def shown_entry(kept: SqliteUndoRecords, parent: int, name: bytes) -> int | None
     shown = parts_of(parent)
     if not shown.slot:
         if shown.depth:
-            return _tops_by_time(kept, shown.inode, lambda each: each == name).get(name)
+            return dict(_tops_by_time(kept, shown.inode, name, name)).get(name)
         if name == BY_TIME_NAME:
             by_time = shown._replace(depth=BY_TIME)
             return by_time.number if _row_of_slot_0(kept, by_time) else None
