@@ -465,6 +465,10 @@ class SharesView(Protocol):
         """All shares by number."""
 
     @property
+    def by_name(self) -> Mapping[str, Share]:
+        """The same by name."""
+
+    @property
     def former(self) -> Mapping[str, int]:
         """The numbers of renamed shares by their former names. No share has such a name now."""
 

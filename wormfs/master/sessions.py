@@ -273,9 +273,11 @@ class SessionService:
         reply: metadata_pb2.OpenSessionReply,
     ) -> int:
         """Choose the session's root, and whether it gets exclusive leases. Returns the share, or 0."""
-        shares = self._machine.keeper.identity.shares.all.values() if request.share_root else ()
-        # A running client keeps its share, also if another one has taken the name by which it knows it.
-        name = next((each.name for each in shares if each.inode == request.share_root), request.share)
+        shares, name = self._machine.keeper.identity.shares, request.share
+        named = shares.by_name.get(name)
+        if request.share_root and (named is None or named.inode != request.share_root):
+            # A running client keeps its share, also if another one has taken the name by which it knows it.
+            name = next((each.name for each in shares.all.values() if each.inode == request.share_root), name)
         mounted = self._gate.mounted(principal, name)
         if mounted is None:
             reply.grants_exclusive = request.answers_itself

@@ -5,6 +5,7 @@ import pytest
 from tests.support.work import Work, sizes
 from tests.unit.core.layout.test_owners import SharingWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
+from wormfs.core import events as ev
 from wormfs.core.apply import apply
 from wormfs.core.content.cloning import next_index
 from wormfs.core.content.copying import decide_copy
@@ -16,7 +17,8 @@ from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import BY_TIME, Shown, number_in, parts_of
 from wormfs.core.namespace.changes import decide_set_attr, decide_unlink
 from wormfs.core.namespace.snapshots import decide_take
-from wormfs.core.shares.membership import decide_make_share
+from wormfs.core.shares.membership import decide_make_share, share_named
+from wormfs.core.shares.share_access import share_to_mount
 from wormfs.master.snapshots.comparing import changes_in
 from wormfs.metadata.operations.replies import map_reply
 
@@ -194,6 +196,18 @@ def test_a_name_in_by_time_costs_nothing_for_other_snapshots():
             assert names.get(by_time, name) == inode
     lookup.assert_flat()
     page.assert_flat()
+
+
+def test_a_share_is_found_without_a_look_at_the_others():
+    work = Work()
+    for count in sizes(10):
+        world = World()
+        world.apply(*[ev.ShareMade(each, f"s{each}", ROOT_INODE) for each in range(1, count + 1)])
+        with work.counting():
+            assert share_named(world.state, f"s{count}").number == count
+            assert share_to_mount(world.state, None, f"s{count}").number == count
+            assert share_to_mount(world.state, {count: None}, "").number == count
+    work.assert_flat()
 
 
 def test_the_first_rows_of_a_snapshot_cost_nothing_for_those_behind_them():

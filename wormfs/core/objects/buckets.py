@@ -165,7 +165,7 @@ def decide_create_bucket(
             "InvalidBucketName",
             "a bucket's name is a DNS name of 3 to 63 lowercase letters, digits, hyphens and dots",
         )
-    if any(share.name == name for share in view.shares.all.values()):
+    if name in view.shares.by_name:
         raise S3Error.of("BucketAlreadyExists", f"the bucket {name} exists: choose another name")
     if view.names.get(ROOT_INODE, name.encode()) is not None:
         raise S3Error.of("BucketAlreadyExists", f"/{name} exists: `wormfs share create` makes it a bucket")

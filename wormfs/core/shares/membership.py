@@ -62,10 +62,9 @@ def share_below(view: StateView, directory: Inode) -> int:
 
 def share_named(view: StateView, name: str) -> Share:
     """The share with a name. Raises NotFoundError."""
-    for share in view.shares.all.values():
-        if share.name == name:
-            return share
-    raise NotFoundError(f"there is no share {name!r}: `wormfs share list` shows all")
+    if (share := view.shares.by_name.get(name)) is None:
+        raise NotFoundError(f"there is no share {name!r}: `wormfs share list` shows all")
+    return share
 
 
 def share_numbered(view: StateView, number: int) -> Share:

@@ -47,6 +47,6 @@ def decide_rename_share(view: StateView, share: Share, name: str) -> Decision:
         raise InvalidError(
             f"names that begin with {RETIRED_PREFIX} are for removed shares: choose another one"
         )
-    if any(each.name == name for each in view.shares.all.values()):
+    if name in view.shares.by_name:
         raise ExistsError(f"there is a share {name} already")
     return Decision((ShareRenamed(share.number, name),))

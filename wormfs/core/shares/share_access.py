@@ -95,19 +95,19 @@ def share_to_mount(view: StateView, grants: Mapping[int, ShareGrant] | None, nam
     RefusedError, InvalidError, UnavailableError.
     """
     if name:
-        name = share_known_as(view, name).name
+        shares = [share_known_as(view, name)]
     elif grants is None:
         return None
-    shares = view.shares.all.values()
-    allowed = {each.name: each for each in shares if grants is None or each.number in grants}
-    if not name and len(allowed) > 1:
-        raise InvalidError(f"this identity may use the shares {', '.join(allowed)}: choose one with --share")
-    share = allowed.get(name) if name else next(iter(allowed.values()), None)
-    if share is None:
-        wanted = f"the share {name}" if name else "any share"
+    else:
+        shares = [view.shares.all[each] for each in sorted(grants) if each in view.shares.all]
+    if len(shares) > 1:
+        names = ", ".join(each.name for each in shares)
+        raise InvalidError(f"this identity may use the shares {names}: choose one with --share")
+    if not shares or (grants is not None and shares[0].number not in grants):
+        wanted = f"the share {shares[0].name}" if shares else "any share"
         raise RefusedError(f"this identity may not use {wanted}: `wormfs share grant` gives it access")
-    check_marked(view, share)
-    return share
+    check_marked(view, shares[0])
+    return shares[0]
 
 
 def decide_grant(view: StateView, identity: str, grant: ShareGrant, *, only: bool) -> Decision:

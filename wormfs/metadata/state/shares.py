@@ -17,6 +17,8 @@ class SqliteShares:
         self._rows: dict[int, Share] = {}
         self._unmarked: dict[int, int] = {}
         self.all: Mapping[int, Share] = MappingProxyType(self._rows)
+        self._by_name: dict[str, Share] = {}
+        self.by_name: Mapping[str, Share] = MappingProxyType(self._by_name)
         self.unmarked: Mapping[int, int] = MappingProxyType(self._unmarked)
         self.former: Mapping[str, int] = {}
 
@@ -25,6 +27,8 @@ class SqliteShares:
         self._rows.clear()
         for row in self._execute("SELECT number, name, inode FROM shares ORDER BY number"):
             self._rows[row[0]] = Share._make(row)
+        self._by_name.clear()
+        self._by_name.update({each.name: each for each in self._rows.values()})
         self._unmarked.clear()
         self._unmarked.update(self._execute("SELECT share, count(*) FROM unmarked GROUP BY share").fetchall())
         words = [each.split(",") for each in self._head.texts["former_names"].split()]
@@ -48,7 +52,8 @@ class SqliteShares:
     def put(self, share: Share) -> None:
         """Make or replace a share."""
         self._execute("INSERT OR REPLACE INTO shares (number, name, inode) VALUES (?, ?, ?)", share)
-        self._rows[share.number] = share
+        self._forget_name(share.number)
+        self._rows[share.number] = self._by_name[share.name] = share
         self._head.raise_to("last_share", share.number)
         self._set_former({name: each for name, each in self.former.items() if name != share.name})
 
@@ -56,9 +61,14 @@ class SqliteShares:
         """Remove a share, with its unmarked directories."""
         self._execute("DELETE FROM shares WHERE number = ?", (number,))
         self._execute("DELETE FROM unmarked WHERE share = ?", (number,))
+        self._forget_name(number)
         self._rows.pop(number, None)
         self._unmarked.pop(number, None)
         self.put_former_names(number, ())
+
+    def _forget_name(self, number: int) -> None:
+        if (old := self._rows.get(number)) and self._by_name.get(old.name) == old:
+            del self._by_name[old.name]
 
     def next_unmarked(self) -> Unmarked | None:
         """A directory with entries that are not marked yet."""

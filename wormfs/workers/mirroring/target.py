@@ -199,7 +199,7 @@ class MirrorTarget:
             check_name(name, "share")
             if not (parent := directory_at(state, ROOT_INODE, peer.path.strip(b"/"))):
                 raise NotFoundError(f"its directory {name_text(peer.path)} is gone")
-            if any(each.name == name for each in state.shares.all.values()):
+            if name in state.shares.by_name:
                 raise ExistsError(
                     f"it has a share {name} already: `wormfs share rename {name} NEW-NAME` there keeps that "
                     "one with its snapshots"
