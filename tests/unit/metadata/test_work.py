@@ -7,6 +7,8 @@ from tests.unit.core.layout.test_owners import SharingWorld
 from tests.unit.core.memory_state import STRIPE_BYTES
 from wormfs.core import events as ev
 from wormfs.core.apply import apply
+from wormfs.core.auth.rights import AccessTable, ApiKey
+from wormfs.core.auth.s3_keys import S3Credential, find_s3_key
 from wormfs.core.content.cloning import next_index
 from wormfs.core.content.copying import decide_copy
 from wormfs.core.content.writing import decide_punch
@@ -207,6 +209,18 @@ def test_a_share_is_found_without_a_look_at_the_others():
             assert share_named(world.state, f"s{count}").number == count
             assert share_to_mount(world.state, None, f"s{count}").number == count
             assert share_to_mount(world.state, {count: None}, "").number == count
+    work.assert_flat()
+
+
+def test_an_s3_key_is_found_without_a_look_at_the_others():
+    work = Work()
+    for count in sizes(10):
+        keys = [ApiKey(f"a/{each}", S3Credential(f"KEY{each}", b"x").stored, 0, 1) for each in range(count)]
+        table = AccessTable(api_keys={each.name: each for each in keys})
+        assert find_s3_key(table, "KEY0") == keys[0]
+        with work.counting():
+            assert find_s3_key(table, f"KEY{count - 1}") == keys[-1]
+            assert find_s3_key(table, "KEY") is None
     work.assert_flat()
 
 

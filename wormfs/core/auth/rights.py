@@ -6,6 +6,7 @@ core/auth/access.py says how a node uses it.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
+from functools import cached_property
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -92,7 +93,7 @@ class CapabilityKey:
     secret: bytes = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class AccessTable:
     """Who may do what."""
 
@@ -112,3 +113,8 @@ class AccessTable:
     """Not enforced yet, but machines without an identity get one now."""
     api_keys: Mapping[str, ApiKey] = field(default_factory=lambda: MappingProxyType({}))
     """By ApiKey.name."""
+
+    @cached_property
+    def keys_by_prefix(self) -> Mapping[str, ApiKey]:
+        """By their `secret_hash` up to its last slash. Of an S3 key that has the access key."""
+        return {key.secret_hash.rpartition("/")[0]: key for key in reversed(list(self.api_keys.values()))}

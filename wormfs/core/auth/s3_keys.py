@@ -87,8 +87,7 @@ def s3_keys(table: AccessTable) -> list[ApiKey]:
 
 def find_s3_key(table: AccessTable, access_key: str) -> ApiKey | None:
     """The key with this access key, even if it has expired."""
-    prefix = f"{_PREFIX}{access_key}/"
-    return next((key for key in table.api_keys.values() if key.secret_hash.startswith(prefix)), None)
+    return table.keys_by_prefix.get(_PREFIX + access_key)
 
 
 class S3Session(NamedTuple):
