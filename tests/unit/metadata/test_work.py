@@ -17,7 +17,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT as PAGE
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import BY_TIME, Shown, number_in, parts_of
-from wormfs.core.namespace.changes import decide_set_attr, decide_unlink
+from wormfs.core.namespace.changes import decide_link, decide_set_attr, decide_unlink
 from wormfs.core.namespace.snapshots import decide_take
 from wormfs.core.shares.membership import decide_make_share, share_named
 from wormfs.core.shares.share_access import share_to_mount
@@ -222,6 +222,18 @@ def test_an_s3_key_is_found_without_a_look_at_the_others():
             assert find_s3_key(table, f"KEY{count - 1}") == keys[-1]
             assert find_s3_key(table, "KEY") is None
     work.assert_flat()
+
+
+def test_a_hard_link_writes_no_rows_for_the_other_directories_of_the_file():
+    """Only their totals change, because the file's ctime does."""
+    world, written = World(), []
+    for number in range(20):
+        parent = world.folder(b"%d" % number).inode
+        world.take(decide_link(world.state, world.next(), inode=world.inode, parent=parent, name=b"link"))
+        written.clear()
+        world.state.connection.set_trace_callback(written.append)
+        world.state.totals.settle()
+    assert len([each for each in written if "INTO homes" in each]) == 1
 
 
 def test_the_first_rows_of_a_snapshot_cost_nothing_for_those_behind_them():

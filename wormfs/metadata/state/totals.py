@@ -224,12 +224,14 @@ class TotalsTables:
             homes = {noted[0][0]: 1} if lost_only_name else self._stored_homes(inode)
             for directory, names in homes.items():
                 deltas.add_file(directory, old, -names)
+        changed = set()
         for parent, _, sign in noted:
             homes[parent] = homes.get(parent, 0) + sign
+            changed.add(parent)
         for directory, names in homes.items():
             if names and new is not None:
                 deltas.add_file(directory, new, names)
-                if noted:
+                if directory in changed:
                     deltas.homes.append((inode, directory, names))
             elif old is not None:
                 deltas.left.append((inode, directory))
