@@ -58,6 +58,7 @@ class Quotas:
         self.tight: Counter[int] = Counter()
         self._settled: dict[int, set[int]] = {}  # by id of a request that is tried again
         admission.machine.check_decision = self._check_request
+        admission.machine.watch_events(self.ledger.note_moves)
 
     @property
     def exist(self) -> bool:

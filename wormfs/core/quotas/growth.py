@@ -147,9 +147,9 @@ class Growth:
         borrowed_bytes = 0 if node.homes else self._promises.loans.borrowed_bytes.get(inode, 0)
         return max(node.size_bytes, self._promises.reserved_bytes(inode), borrowed_bytes)
 
-    def add_promises(self) -> "Growth":
-        """Add all that weighs, but is not in the totals: reservations, and open files without a name."""
-        for inode in self._promises.promised_inodes():
+    def add_promises(self, inodes: Iterable[int]) -> "Growth":
+        """Add what these files weigh beyond the totals: their reservations, and all if they have no name."""
+        for inode in inodes:
             if (node := self._node(inode)) is not None:
                 beyond_bytes = self.weight_bytes(inode)
                 beyond_bytes += -node.size_bytes if node.homes else self._xattr_charge(inode, node)
@@ -301,7 +301,8 @@ class Growth:
 
         So this is put off while the moves stay within their quotas, where it would add as much as it takes.
         """
-        promised, moved = Growth(self._view, self._promises).add_promises().bytes, Counter[int]()
+        promised = Growth(self._view, self._promises).add_promises(self._promises.promised_inodes()).bytes
+        moved = Counter[int]()
         for directory, way in self._moves:
             size_bytes = promised[directory] + moved[directory]
             for each, sign in way:

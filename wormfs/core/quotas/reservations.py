@@ -8,7 +8,7 @@ only as far as the limit. Reports of sessions are the exception: they tell what 
 already.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from math import inf
 from typing import NamedTuple
 
@@ -69,7 +69,10 @@ class ReservationTable:
         self._spaces: dict[
             int, QuotaSpace
         ] = {}  # no more than there is: what is freed shows at the next count
-        self._limits: Mapping[int, Amount] | None = None  # that `_spaces` is about
+        self._limits: Mapping[int, Amount] | None = None  # that `_spaces` and `_weighing` are about
+        self._weighing: dict[int, set[int]] = {}
+        """By quota: the promised files that weigh on it, or once did, apart from `_unsorted`."""
+        self._unsorted: set[int] = set()  # their promise is new, or they may have come under another quota
         self._prune_at = _PRUNED_FROM
 
     def growth(self, view: StateView) -> Growth:
@@ -102,23 +105,45 @@ class ReservationTable:
 
     def free_space(self, view: StateView, subject: int, wanted: Amount) -> QuotaSpace:
         """What is neither used nor promised. Exact if it does not hold `wanted`, else perhaps too little."""
-        if view.quotas.all is not self._limits:
-            self._limits, self._spaces = view.quotas.all, {}
+        self._follow_limits(view)
         space = self._spaces.get(subject)
         return space if space is not None and space.holds(wanted) else self.counted_space(view, subject)
 
     def counted_space(self, view: StateView, subject: int) -> QuotaSpace:
-        """The exact space. The cost grows with the number of open files that have reservations."""
-        self._prune()
-        space = unused(view, subject).minus(Amount(self.growth(view).add_promises().bytes[subject]))
-        for subjects in self.answering.values():
-            if subject in subjects:
+        """The exact space. The cost grows with the quota's open files that have reservations."""
+        promised = self.growth(view).add_promises(self._promised_in(view, subject))
+        space = unused(view, subject).minus(Amount(promised.bytes[subject]))
+        for session in [each for each, subjects in self.answering.items() if subject in subjects]:
+            self.end_answers(session)
+            if session in self.answering:
                 space = space.minus(DELEGATED_AMOUNT)
         if view.totals.are_xattrs_counted:
             self._spaces[subject] = space
         else:  # the space shrinks without `take`
             self._spaces.clear()
         return space
+
+    def _follow_limits(self, view: StateView) -> None:
+        if view.quotas.all is not self._limits:
+            self._limits, self._spaces = view.quotas.all, {}
+            self._weighing, self._unsorted = {}, self.promised_inodes()
+
+    def _promised_in(self, view: StateView, subject: int) -> set[int]:
+        """At least the promised files that weigh on a quota. Drops those of its promises that have ended."""
+        self._follow_limits(view)
+        growth = self.growth(view)
+        unsorted = self._lasting(self._unsorted)
+        for inode in unsorted:
+            for each in growth.weights(inode):
+                self._weighing.setdefault(each, set()).add(inode)
+        if view.totals.are_counted:  # else the directories of files are not known
+            # The files of dormant sessions weigh nothing until these come back.
+            self._unsorted = {inode for inode in unsorted if not self.openers(inode)}
+        self._weighing[subject] = self._lasting(self._weighing.get(subject, ()))
+        return self._weighing[subject]
+
+    def _is_promised(self, inode: int) -> bool:
+        return inode in self.reservations or inode in self.nameless
 
     def short(self, view: StateView, amounts: Mapping[int, Amount]) -> list[int]:
         """The quotas that have no space for their amounts."""
@@ -143,7 +168,7 @@ class ReservationTable:
     def holders(self, view: StateView, subjects: set[int]) -> set[int]:
         """The sessions that may give space of these quotas back, apart from `answering`."""
         growth, found = self.growth(view), set[int]()
-        for inode in self.promised_inodes():
+        for inode in set[int]().union(*[self._promised_in(view, each) for each in subjects]):
             if not subjects.isdisjoint(growth.weights(inode)):
                 found.update(self.openers(inode) if inode in self.nameless else self.reservations[inode])
         return found
@@ -168,14 +193,14 @@ class ReservationTable:
             self._prune()
         given = self.reservations.setdefault(inode, {})
         given[session] = max(size_bytes, given.get(session, 0))
+        self._unsorted.add(inode)
 
     def replace(self, session: int, sizes: Mapping[int, int]) -> None:
         """A session has given up its reservations, but for these sizes, by inode."""
-        for given in self.reservations.values():
-            given.pop(session, None)
-        self._prune()
+        for inode in self._leases.sessions[session].opens:
+            self.reservations.get(inode, {}).pop(session, None)
         for inode, size_bytes in sizes.items():
-            self.reservations.setdefault(inode, {})[session] = size_bytes
+            self.give(session, inode, size_bytes)
         self._spaces.clear()
 
     def note_nameless(self, view: StateView, events: Iterable[ev.Event]) -> None:
@@ -189,11 +214,30 @@ class ReservationTable:
                 case ev.EntryRenamed() if not event.exchange and self._leases.is_open(event.replaced_inode):
                     self.lost_name(view, event.replaced_inode, event.new_parent)
 
+    def note_moves(self, view: StateView, events: Iterable[ev.Event]) -> None:
+        """Call right before or after any events are applied: promised files may come under other quotas."""
+        for event in events if self._weighing else ():
+            self._unsorted.update(filter(self._is_promised, self._moved_by(view, event)))
+
+    def _moved_by(self, view: StateView, event: ev.Event) -> Iterable[int]:
+        """At least the files that an event may bring under another quota."""
+        if isinstance(event, ev.EntryLinked | ev.AttributesSet):
+            return (event.inode,)
+        if not isinstance(event, ev.EntryRenamed) or event.parent == event.new_parent:
+            return ()
+        inodes = event.inode, event.replaced_inode
+        if not any(row is not None and row.is_dir for row in map(view.inodes.get, inodes)):
+            return inodes
+        exist = view.inodes.get(event.parent) and view.inodes.get(event.new_parent)
+        stays = exist and quotas_over(view, event.parent) == quotas_over(view, event.new_parent)
+        return () if stays else self.promised_inodes()
+
     def lost_name(self, view: StateView, inode: int, directory: int) -> None:
         """An open file weighs on this directory if it has no name."""
         if len(self.nameless) > self._prune_at:
             self._prune()
         self.nameless[inode] = next(iter(quotas_over(view, directory)), 0)
+        self._unsorted.add(inode)
 
     def answers_below(self, session: int, subjects: Iterable[int]) -> None:
         """A session gets exclusive leases below these quotas, which have space for DELEGATED_AMOUNT."""
@@ -207,15 +251,26 @@ class ReservationTable:
         if session not in leases.exclusive.sessions and not may_return:
             self.answering.pop(session, None)
 
-    def _prune(self) -> None:
-        """Drop what has ended. An expired session keeps all until it is dormant: it may come back soon."""
-        for inode, given in list(self.reservations.items()):
+    def _lasting(self, inodes: Collection[int]) -> set[int]:
+        """Drop the promises of these files that have ended, and return the files that have others.
+
+        An expired session keeps all until it is dormant: it may come back soon.
+        """
+        for inode in inodes:
+            given = self.reservations.get(inode, {})
             for session in [each for each in given if not self._has_open(each, inode)]:
                 del given[session]
             if not given:
-                del self.reservations[inode]
-        for inode in [each for each in self.nameless if not self._leases.is_open(each)]:
-            del self.nameless[inode]
+                self.reservations.pop(inode, None)
+            if not self._leases.is_open(inode):
+                self.nameless.pop(inode, None)
+        return set(filter(self._is_promised, inodes))
+
+    def _prune(self) -> None:
+        """Drop all that has ended."""
+        promised = self._lasting(self.promised_inodes())
+        for inodes in (self._unsorted, *self._weighing.values()):
+            inodes.intersection_update(promised)
         self.loans.end(lambda borrower: borrower not in self.nameless)
         for session in list(self.answering):
             self.end_answers(session)

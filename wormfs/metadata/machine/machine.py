@@ -183,6 +183,10 @@ class Machine:
         """Have `check` called before an entry is logged that sessions cannot replay. It may raise."""
         self._sequencer.gates.append(check)
 
+    def watch_events(self, note: Callable[[SqliteState, Sequence[ev.Event]], None]) -> None:
+        """Have `note` called before any entry is logged. The state has a replayed one already."""
+        self._sequencer.watchers.append(note)
+
     def protect_replay(self, is_awaited: Callable[[], bool]) -> None:
         """While this returns True, a change after which no kept entry can follow raises GracePeriodError."""
         self._sequencer.awaits_kept_entries = is_awaited

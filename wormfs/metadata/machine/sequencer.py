@@ -51,6 +51,8 @@ class Sequencer:
         self._clock = clock
         self.gates: list[Callable[[Sequence[Event]], None]] = []
         """See Machine.gate_events."""
+        self.watchers: list[Callable[[SqliteState, Sequence[Event]], None]] = []
+        """See Machine.watch_events."""
         self.awaits_kept_entries: Callable[[], bool] = lambda: False
         """See Machine.protect_replay."""
         self.unreplayed: set[int] = set()
@@ -108,11 +110,13 @@ class Sequencer:
         if not session:
             for gate in self.gates:
                 gate(decision.events)
-        self._count_written(decision.events)  # it reads the state, which may fail: not after the append
+        state = self._keeper.state
+        self._count_written(decision.events)  # these read the state, which may fail: not after the append
+        for watcher in self.watchers:
+            watcher(state, decision.events)
         self._log.append(entry.sequence, pack_entry(entry), 0 if session in self.unreplayed else session)
         if not self._first_served and (caller is not None or not is_independent(decision.events)):
             self._first_served = entry.sequence
-        state = self._keeper.state
         try:
             apply_entry(state, entry, decision.change)
         except (sqlite3.Error, DataLossError) as error:
@@ -172,6 +176,8 @@ class Sequencer:
         # The log may hold only entries that can be applied: every later master and replica must apply them.
         with self._keeper.state.all_or_nothing():
             try_kept(self._keeper.state, entry)
+            for watcher in self.watchers:  # not earlier: the entry may be damaged
+                watcher(self._keeper.state, entry.events)
             try:
                 self._log.append(entry.sequence, pack_entry(entry), session_id)
             except TooLargeError as error:
