@@ -178,6 +178,7 @@ class SessionAdmission:
         self.space_waits = SpaceWaits(machine, self.leases)
         self.connections: dict[int, Connection] = {}  # by session; gRPC callers have none, and 0
         self.notes: dict[int, Notes] = {}  # by session
+        self._by_identity: dict[str, set[int]] = {}  # sessions; no set is empty
         self._lacking: dict[Feature, set[int]] = {each: set() for each in Feature}  # sessions
         self.confirmed = False  # replies wait until the log confirms the entries that they show
         self.has_served = False  # a request was served: kept entries can no longer be replayed
@@ -243,6 +244,24 @@ class SessionAdmission:
         """The notes of all sessions that are not dormant."""
         return [each for session, each in self.notes.items() if session not in self.leases.dormant_sessions]
 
+    def sessions_of(self, identity: str) -> Collection[int]:
+        """The sessions whose notes have this identity."""
+        return self._by_identity.get(identity, ())
+
+    def identify(self, session: int, identity: str) -> Notes:
+        """Note a session's identity. Returns its notes, which may be new."""
+        self._forget_identity(session)
+        notes = self.notes.setdefault(session, Notes())
+        notes.identity = identity
+        self._by_identity.setdefault(identity, set()).add(session)
+        return notes
+
+    def _forget_identity(self, session: int) -> None:
+        if (notes := self.notes.get(session)) is not None:
+            self._by_identity[notes.identity].remove(session)
+            if not self._by_identity[notes.identity]:
+                del self._by_identity[notes.identity]
+
     def set_features(self, session: int, features: frozenset[Feature]) -> None:
         """Note what a session's program knows."""
         self.notes[session].features = features
@@ -256,6 +275,7 @@ class SessionAdmission:
     def forget(self, session: int) -> None:
         """A session has ended."""
         self.connections.pop(session, None)
+        self._forget_identity(session)
         self.notes.pop(session, None)
         for lacking in self._lacking.values():
             lacking.discard(session)

@@ -231,6 +231,7 @@ class DelegatedQueues:
         self._machine = admission.machine
         self.gate = gate
         self._notes = admission.notes
+        self._sessions_of = admission.sessions_of
         self._connections = admission.connections
         self._queues: dict[int, _Queue] = {}  # by session; none is empty
         self.sessions: Collection[int] = self._queues.keys()
@@ -259,7 +260,8 @@ class DelegatedQueues:
         identity = queue.bound_identity
         if not identity:
             return queue.size_bytes
-        return sum([each.size_bytes for each in self._queues.values() if each.bound_identity == identity])
+        queues = filter(None, map(self._queues.get, self._sessions_of(identity)))
+        return sum([each.size_bytes for each in queues if each.bound_identity == identity])
 
     def inodes(self, session: int) -> Collection[int]:
         """The inodes that the waiting commands of a session change."""

@@ -131,7 +131,7 @@ class Exclusive:
         notes, exclusive = self._admission.notes, self._leases.exclusive
         if notes[session].grants is None:
             return True
-        same = [each for each in exclusive.sessions if notes[each].identity == notes[session].identity]
+        same = self._admission.sessions_of(notes[session].identity)
         return sum([len(exclusive.of(each)) for each in same]) < BOUND_HELD_MAX
 
     async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[WantedPage]:

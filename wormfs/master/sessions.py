@@ -384,7 +384,7 @@ class SessionService:
         """Refuse a client that has too many sessions. Its oldest dormant session makes way instead."""
         if not principal.identity or Permission.SERVE in principal.permissions:
             return
-        own = [key for key, notes in self._admission.notes.items() if notes.identity == principal.short]
+        own = self._admission.sessions_of(principal.short)
         if len(own) < SESSIONS_MAX:
             return
         dormant = self._leases.dormant_sessions.intersection(own)
@@ -396,8 +396,8 @@ class SessionService:
         self.end(min(dormant))
 
     def _note(self, number: int, request: metadata_pb2.OpenSessionRequest, principal: Principal) -> Notes:
-        notes = self._admission.notes.setdefault(number, Notes())
-        notes.identity, notes.grants = principal.short, principal.grants
+        notes = self._admission.identify(number, principal.short)
+        notes.grants = principal.grants
         self._leases.sessions[number].keep_s = HARD_KEEP_S if request.is_hard else 0.0
         notes.attempt, notes.label = request.attempt, request.label
         notes.gives_way = request.gives_way

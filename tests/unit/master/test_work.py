@@ -12,6 +12,7 @@ from tests.support.work import Work, sizes
 from tests.unit.core.memory_state import World
 from tests.unit.node.serving import serving
 from wormfs.core import events as ev
+from wormfs.core.auth.access import Principal
 from wormfs.core.errors import WormError
 from wormfs.core.features import Feature
 from wormfs.core.leases.table import LeaseTable
@@ -205,3 +206,15 @@ async def test_a_reservation_follows_a_move_that_the_master_makes_by_itself(tmp_
         move = ev.EntryRenamed(ROOT_INODE, b"f", top, b"f", file, 0, False)
         machine.change(lambda _: Decision((move,)))
         assert ledger.counted_space(machine.keeper.state, top).bytes == 4000
+
+
+async def test_a_new_session_costs_nothing_for_those_of_other_identities(tmp_path):
+    work = Work()
+    async with serving(tmp_path) as served, served.mount(session=False) as mount:
+        master, client = served.master, Principal("here", "wormfs://c/client/new")
+        for count in sizes(7):
+            while len(master.leases.sessions) < count:
+                await mount.call(m.METADATA_OPEN_SESSION, metadata_pb2.OpenSessionRequest(label="old"))
+            with work.counting():
+                master.sessions._check_number(client)
+    work.assert_flat()
