@@ -17,6 +17,7 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.features import Feature
 from wormfs.core.leases import hard_sessions
 from wormfs.core.limits import NUMBER_MAX, ROOT_INODE
 from wormfs.core.shares.membership import share_named, shares_with
@@ -97,6 +98,7 @@ class SessionService:
         self.locks = LockService(admission, recalls)
         self.removed = RemovedInodes(admission)
         self._unclosed: set[int] = set()  # ended, but not in the log yet
+        self._unmarked: set[int] = set()  # dormant, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
         self._watched_until_s = float("-inf")
         self._nursery: trio.Nursery | None = None
@@ -144,9 +146,12 @@ class SessionService:
                         self.end(session)
             for session in self._leases.make_dormant(now_s):
                 self.removed.end(session)
-            for session in self._leases.dormant_sessions:
+                self._unmarked.add(session)
+            self._unmarked.intersection_update(self._leases.dormant_sessions)
+            for session in sorted(self._unmarked) if self._machine.cluster.has(Feature.HARD_SESSIONS) else ():
                 with suppress(WormError):  # without the mark, a failover is only slower
                     self._machine.sessions.mark(session, hard_sessions.EXPIRED)
+                    self._unmarked.remove(session)
             for session in tuple(self._unclosed):
                 with item(f"session {session}"):
                     self._close_in_log(session)

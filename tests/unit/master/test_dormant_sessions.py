@@ -1,12 +1,15 @@
 """A hard mount that is silent for longer than a soft session lasts holds up nobody, and may still return."""
 
+from unittest.mock import DEFAULT, Mock
+
 import pytest
 
 from tests.support.waiting import until
 from tests.unit.master.test_share_gate import open_for, shared
 from tests.unit.node.serving import serving
-from wormfs.core.errors import NotSupportedError, QuotaError
+from wormfs.core.errors import NoSpaceError, NotSupportedError, QuotaError
 from wormfs.core.features import Feature
+from wormfs.core.leases.hard_sessions import EXPIRED
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.quotas.reservations import DELEGATED_AMOUNT
 from wormfs.rpc import methods as m
@@ -74,6 +77,20 @@ async def test_it_keeps_no_feature_from_being_used(tmp_path):
             served.master.formats.require(Feature.HOLES)
         await fall_silent(served, hard.session)
         served.master.formats.require(Feature.HOLES)
+
+
+async def test_it_is_marked_in_the_log_until_that_succeeds_and_then_costs_no_query(tmp_path, monkeypatch):
+    async with serving(tmp_path, lease_s=60) as served, served.mount(session=False) as hard:
+        registry, leases = served.machine.sessions, served.master.leases
+        served.machine.cluster.enable_features()
+        await open_hard(hard)
+        mark = Mock(wraps=registry.mark, side_effect=[NoSpaceError("the log is full"), *[DEFAULT] * 99])
+        monkeypatch.setattr(registry, "mark", mark)
+        await fall_silent(served, hard.session)
+        monkeypatch.setattr(leases, "age", tick := Mock(wraps=leases.age))
+        await until(lambda: tick.call_count > 3, "some ticks have passed")
+        assert served.machine.read(lambda state: state.sessions.label(hard.session)).endswith(EXPIRED)
+        assert mark.call_count == 2
 
 
 async def test_the_oldest_makes_way_when_its_machine_has_too_many_sessions(tmp_path, monkeypatch):
