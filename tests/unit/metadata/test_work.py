@@ -9,7 +9,7 @@ from wormfs.core import events as ev
 from wormfs.core.apply import apply
 from wormfs.core.auth.rights import AccessTable, ApiKey
 from wormfs.core.auth.s3_keys import S3Credential, find_s3_key
-from wormfs.core.content.cloning import next_index
+from wormfs.core.content.cloning import decide_clone, decide_clone_more, next_index
 from wormfs.core.content.copying import decide_copy
 from wormfs.core.content.writing import decide_punch
 from wormfs.core.layout.file_map import WrittenStripe
@@ -99,6 +99,37 @@ def test_a_diff_costs_nothing_for_a_hole_that_was_filled_behind_its_page():
         with work.counting(world.state.connection):
             assert len(changes_in(world.state, old, new, 0)[0]) == 1
     work.assert_flat()
+
+
+def test_a_clone_and_a_diff_cost_what_a_file_holds_and_not_its_length():
+    cloning, comparing = Work(), Work()
+    for hole in (100 * PAGE, 100_000 * PAGE):
+        world, held = World(), [0, hole, 2 * hole]
+        state = world.state
+        world.fill_in(held)
+        world.resize(3 * hole)
+        old = world.snapshot()
+        world.fill_in([hole])
+        new, index, offset_bytes, changed = world.snapshot(), 0, 0, []
+        with cloning.counting(state.connection):
+            place = {"parent": ROOT_INODE, "name": b"copy", "replace": False}
+            copy = state.inodes.next_number
+            world.take(decide_clone(state, world.next(), source=old.inode, **place))
+            while index := next_index(state, old, index):
+                world.take(
+                    decide_clone_more(state, world.next(), source=old.inode, inode=copy, first_index=index)
+                )
+        assert [each.index for each in state.content.stripes_from(copy, 0)] == held
+        assert state.inodes.get(copy).size_bytes == old.size_bytes
+        with comparing.counting(state.connection):
+            while True:
+                ranges, offset_bytes = changes_in(state, old, new, offset_bytes)
+                changed += ranges
+                if not offset_bytes:
+                    break
+        assert [each.start_bytes for each in changed] == [hole * STRIPE_BYTES]
+    cloning.assert_flat()
+    comparing.assert_flat()
 
 
 def test_the_next_data_in_a_snapshot_is_found_at_any_distance():

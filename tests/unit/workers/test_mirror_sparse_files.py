@@ -2,6 +2,7 @@
 
 import os
 
+from tests.support.work import Work
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from tests.unit.workers.two_sites import SHARE, two_sites
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
@@ -27,6 +28,19 @@ async def test_a_file_with_a_long_hole_is_renamed_linked_and_verified(tmp_path):
         found = [await b.read("linked", offset, 5) for offset in (0, FAR // 2, FAR, 2 * FAR - 1)]
         assert found == [b"head\0", b"more\0", b"data\0", b"\0"]
         assert await a.differences(b) == []
+
+
+async def test_a_transfer_costs_what_a_file_holds_and_not_its_length(tmp_path):
+    work = Work()
+    async with two_sites(tmp_path) as (a, b):
+        await a.write("first", b"fills the caches")
+        await a.send(b)
+        for far in FAR >> 10, FAR:
+            await a.write(name := str(far), b"data", offset=far)
+            await a.setattr(name, size_bytes=2 * far)
+            with work.counting(a.machine.keeper.state.connection, b.machine.keeper.state.connection):
+                assert (await a.send(b)).data_bytes == 4
+    work.assert_flat()
 
 
 async def test_a_sealed_file_with_a_long_hole_is_kept_once_after_a_resend(tmp_path):
