@@ -326,7 +326,6 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.cli.undelete": {"Copy": "wormfs.fs.versions:SnapshotVersion"},
     "wormfs.client.caches.fetched_ahead": {"Tree": "FetchedTree", "Page": "FetchedPage"},
     "wormfs.client.caches.held_state": {"Directory": "HeldDirectory"},
-    "wormfs.client.caches.known_directories": {"Change": "PendingChange", "Listing": "PendingListing"},
     "wormfs.client.caches.scans": {"Plan": "FetchPlan"},
     "wormfs.client.content.buffers": {"BytesPool.acquire_room": "acquire_at_least"},
     "wormfs.client.content.commits": {

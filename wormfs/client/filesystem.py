@@ -150,7 +150,7 @@ class FileSystem:
         reading = ReadRequests(files, quick)
         writing = WriteRequests(files, options)
         flushing = FlushRequests(files, self.delegated, uploads, options)
-        sparse = SparseFiles(files, self.caches, writing, options)
+        sparse = SparseFiles(files, writing, options)
         copying = CopyRequests(files, reading, writing, sparse)
         self.read = reading.read
         self.read_now = quick.read_now

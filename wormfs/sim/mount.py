@@ -63,9 +63,10 @@ class _Events:
         _mount().leases_expired()
         self._owner.on_expiry()
 
-    def on_changed(self, request: Message, reply: Message | None) -> None:
-        _mount().changed(request)
-        self._owner.on_changed(request, reply)
+    def command_ended(self, pending: object, request: Message, reply: object, *, refused: bool) -> None:
+        if not refused:
+            _mount().changed(request)
+        self._owner.command_ended(pending, request, reply, refused=refused)
 
 
 class _FileSystem(FileSystem):

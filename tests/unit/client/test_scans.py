@@ -12,7 +12,7 @@ from wormfs.client.caches.scans import (
     Use,
 )
 from wormfs.client.caches.sweeps import PERIOD_S, Sweeps
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2
 
 MIB = 1 << 20
 
@@ -104,10 +104,8 @@ def tell(ahead: FetchedAhead, directory: int, inodes: range, content: bytes = b"
         entry = reply.entries.add(name=b"%07d" % inode, inode=inode, has_content=True)
         if content:
             entry.extents.add(data=content)
-    asked = ahead.ask((directory,))
-    page = ahead.take(asked, directory, reply, 5.0)
-    ahead.end(asked)
-    return page
+    with ahead.ask((directory,)) as asked:
+        return ahead.take(asked, directory, reply, 5.0)
 
 
 def test_what_is_kept_is_bounded() -> None:
@@ -129,17 +127,16 @@ def test_what_is_kept_is_bounded() -> None:
 def test_a_change_takes_out_what_it_touches_wherever_it_is() -> None:
     ahead = FetchedAhead(lambda: 0.0, MIB)
     tell(ahead, 1, range(10, 20))
-    asked = ahead.ask((2,))
-    for tabulated in (False, True):
-        assert (ahead.by_inode(19) is None) == tabulated
-        ahead.recalled(metadata_pb2.Recall(inode=19, attributes=True))
-        ahead.recalled(metadata_pb2.Recall(inode=2, names=[b"0000031"]))
-    assert ahead.by_inode(18) is not None
-    reply = filesystem_pb2.ReadDirReply()
-    for inode in (19, 30, 31):
-        reply.entries.add(name=b"%07d" % inode, inode=inode)
-    ahead.take(asked, 2, reply, 5.0)
-    ahead.end(asked)
+    with ahead.ask((2,)) as asked:
+        for tabulated in (False, True):
+            assert (ahead.by_inode(19) is None) == tabulated
+            ahead.changed(19)
+            ahead.changed(2, [b"0000031"])
+        assert ahead.by_inode(18) is not None
+        reply = filesystem_pb2.ReadDirReply()
+        for inode in (19, 30, 31):
+            reply.entries.add(name=b"%07d" % inode, inode=inode)
+        ahead.take(asked, 2, reply, 5.0)
     assert ahead.listing(2) is None
     assert ahead.by_name(2, b"0000019") is None
     assert ahead.by_name(2, b"0000031") is None
@@ -149,11 +146,11 @@ def test_a_change_takes_out_what_it_touches_wherever_it_is() -> None:
 def test_too_many_changes_cost_no_memory() -> None:
     ahead = FetchedAhead(lambda: 0.0, MIB)
     tell(ahead, 1, range(10, 20))
-    asked = ahead.ask((1,))
-    for inode in range(1000, 1001 + CHANGES_MAX):
-        ahead.drop_inode(inode)
-    assert ahead.entry_count == 0
-    assert ahead.take(asked, 1, filesystem_pb2.ReadDirReply(), 5.0) is None
+    with ahead.ask((1,)) as asked:
+        for inode in range(1000, 1001 + CHANGES_MAX):
+            ahead.changed(inode)
+        assert ahead.entry_count == 0
+        assert ahead.take(asked, 1, filesystem_pb2.ReadDirReply(), 5.0) is None
 
 
 def test_files_opened_without_a_listing_are_no_walk() -> None:

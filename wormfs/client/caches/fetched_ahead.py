@@ -11,13 +11,13 @@ searched, because the kernel gets the whole page.
 import stat
 from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple
 
 import trio
-from google.protobuf.message import Message
 
 from wormfs.client.caches.scans import Use
-from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
+from wormfs.rpc.v1 import filesystem_pb2
 
 ENTRIES_MAX = 32_768
 """Limits the entries in memory. A page counts as one more entry."""
@@ -35,12 +35,13 @@ class _Changes:
         self.names: set[tuple[int, bytes]] = set()  # (directory, name)
         self.too_many = False
 
-    def count(self) -> None:
-        """A change was added: check the limit."""
-        if len(self.inodes) + len(self.names) > CHANGES_MAX:
-            self.too_many = True
-            self.inodes.clear()
-            self.names.clear()
+    def add(self, inode: int, names: Sequence[bytes]) -> bool:
+        """Note a change. False: there are too many."""
+        if not self.too_many:
+            self.inodes.add(inode)
+            self.names.update([(inode, name) for name in names])
+            self.too_many = len(self.inodes) + len(self.names) > CHANGES_MAX
+        return not self.too_many
 
 
 class Asked:
@@ -100,9 +101,8 @@ class FetchedAhead:
         self._loose: OrderedDict[FetchedPage, None] = OrderedDict()  # pages that are not in the tables yet
         self._names: dict[int, dict[bytes, Fetched]] = {}  # by directory
         self._inodes: dict[int, Fetched] = {}
-        self._listings: dict[
-            int, dict[bytes, FetchedPage]
-        ] = {}  # by directory and `after`; no name changed since
+        # By directory and `after`, while no name has changed.
+        self._listings: dict[int, dict[bytes, FetchedPage]] = {}
         self.size_bytes = 0
         """Of all pages. Only methods change it."""
         self.entry_count = 0
@@ -110,19 +110,18 @@ class FetchedAhead:
 
     # --- learning -------------------------------------------------------------------------------
 
-    def ask(self, directories: Sequence[int], after: bytes = b"", *, is_listing: bool = True) -> Asked:
-        """Note a request that is about to be sent. The caller must call `end` in any case.
-
-        `is_listing=False`: the reply may leave names out, so it can only answer lookups.
-        """
+    @contextmanager
+    def ask(
+        self, directories: Sequence[int], after: bytes = b"", *, is_listing: bool = True
+    ) -> Iterator[Asked]:
+        """A block around a request. `is_listing=False`: the reply may leave names out."""
         asked = Asked(directories, after, is_listing)
         self._asked.append(asked)
-        return asked
-
-    def end(self, asked: Asked) -> None:
-        """The request was answered, or has failed."""
-        self._asked.remove(asked)
-        asked.answered.set()
+        try:
+            yield asked
+        finally:
+            self._asked.remove(asked)
+            asked.answered.set()
 
     def take(
         self, asked: Asked, directory: int, reply: filesystem_pb2.ReadDirReply, trusted_s: float
@@ -156,11 +155,6 @@ class FetchedAhead:
             self._drop_page(oldest)
 
     # --- asking ---------------------------------------------------------------------------------
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether there is no page, and none is on its way."""
-        return not self._pages and not self._asked
 
     def on_its_way(self, directory: int, name: bytes) -> Asked | None:
         """Return a request without a reply yet that may bring the name."""
@@ -243,54 +237,19 @@ class FetchedAhead:
 
     # --- changes --------------------------------------------------------------------------------
 
-    def recalled(self, recall: metadata_pb2.Recall) -> None:
-        """Another session changes something: drop what the recall names."""
-        self.drop_inode(recall.inode)
-        for name in recall.names:
-            self.drop_name(recall.inode, name)
-
-    def changed(self, request: Message, reply: Message | None) -> None:
-        """Drop what a change of this session affects. `reply` None: it was lost, the change may be made."""
-        if self.is_empty:
+    def changed(self, inode: int, names: Sequence[bytes] = ()) -> None:
+        """An inode has changed, or may have. `names`: those that were made, moved or removed in it."""
+        if not self._pages and not self._asked:
             return
-        for directory, name in (("parent", "name"), ("new_parent", "new_name")):
-            if hasattr(request, directory):
-                self.drop_name(getattr(request, directory), getattr(request, name))
-                self.drop_inode(getattr(request, directory))
-        if hasattr(request, "inode"):
-            self.drop_inode(request.inode)
-        if isinstance(reply, metadata_pb2.DirectoriesReply) and reply.HasField("parent"):
-            for inode in reply.touched:
-                self.drop_inode(inode)
-        elif reply is None or isinstance(reply, metadata_pb2.DirectoriesReply):
-            self.clear()  # it is not known which inodes changed
-
-    def _untabulated(self) -> Iterator[_Changes]:
-        """Yield each list where a change must be noted. Pages with too many changes are dropped."""
-        for asked in self._asked:
-            yield asked.changes
-        for page in list(self._loose):
-            if page.changes is not None:
-                yield page.changes
-                if page.changes.too_many:
-                    self._drop_page(page)
-
-    def drop_inode(self, inode: int) -> None:
-        """An inode's attributes or content changed, or may have."""
         self._inodes.pop(inode, None)
-        for changes in self._untabulated():
-            changes.inodes.add(inode)
-            changes.count()
-
-    def drop_name(self, directory: int, name: bytes) -> None:
-        """A name was made, moved or removed, or may have been."""
-        self._listings.pop(directory, None)
-        names = self._names.get(directory)
-        if names:
-            names.pop(name, None)
-        for changes in self._untabulated():
-            changes.names.add((directory, name))
-            changes.count()
+        for name in names:
+            self._listings.pop(inode, None)
+            self._names.get(inode, {}).pop(name, None)
+        for asked in self._asked:
+            asked.changes.add(inode, names)
+        for page in list(self._loose):
+            if page.changes is not None and not page.changes.add(inode, names):
+                self._drop_page(page)
 
     def clear(self) -> None:
         """Drop everything, including replies that have not arrived yet."""

@@ -100,21 +100,18 @@ class Holdings:
         if isinstance(request, _ASKS_FOR_FILE):
             _count_down(self.asked, request.inode)
 
-    def command_begins(self, request: Any) -> set[int]:
-        """As SessionOwner."""
+    def command_begins(self, request: Any, places: Iterable[tuple[int, bytes]]) -> set[int]:
+        """A command is about to be sent. Returns the inodes that it may change, for `command_ended`."""
         if isinstance(request, md.AllocateStripesRequest):
             return set()
         fields = _fields_of(request.DESCRIPTOR)
         inodes = {request.inode} if "inode" in fields else set()
         needs_new_name = isinstance(request, fs.LinkRequest) or ("exclusive" in fields and request.exclusive)
-        for parent, name in (("parent", "name"), ("new_parent", "new_name")):
-            if parent in fields:
-                inode = getattr(request, parent)
-                inodes.add(inode)
-                if not needs_new_name:
-                    directory, key = self.directory(inode), getattr(request, name)
-                    is_known = directory is not None and directory.knows(key)
-                    inodes.add(directory.names.get(key, inode) if directory and is_known else BLIND)
+        for inode, name in places:
+            inodes.add(inode)
+            if not needs_new_name:
+                directory = self.directory(inode)
+                inodes.add(directory.names.get(name, inode) if directory and directory.knows(name) else BLIND)
         for inode in inodes:
             self._session.delegated.contents.pop(inode, None)
             if count := self.changing.get(inode, 0):
@@ -177,6 +174,13 @@ class Holdings:
         if isinstance(request, fs.RenameRequest) and target is not None and target.knows(request.new_name):
             target.names[request.new_name] = reply.touched[0]
         return True
+
+
+def places_of(request: Any) -> list[tuple[int, bytes]]:
+    """The directories and names that a command changes. Of a rename, the source comes first."""
+    fields = _fields_of(request.DESCRIPTOR)
+    places = [(request.parent, request.name)] if "parent" in fields else []
+    return [*places, (request.new_parent, request.new_name)] if "new_parent" in fields else places
 
 
 @cache

@@ -157,13 +157,12 @@ class OpenFiles:
         self.finish_recall = recalls.finish
         self.finish_at_once = recalls.finish_at_once
         self.recall_ended = recalls.ended
-        self.on_changed = caches.ahead.changed
         self.idle_until = kernel.idle_until
         self.held_locks = locks.claims
         self.query_begins = caches.holdings.query_begins
         self.query_ended = caches.holdings.query_ended
-        self.command_begins = caches.holdings.command_begins
-        self.command_ended = caches.holdings.command_ended
+        self.command_begins = caches.command_begins
+        self.command_ended = caches.command_ended
         self.release_reservations = reservations.give_up
         self.on_asked_dirty = reservations.asked
         self.on_quotas_known = reservations.connected

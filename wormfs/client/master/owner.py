@@ -1,7 +1,7 @@
 """What the session with the master needs of the file system above it (client/leases/open_files.py)."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
@@ -73,20 +73,17 @@ class SessionOwner(Protocol):
     async def before_change(self) -> None:
         """Another command than a commit is about to be sent. It may change attributes of any file."""
 
-    def on_changed(self, request: Message, reply: Message | None) -> None:
-        """The master made a change of this session, or may have (`reply` None). No recall reports it."""
-
     def query_begins(self, request: Message) -> None:
         """A query is about to be sent. `query_ended` follows in any case."""
 
     def query_ended(self, request: Message) -> None:
         """The query was answered, or has failed."""
 
-    def command_begins(self, request: Message) -> set[int]:
-        """A command is about to be sent. Returns the inodes that it may change, for `command_ended`."""
+    def command_begins(self, request: Message) -> Any:
+        """A command is about to be sent. The result is for `command_ended`."""
 
     def command_ended(
-        self, inodes: set[int], request: Message, reply: Message | None, *, refused: bool
+        self, pending: Any, request: Message, reply: CallReply[Any] | None, *, refused: bool
     ) -> None:
         """The command has ended. Without a reply it may have been done, unless the master `refused` it."""
 

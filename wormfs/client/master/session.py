@@ -148,8 +148,8 @@ class ClientSession:
         A commit without a reply may have been done: `commit_done` finds out, until `answered` is called.
         """
         operation = self._operations.begin()
-        busy = self.owner.command_begins(request)
-        message, refused, ended = None, False, trio.Event()
+        pending = self.owner.command_begins(request)
+        reply, refused, ended = None, False, trio.Event()
         slot = 0
         if method is METADATA_MAKE_NODE:
             self._making[operation] = ended
@@ -162,21 +162,18 @@ class ClientSession:
         except (UnavailableError, CallerGoneError, trio.Cancelled):
             if method is METADATA_COMMIT_WRITE:
                 self._operations.keep(operation)
-            self.owner.on_changed(request, None)
             raise
         except WormError:
             refused = True
             raise
         else:
-            message = reply.message
-            self.owner.on_changed(request, message)
             return reply
         finally:
             if slot and self._commands is not None:
-                self._commands.end(slot, is_done=message is not None)
-            elif method is METADATA_COMMIT_WRITE and (refused or message is not None):
+                self._commands.end(slot, is_done=reply is not None)
+            elif method is METADATA_COMMIT_WRITE and (refused or reply is not None):
                 self.answered(operation)
-            self.owner.command_ended(busy, request, message, refused=refused)
+            self.owner.command_ended(pending, request, reply, refused=refused)
             self._operations.end(operation)
             self._making.pop(operation, None)
             ended.set()

@@ -44,9 +44,14 @@ class AttributeChanges:
             return known
         state = self._inodes.states.get(inode)
         marks = state.leases.marks if state is not None else 0
+        is_kept = inode in self._directories and self._session.owner.has_kernel
+        pending = self._directories.begin(inode) if is_kept else None
         reply = await self._session.query(
             methods.METADATA_GET_ATTR, filesystem_pb2.GetAttrRequest(inode=inode)
         )
+        if pending is not None:
+            trusted_s = self._session.cacheable_s(reply.pushes_seen)
+            self._directories.described(pending, reply.message.attributes, trusted_s)
         entry = self._inodes.entry(reply.message.attributes, reply.pushes_seen)
         if state is not None:
             state.leases.attributes_answered(marks)
@@ -146,7 +151,7 @@ class AttributeChanges:
         resizing = (
             self._inodes.resizes.changing(request.inode) if request.HasField("size_bytes") else nullcontext()
         )
-        with self._directories.change(request.inode), resizing:
+        with resizing:
             try:
                 reply = await self._session.command(methods.METADATA_SET_ATTR, request)
             except BaseException:  # it may have been done
@@ -181,8 +186,7 @@ class AttributeChanges:
             inode=inode, name=name, value=value, flags=flags, beyond_limits=beyond_limits
         )
         request.caller.SetInParent()
-        with self._directories.change(inode):
-            await self._session.command(methods.METADATA_SET_XATTR, request)
+        await self._session.command(methods.METADATA_SET_XATTR, request)
         await self._xattr_changed(inode)
 
     async def removexattr(self, inode: int, name: bytes) -> None:
@@ -192,8 +196,7 @@ class AttributeChanges:
             return
         request = filesystem_pb2.RemoveXattrRequest(inode=inode, name=name)
         request.caller.SetInParent()
-        with self._directories.change(inode):
-            await self._session.command(methods.METADATA_REMOVE_XATTR, request)
+        await self._session.command(methods.METADATA_REMOVE_XATTR, request)
         await self._xattr_changed(inode)
 
     async def _set_inline(self, inode: int, name: bytes, value: bytes, flags: int = 0) -> None:

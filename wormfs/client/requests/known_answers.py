@@ -7,6 +7,7 @@ this), the next entries are fetched ahead, so that these methods can answer.
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 
 import trio
 
@@ -264,15 +265,12 @@ class KnownAnswers:
         self, request: filesystem_pb2.ReadDirRequest, *, is_listing: bool
     ) -> FetchedPage | None:
         """Fetch a page into the cache. Never fails. `is_listing`: as for FetchedAhead.ask."""
-        asked = self._ahead.ask((request.inode,), request.after, is_listing=is_listing)
-        try:
+        asking = self._ahead.ask((request.inode,), request.after, is_listing=is_listing)
+        with suppress(WormError), asking as asked:  # a program that needs an entry gets the error
             reply = await self._session.query(methods.METADATA_READ_DIR, request)
             trusted_s = self._session.leased_s(reply.pushes_seen)
             return self._ahead.take(asked, request.inode, reply.message, trusted_s)
-        except WormError:  # a program that needs an entry of the page gets the error
-            return None
-        finally:
-            self._ahead.end(asked)
+        return None
 
 
 def _state_of(found: Fetched, inline: Iterable[types_pb2.Extent | InlineRange]) -> InodeState:

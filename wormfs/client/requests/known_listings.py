@@ -7,6 +7,7 @@ fetches the listings that the program needs next: of all directories below, then
 import stat
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import cast
 
@@ -157,8 +158,7 @@ class KnownListings:
             limit=min(_ENTRIES * plan.names, _ENTRIES_MAX),
             content_bytes=self._scans.listing_content_bytes(),
         )
-        asked = self._ahead.ask(inodes)
-        try:
+        with suppress(WormError), self._ahead.ask(inodes) as asked:  # a program's listing gets the error
             reply = await self._session.query(methods.METADATA_READ_TREE, request)
             trusted_s = self._session.leased_s(reply.pushes_seen)
             listings = reply.message.listings
@@ -170,10 +170,6 @@ class KnownListings:
                 if page is not None:
                     page.tree = tree
             self._scans.fetched(tree.use)
-        except WormError:  # a program that lists one of them gets the error
-            return
-        finally:
-            self._ahead.end(asked)
 
 
 def page_of(entries: Sequence[filesystem_pb2.DirEntry], cache_s: float, *, end: bool) -> DirPage:

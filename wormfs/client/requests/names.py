@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 from wormfs.client.caches.caches import Caches
-from wormfs.client.caches.known_directories import PendingChange
 from wormfs.client.content.entries import DirPage, Entry, Handle
 from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.open_files import OpenFiles
@@ -22,7 +21,6 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.records import Inode
 from wormfs.core.namespace.conditions import Condition
 from wormfs.core.namespace.paths import PathWalk
-from wormfs.core.namespace.renaming import RENAME_EXCHANGE, RENAME_WHITEOUT
 from wormfs.core.namespace.replacement import Destination
 from wormfs.rpc import methods
 from wormfs.rpc.condition_messages import from_condition
@@ -78,13 +76,12 @@ class NameRequests:
             with self._delegated.watching() as changed:
                 reply = await self._look_up(parent, name)
         except NotFoundError:
-            if count := self._directories.not_found(parent):
-                await self._learn_names(parent, count)
+            if count := self._directories.not_found(parent):  # with all names, each create saves a lookup
+                with suppress(WormError):
+                    await self._list(filesystem_pb2.ReadDirRequest(inode=parent, limit=count))
             raise
         if parent in changed and reply.message.attributes.inode in changed:
-            return await self.lookup(
-                parent, name
-            )  # a delegated operation may have removed the name meanwhile
+            return await self.lookup(parent, name)  # a delegated operation may have removed the name
         self._known.looked_up(reply.message.attributes.inode, parent, name)
         return self._found(reply.message.attributes, reply.pushes_seen, parent, changed)
 
@@ -94,23 +91,20 @@ class NameRequests:
         if not self._scans.files_are_read or not self._session.owner.has_kernel:
             return await self._session.query(methods.METADATA_LOOKUP, request)
         request.with_content = True
-        asked = self._ahead.ask((), is_listing=False)
-        try:
+        with self._ahead.ask((), is_listing=False) as asked:
             reply = await self._session.query(methods.METADATA_LOOKUP, request)
             if reply.message.HasField("page"):
                 self._ahead.take(asked, parent, reply.message.page, self._session.leased_s(reply.pushes_seen))
-        finally:
-            self._ahead.end(asked)
         return reply
 
-    async def _learn_names(self, directory: int, count: int) -> None:
-        """Fetch all names of a directory, if it has at most `count`. Each create then saves a lookup."""
-        request = filesystem_pb2.ReadDirRequest(inode=directory, limit=count)
-        with suppress(WormError), self._directories.listing(directory) as listing:
-            reply = await self._session.query(methods.METADATA_READ_DIR, request)
-            if reply.message.end:
-                names = [each.name for each in reply.message.entries]
-                listing.complete(names, self._session.cacheable_s(reply.pushes_seen))
+    async def _list(self, request: filesystem_pb2.ReadDirRequest) -> CallReply[filesystem_pb2.ReadDirReply]:
+        """Ask for a page of a directory. If it has all names, the client knows which ones are missing."""
+        pending = None if request.after else self._directories.begin(request.inode, lists=True)
+        reply = await self._session.query(methods.METADATA_READ_DIR, request)
+        if pending is not None and reply.message.end:
+            names = [each.name for each in reply.message.entries]
+            self._directories.listed(pending, names, self._session.cacheable_s(reply.pushes_seen))
+        return reply
 
     def _found(
         self, attributes: types_pb2.Attributes, pushes_seen: int, parent: int, changed: dict[int, Inode]
@@ -140,16 +134,9 @@ class NameRequests:
             want_attributes=True,
             content_bytes=self._scans.listing_content_bytes(),
         )
-        with self._directories.listing(inode) as listing, self._delegated.watching() as changed:
-            asked = self._ahead.ask((inode,), after)
-            try:
-                reply = await self._session.query(methods.METADATA_READ_DIR, request)
-                self._ahead.take(asked, inode, reply.message, self._session.leased_s(reply.pushes_seen))
-            finally:
-                self._ahead.end(asked)
-            if reply.message.end and not after:
-                names = [each.name for each in reply.message.entries]
-                listing.complete(names, self._session.cacheable_s(reply.pushes_seen))
+        with self._delegated.watching() as changed, self._ahead.ask((inode,), after) as asked:
+            reply = await self._list(request)
+            self._ahead.take(asked, inode, reply.message, self._session.leased_s(reply.pushes_seen))
         page = self._page(reply, inode, changed)
         self._listings.given(inode, page)
         return page
@@ -216,13 +203,10 @@ class NameRequests:
 
     async def make(self, request: filesystem_pb2.MakeNodeRequest) -> CallReply[metadata_pb2.FileMapReply]:
         """Have the master make an inode with a name, or return the inode that has the name already."""
-        with self._directories.change(request.parent, adds=request.name) as change:
-            reply = await self._session.command(methods.METADATA_MAKE_NODE, request)
-            if reply.message.HasField("parent"):  # not when the name was there before
-                trusted_s = self._session.cacheable_s(reply.pushes_seen, request.parent)
-                change.done(trusted_s, reply.message.parent)
-                self._losses.made(reply.message.attributes.inode)
-                self._session.clock.changed(reply.message.attributes.ctime_ns)
+        reply = await self._session.command(methods.METADATA_MAKE_NODE, request)
+        if reply.message.HasField("parent"):  # not when the name was there before
+            self._losses.made(reply.message.attributes.inode)
+            self._session.clock.changed(reply.message.attributes.ctime_ns)
         return reply
 
     async def link(self, inode: int, parent: int, name: bytes) -> Entry:
@@ -236,9 +220,7 @@ class NameRequests:
             return self._delegated.entry(row, self._delegated.cache_s(parent, row.inode))
         request = filesystem_pb2.LinkRequest(inode=inode, parent=parent, name=name)
         request.caller.SetInParent()
-        with self._directories.change(parent, adds=name) as change:
-            reply = await self._session.command(methods.METADATA_LINK, request)
-            change.done(self._session.cacheable_s(reply.pushes_seen, parent))
+        reply = await self._session.command(methods.METADATA_LINK, request)
         return self._inodes.entry(reply.message.attributes, reply.pushes_seen, parent)
 
     async def unlink(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
@@ -247,10 +229,7 @@ class NameRequests:
             return
         request = filesystem_pb2.UnlinkRequest(parent=parent, name=name, condition=from_condition(condition))
         method = methods.METADATA_UNLINK if condition is None else methods.METADATA_UNLINK_IF
-        request.caller.SetInParent()
-        with self._directories.change(parent, removes=name) as change:
-            reply = await self._session.command(method, request)
-            self._names_changed(reply, change)
+        await self._change_names(method, request)
 
     async def rmdir(self, parent: int, name: bytes, *, condition: Condition | None = None) -> None:
         """Remove an empty directory."""
@@ -260,10 +239,7 @@ class NameRequests:
             parent=parent, name=name, condition=from_condition(condition)
         )
         method = methods.METADATA_REMOVE_DIR if condition is None else methods.METADATA_REMOVE_DIR_IF
-        request.caller.SetInParent()
-        with self._directories.change(parent, removes=name) as change:
-            reply = await self._session.command(method, request)
-            self._names_changed(reply, change)
+        await self._change_names(method, request)
 
     async def rename(
         self,
@@ -289,9 +265,7 @@ class NameRequests:
             condition=from_condition(condition),
         )
         method = methods.METADATA_RENAME if condition is None else methods.METADATA_RENAME_IF
-        request.caller.SetInParent()
-        removes = b"" if flags & (RENAME_EXCHANGE | RENAME_WHITEOUT) else name
-        await self._move(method, request, removes)
+        await self._change_names(method, request)
 
     async def check_publish(self, to: Destination, user: User | None = None) -> None:
         """Raise what `publish` would raise now."""
@@ -307,7 +281,7 @@ class NameRequests:
         request.inode = handle.inode
         if source is not None:
             request.parent, request.name = source
-        reply = await self._move(methods.METADATA_PUBLISH, request, request.name)
+        reply = await self._change_names(methods.METADATA_PUBLISH, request)
         return Entry(reply.published, 0.0)
 
     def _publish_request(self, to: Destination, user: User | None) -> metadata_pb2.PublishFileRequest:
@@ -324,23 +298,6 @@ class NameRequests:
             request.uid, request.groups[:] = user.uid, user.groups
         return request
 
-    async def _move(
-        self, method: methods.Method[Any, metadata_pb2.DirectoriesReply], request: Any, removes: bytes
-    ) -> metadata_pb2.DirectoriesReply:
-        """Send a request that adds `new_name` to `new_parent`, and may remove a name from `parent`."""
-        parent, new_parent, new_name = request.parent, request.new_parent, request.new_name
-        if parent == new_parent:
-            with self._directories.change(parent, adds=new_name, removes=removes) as change:
-                reply = await self._session.command(method, request)
-                self._names_changed(reply, change)
-            return reply.message
-        old_directory = self._directories.change(parent, removes=removes)
-        new_directory = self._directories.change(new_parent, adds=new_name)
-        with old_directory, new_directory:
-            reply = await self._session.command(method, request)
-            self._names_changed(reply, old_directory, new_directory)
-        return reply.message
-
     async def _done_here(
         self, condition: Condition | None, change: Callable[[], Inode | None], *places: Place
     ) -> bool:
@@ -350,24 +307,15 @@ class NameRequests:
         changed = await self._delegated.attempt(change, *places)
         return changed is not None
 
-    def _names_changed(
-        self,
-        reply: CallReply[metadata_pb2.DirectoriesReply],
-        change: PendingChange,
-        new_directory: PendingChange | None = None,
-    ) -> None:
-        """Update the caches from the reply: the master sends no recall to the mount that made the change."""
-        message = reply.message
-        if not message.HasField("parent"):
-            self._directories.drop_all_attributes()
+    async def _change_names(
+        self, method: methods.Method[Any, metadata_pb2.DirectoriesReply], request: Any
+    ) -> metadata_pb2.DirectoriesReply:
+        """Have the master move or remove a name, and tell the open files whose attributes this changes."""
+        request.caller.SetInParent()
+        reply = (await self._session.command(method, request)).message
+        for inode in reply.touched:
+            self._inodes.attributes_changed(inode, reply.parent.change)  # one entry changed them all
+        if not reply.HasField("parent"):
             for state in self._inodes.states.values():
                 state.leases.mark_stale()
-            return
-        cacheable_s = self._session.cacheable_s
-        change.done(cacheable_s(reply.pushes_seen, message.parent.inode), message.parent)
-        if new_directory is not None and message.HasField("new_parent"):
-            new_parent = message.new_parent
-            new_directory.done(cacheable_s(reply.pushes_seen, new_parent.inode), new_parent)
-        for inode in message.touched:
-            self._directories.drop(inode)
-            self._inodes.attributes_changed(inode, message.parent.change)  # one entry changed them all
+        return reply

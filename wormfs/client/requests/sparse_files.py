@@ -5,7 +5,6 @@ from typing import Any
 
 import trio
 
-from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import Entry, Handle, locked_for_writing
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.leases.open_files import OpenFiles
@@ -37,11 +36,10 @@ class SparseFiles:
     """The operations fallocate, SEEK_DATA and SEEK_HOLE."""
 
     def __init__(
-        self, files: OpenFiles, caches: Caches, writing: WriteRequests, options: ClientOptions
+        self, files: OpenFiles, writing: WriteRequests, options: ClientOptions
     ) -> None:
         self._session = files.session
         self._inodes = files.inodes
-        self._directories = caches.directories
         self._maps = files.maps
         self._leases = files.leases
         self._writer = files.writer
@@ -121,7 +119,7 @@ class SparseFiles:
         await self._leases.flush(state)
         await self._leases.ensure(state)
         state.leases.mark_stale()  # until the reply
-        with self._inodes.resizes.changing(state.inode), self._directories.change(state.inode):
+        with self._inodes.resizes.changing(state.inode):
             reply: CallReply[Any] = await self._session.command(method, request)
         attributes = reply.message.attributes
         self._session.clock.changed(attributes.ctime_ns)

@@ -48,6 +48,7 @@ from wormfs.system.clocks import wall_time_ns
 
 NameChange: TypeAlias = (
     filesystem_pb2.MakeNodeRequest
+    | filesystem_pb2.LinkRequest
     | filesystem_pb2.UnlinkRequest
     | filesystem_pb2.RemoveDirRequest
     | filesystem_pb2.RenameRequest
@@ -412,11 +413,11 @@ class Machine:
 
 
 def _tell_directories(state: SqliteState, request: NameChange, outcome: Outcome) -> None:
-    reply: metadata_pb2.FileMapReply | metadata_pb2.DirectoriesReply = outcome.reply  # type: ignore[assignment]
+    reply: Any = outcome.reply
     row = state.inodes.get(request.parent)
     if row is not None:
         fill_attributes(reply.parent, row)
-    if isinstance(reply, metadata_pb2.FileMapReply):
+    if not isinstance(reply, metadata_pb2.DirectoriesReply):
         return
     told = [request.parent]
     if (new_parent := getattr(request, "new_parent", request.parent)) != request.parent:

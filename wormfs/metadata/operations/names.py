@@ -215,6 +215,7 @@ LINK = Operation(
     speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode, request.parent),
+    changes_names=True,
     program_waits=True,
 )
 

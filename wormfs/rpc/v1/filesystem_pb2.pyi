@@ -34,16 +34,18 @@ class GetAttrRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ...) -> None: ...
 
 class AttrReply(_message.Message):
-    __slots__ = ("attributes", "sequence", "synced", "page")
+    __slots__ = ("attributes", "sequence", "synced", "page", "parent")
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SYNCED_FIELD_NUMBER: _ClassVar[int]
     PAGE_FIELD_NUMBER: _ClassVar[int]
+    PARENT_FIELD_NUMBER: _ClassVar[int]
     attributes: _types_pb2.Attributes
     sequence: int
     synced: bool
     page: ReadDirReply
-    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ..., synced: _Optional[bool] = ..., page: _Optional[_Union[ReadDirReply, _Mapping]] = ...) -> None: ...
+    parent: _types_pb2.Attributes
+    def __init__(self, attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., sequence: _Optional[int] = ..., synced: _Optional[bool] = ..., page: _Optional[_Union[ReadDirReply, _Mapping]] = ..., parent: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ...) -> None: ...
 
 class SetAttrRequest(_message.Message):
     __slots__ = ("caller", "inode", "mode", "uid", "gid", "size_bytes", "atime_ns", "mtime_ns", "ctime_ns", "flags", "touch", "access_acl", "default_acl", "capability")
