@@ -4,7 +4,7 @@ Requests queue for a lease that another session holds, and wait for the answers.
 """
 
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncExitStack
 from typing import Any
 
@@ -16,7 +16,7 @@ from wormfs.core.lru import LruDict
 from wormfs.core.state import Touch
 from wormfs.master.admission import SessionAdmission
 from wormfs.metadata.operations.index import BY_REQUEST
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +109,7 @@ class Recalls:
         names_are_new: bool = False,
         named_inodes: Sequence[int] = (),
         directories: Sequence[metadata_pb2.WantedDirectory] = (),
+        new_attributes: types_pb2.Attributes | None = None,
     ) -> None:
         """Send a recall. If that fails, the lease runs out, or the session resumes and gets the recall."""
         self.gates.recalled(recall.session, recall.inode)
@@ -129,6 +130,7 @@ class Recalls:
             exclusive_inodes=recall.exclusive,
             directories=directories,
             takes_notice=True,
+            new_attributes=new_attributes,
         )
         try:
             connection.push(message)
@@ -144,11 +146,13 @@ class Recalls:
         *,
         names_are_new: bool = False,
         has_named: bool = False,
+        show: Callable[[int, int], types_pb2.Attributes | None] | None = None,
     ) -> None:
         """Recall what a change of this session touched from all other sessions.
 
         `names_are_new`: the change only added names, so that no kernel has an entry to drop.
         `has_named`: every inode that loses a name is among the touched ones.
+        `show(session, directory)`: the new attributes for a recall, if that session may have them.
         """
         leases = self._leases
         if len(leases.sessions) <= (1 if session else 0):
@@ -157,9 +161,21 @@ class Recalls:
         # Nobody can observe that chunks moved: then no reply must wait until all caches have dropped the map.
         changed = tuple({touch.inode for touch in touched if touch.attributes or touch.names})
         named = [touch.inode for touch in touched if not touch.names] if has_named else ()
-        for touch in touched:
-            for recall in leases.recall_readers(session, touch, now_s, operation=operation, changed=changed):
-                self.push(recall, names_are_new=names_are_new, named_inodes=named if touch.names else ())
+        recalls = [
+            recall
+            for touch in touched
+            for recall in leases.recall_readers(session, touch, now_s, operation=operation, changed=changed)
+        ]
+        # As a reply, a recall shows the change only if no other session's cache may still hide it.
+        if not recalls or leases.untold_to(recalls[0].session, changed):
+            show = None
+        for recall in recalls:
+            self.push(
+                recall,
+                names_are_new=names_are_new,
+                named_inodes=named if recall.names else (),
+                new_attributes=show(recall.session, recall.inode) if show and recall.names else None,
+            )
 
     def note_flush(self, inode: int, *, has_failed: bool, session: int = 0) -> None:
         """A session has returned a recalled write lease, or has expired with a write or exclusive lease."""

@@ -34,19 +34,23 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
+from wormfs.core.shares.share_access import may_use
 from wormfs.core.state import Touch
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.exclusive import Exclusive
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.mirror_gate import MirrorGate
 from wormfs.master.recalls import Recalls
+from wormfs.master.speculative_replies import SpeculativeReplies
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Outcome
 from wormfs.metadata.operations import names
 from wormfs.metadata.operations.content import ACQUIRE_WRITE_LEASE
 from wormfs.metadata.operations.record import Operation
+from wormfs.metadata.state.convert import attributes_message
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 
 class Requests:
@@ -60,6 +64,7 @@ class Requests:
         formats: FormatGate,
         unpaid: UnpaidShares,
         mirrors: MirrorGate,
+        speculative: SpeculativeReplies,
     ) -> None:
         self._machine = admission.machine
         self._leases = admission.leases
@@ -69,6 +74,7 @@ class Requests:
         self._formats = formats
         self._unpaid = unpaid
         self._mirrors = mirrors
+        self._speculative = speculative
         self._recalls = recalls
         self._holder_ahead = exclusive.holder_ahead
         self._recall_exclusive = exclusive.recall_for
@@ -170,6 +176,7 @@ class Requests:
                 touched,
                 names_are_new=adds,
                 has_named=operation.changes_names,
+                show=self._shown_in_recall,
             )
         if not self._leases.recalls:
             return reply, ()
@@ -179,6 +186,25 @@ class Requests:
         repeated = self._leases.owed_for((session, number)) if number else set()
         ends_reads = operation.ends_reads and self._leases.is_recalled(session, request.inode)
         return reply, self._leases.untold_to(session, told, ends_reads=ends_reads) | repeated
+
+    def _shown_in_recall(self, session: int, directory: int) -> types_pb2.Attributes | None:
+        """A directory's attributes, if a GetAttr of the session would get them now, and without a wait."""
+        notes = self._admission.notes.get(session)
+
+        def shown(state: SqliteState) -> types_pb2.Attributes | None:
+            row = state.inodes.get(directory)
+            if row is None or notes is None or self._mirrors.is_closed(row.share, session):
+                return None
+            is_allowed = notes.grants is None or may_use(state, notes.grants, directory, writes=False)
+            return attributes_message(row) if is_allowed else None
+
+        attributes = None
+        with suppress(UnavailableError):  # the recall must leave in any case
+            attributes = self._machine.read(shown)
+        if attributes is None or (self._admission.confirmed and not self._speculative.shows(session)):
+            return None
+        self._formats.narrow_modes(session, attributes)
+        return attributes
 
     def _gives_back(self, operation: Operation[Any, Any], session: int, request: Any) -> bool:
         """Whether the request writes data back for a recalled write lease: its reply is not cached."""

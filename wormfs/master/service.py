@@ -117,7 +117,7 @@ class MasterService:
         self.sessions = SessionService(admission, recalls, nodes, gate, quotas, queues, self._speculative)
         self.locks, self.removed = self.sessions.locks, self.sessions.removed
         self.clients = ClientList(admission, self.locks)
-        self._requests = Requests(admission, recalls, exclusive, formats, unpaid, mirrors)
+        self._requests = Requests(admission, recalls, exclusive, formats, unpaid, mirrors, self._speculative)
         self._sent_pages = SentPages()
         self._make_plain = self._requests.handler(names.MAKE_NODE)
         self._open_plain = self._requests.handler(content.OPEN_FILE)

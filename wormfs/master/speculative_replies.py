@@ -106,13 +106,17 @@ class SpeculativeReplies:
         """True if the reply may leave before its entries are settled; then they are pushed to the session."""
         session = request.caller.session_id if hasattr(request, "caller") else request.session_id
         keeper = self._keepers.get(session)
-        connection = context.connection
-        if keeper is None or connection is None or self._connections.get(session) is not connection:
+        if keeper is None or self._connections.get(session) is not context.connection:
             return False
         # The request counts twice, because its bytes come back in the session's own entry.
         earned_bytes = EARNED_BYTES + 2 * request.ByteSize() + (reply.ByteSize() if reply else 0)
         keeper.credit_bytes = min(keeper.credit_bytes + earned_bytes, CREDIT_MAX_BYTES)
-        if not self._may_keep_all(keeper):
+        return self.shows(session)
+
+    def shows(self, session: int) -> bool:
+        """As `answers`, for the next message to a session. If that is a recall, it earns nothing."""
+        keeper, connection = self._keepers.get(session), self._connections.get(session)
+        if keeper is None or connection is None or not self._may_keep_all(keeper):
             return False
         entries = self._machine.log.unsettled(keeper.pushed)
         if entries:

@@ -142,7 +142,9 @@ def test_a_reply_that_another_change_has_overtaken_is_not_kept(client, how):
 
 @pytest.mark.parametrize(("flags", "lacked"), [(0, b"acd"), (RENAME_EXCHANGE, b"cd")])
 def test_a_rename_moves_the_name(client, flags, lacked):
-    client.begin(fs.RenameRequest(parent=7, name=b"a", new_parent=7, new_name=b"b", flags=flags))(moved(11, 8))
+    client.begin(fs.RenameRequest(parent=7, name=b"a", new_parent=7, new_name=b"b", flags=flags))(
+        moved(11, 8)
+    )
     assert client.lacked() == lacked
 
 

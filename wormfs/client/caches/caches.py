@@ -68,7 +68,8 @@ class Caches:
                 self.misses.changed_by_other(recall.inode)
             if recall.names and not recall.data:
                 self.directories.begin(recall.inode)  # the next GetAttr is worth keeping
-                self.directories.changed(recall.inode)
+                attributes = recall.new_attributes if recall.HasField("new_attributes") else None
+                self.directories.changed(recall.inode, attributes)
                 self.directories.add_names(recall.inode, recall.names)
             else:
                 self.directories.drop(recall.inode)

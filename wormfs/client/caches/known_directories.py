@@ -112,7 +112,11 @@ class KnownDirectories:
         return PendingRequest(inode, known, known.changes)
 
     def described(
-        self, request: PendingRequest, attributes: types_pb2.Attributes, trusted_s: float, removed: bytes = b""
+        self,
+        request: PendingRequest,
+        attributes: types_pb2.Attributes,
+        trusted_s: float,
+        removed: bytes = b"",
     ) -> None:
         """A reply has the directory's attributes, and a lease for `trusted_s`. It may have removed a name."""
         known = request.directory

@@ -35,9 +35,7 @@ SPACE_AGAIN_S = 0.2
 class SparseFiles:
     """The operations fallocate, SEEK_DATA and SEEK_HOLE."""
 
-    def __init__(
-        self, files: OpenFiles, writing: WriteRequests, options: ClientOptions
-    ) -> None:
+    def __init__(self, files: OpenFiles, writing: WriteRequests, options: ClientOptions) -> None:
         self._session = files.session
         self._inodes = files.inodes
         self._maps = files.maps

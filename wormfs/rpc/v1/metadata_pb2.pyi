@@ -187,7 +187,7 @@ class CloseSessionRequest(_message.Message):
     def __init__(self, session_id: _Optional[int] = ...) -> None: ...
 
 class Recall(_message.Message):
-    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "named_inodes", "takes_notice", "exclusive", "exclusive_inodes", "directories")
+    __slots__ = ("recall_id", "inode", "names", "attributes", "data", "write_lease", "lock_right", "names_are_new", "named_inodes", "takes_notice", "new_attributes", "exclusive", "exclusive_inodes", "directories")
     RECALL_ID_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     NAMES_FIELD_NUMBER: _ClassVar[int]
@@ -198,6 +198,7 @@ class Recall(_message.Message):
     NAMES_ARE_NEW_FIELD_NUMBER: _ClassVar[int]
     NAMED_INODES_FIELD_NUMBER: _ClassVar[int]
     TAKES_NOTICE_FIELD_NUMBER: _ClassVar[int]
+    NEW_ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     EXCLUSIVE_INODES_FIELD_NUMBER: _ClassVar[int]
     DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
@@ -211,10 +212,11 @@ class Recall(_message.Message):
     names_are_new: bool
     named_inodes: _containers.RepeatedScalarFieldContainer[int]
     takes_notice: bool
+    new_attributes: _types_pb2.Attributes
     exclusive: bool
     exclusive_inodes: _containers.RepeatedScalarFieldContainer[int]
     directories: _containers.RepeatedCompositeFieldContainer[WantedDirectory]
-    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., named_inodes: _Optional[_Iterable[int]] = ..., takes_notice: _Optional[bool] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
+    def __init__(self, recall_id: _Optional[int] = ..., inode: _Optional[int] = ..., names: _Optional[_Iterable[bytes]] = ..., attributes: _Optional[bool] = ..., data: _Optional[bool] = ..., write_lease: _Optional[bool] = ..., lock_right: _Optional[bool] = ..., names_are_new: _Optional[bool] = ..., named_inodes: _Optional[_Iterable[int]] = ..., takes_notice: _Optional[bool] = ..., new_attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., exclusive: _Optional[bool] = ..., exclusive_inodes: _Optional[_Iterable[int]] = ..., directories: _Optional[_Iterable[_Union[WantedDirectory, _Mapping]]] = ...) -> None: ...
 
 class WantedDirectory(_message.Message):
     __slots__ = ("inode", "names", "inodes")
