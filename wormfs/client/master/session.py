@@ -310,7 +310,7 @@ class ClientSession:
 
 
 def _only_invalidates(recall: metadata_pb2.Recall) -> bool:
-    """Whether a recall drops only names and attributes. Nothing here must wait for the master's reply."""
+    """Whether a recall drops only names and attributes. That may need no task."""
     return not (
         recall.data or recall.write_lease or recall.lock_right or recall.exclusive or recall.directories
     )
@@ -343,7 +343,7 @@ class Questions:
         return True
 
     def _notify(self, recall: metadata_pb2.Recall, connection: StreamConnection) -> bool:
-        """Answer by a notice. False: a call must answer."""
+        """Answer by a notice, which the master takes before all later requests. False: a call must answer."""
         session = self._session
         # During a resume, the master would take the notice as proof that its reply has arrived.
         if not recall.takes_notice or connection is not session.link.connection:
@@ -360,10 +360,10 @@ class Questions:
         session = self._session
         try:
             kept = await session.owner.finish_recall(recall)
-            if _only_invalidates(recall) and self._notify(recall, connection):
-                return
             if recall.exclusive:
                 await session.confirm_delegated()
+            if not kept and self._notify(recall, connection):
+                return
             await session.query(
                 METADATA_RECALL_DONE,
                 metadata_pb2.RecallDoneRequest(
