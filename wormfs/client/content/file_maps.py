@@ -124,16 +124,20 @@ class FileMaps:
         self.known.complete(reply.message, base)
         return reply
 
-    async def fetch(self, state: InodeState, index: int) -> None:
+    async def page(self, state: InodeState, index: int) -> CallReply[metadata_pb2.FileMapReply]:
         """Ask the master for the map page of a stripe index."""
         request = metadata_pb2.GetFileMapRequest(
             inode=state.inode,
             first_index=index // FILE_MAP_PAGE_DEFAULT * FILE_MAP_PAGE_DEFAULT,
             count=FILE_MAP_PAGE_DEFAULT,
         )
-        reply = await self.query(methods.METADATA_GET_FILE_MAP, request)
+        return await self.query(methods.METADATA_GET_FILE_MAP, request)
+
+    async def fetch(self, state: InodeState, index: int) -> None:
+        """Adopt the map page of a stripe index, with the keys that it needs."""
+        reply = await self.page(state, index)
         while reply.message.attributes.share and not await self.keys.have_keys(reply.message.extents):
-            reply = await self.query(methods.METADATA_GET_FILE_MAP, request)
+            reply = await self.page(state, index)
         self.adopt(state, reply)
         if not state.has_map(index):
             inline_records(reply.message.extents)  # raises if damage is the reason

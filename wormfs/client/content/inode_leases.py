@@ -121,8 +121,7 @@ class InodeLeases:
 
     def attributes_answered(self, marks: int) -> None:
         """Attributes came for a question that was sent when `marks` had this value."""
-        if self.marks == marks:
-            self.attributes_stale = False
+        self.attributes_stale = self.marks != marks
 
     # --- the write lease ----------------------------------------------------------------------
 

@@ -104,6 +104,7 @@ class InodeState:
         "kept_lease",
         "kernel_attributes",
         "kernel_pages",
+        "last_index",
         "leases",
         "lost",
         "map_version",
@@ -140,6 +141,7 @@ class InodeState:
         self.inline: dict[int, list[Piece]] = {}
         self.patch_pages: dict[int, PatchPage] = {}  # by page of the map
         self.pages: dict[int, None] = {}  # of the map, oldest first; FILE_MAP_PAGE_DEFAULT stripes each
+        self.last_index = 0  # the first stripe of the page that came last
         self.dirty: dict[int, DirtyStripe] = {}
         self.storing: dict[int, StripeInFlight] = {}
         # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
@@ -299,6 +301,7 @@ class InodeState:
             index, start = divmod(inline_range.offset_bytes, size)
             self.inline.setdefault(index, []).append(Piece(start, cast("bytes", inline_range.data)))
         self.map_version += 1
+        self.last_index = first
 
     def _drop_page(self, page: int) -> None:
         first, end = page * FILE_MAP_PAGE_DEFAULT, (page + 1) * FILE_MAP_PAGE_DEFAULT

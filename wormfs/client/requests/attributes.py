@@ -3,9 +3,11 @@
 import logging
 from contextlib import nullcontext
 from functools import partial
+from typing import Any
 
 from wormfs.client.caches.caches import Caches
 from wormfs.client.content.entries import Entry, locked_for_writing
+from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.requests.inline_xattrs import check_stored, setattr_fields
@@ -16,6 +18,7 @@ from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import check_flags, check_writable
 from wormfs.core.model.retention import seals_by_mode
 from wormfs.rpc import methods
+from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import filesystem_pb2
 
 log = logging.getLogger(__name__)
@@ -32,6 +35,7 @@ class AttributeChanges:
         self._directories = caches.directories
         self._access_times = caches.access_times
         self._known = known
+        self._maps = files.maps
         self._leases = files.leases
         self._writer = files.writer
         self._delegated = delegated
@@ -44,18 +48,29 @@ class AttributeChanges:
             return known
         state = self._inodes.states.get(inode)
         marks = state.leases.marks if state is not None else 0
-        is_kept = inode in self._directories and self._session.owner.has_kernel
-        pending = self._directories.begin(inode) if is_kept else None
-        reply = await self._session.query(
-            methods.METADATA_GET_ATTR, filesystem_pb2.GetAttrRequest(inode=inode)
-        )
-        if pending is not None:
-            trusted_s = self._session.cacheable_s(reply.pushes_seen)
-            self._directories.described(pending, reply.message.attributes, trusted_s)
-        entry = self._inodes.entry(reply.message.attributes, reply.pushes_seen)
+        reply: CallReply[Any]
+        if state is not None and self._renews_map(state):
+            reply = await self._maps.page(state, state.last_index)
+            self._maps.adopt(state, reply)
+        else:
+            is_kept = inode in self._directories and self._session.owner.has_kernel
+            pending = self._directories.begin(inode) if is_kept else None
+            request = filesystem_pb2.GetAttrRequest(inode=inode)
+            reply = await self._session.query(methods.METADATA_GET_ATTR, request)
+            if pending is not None:
+                trusted_s = self._session.cacheable_s(reply.pushes_seen)
+                self._directories.described(pending, reply.message.attributes, trusted_s)
         if state is not None:
             state.leases.attributes_answered(marks)
-        return entry
+        return self._inodes.entry(reply.message.attributes, reply.pushes_seen)
+
+    def _renews_map(self, state: InodeState) -> bool:
+        """Whether to ask for an open file's attributes with its map: the kernel asks for them before a read.
+
+        During a recall that request would pass a waiting writer, and in an outage it would wait longer.
+        """
+        is_recalled = state.leases.recalls or state.gate.map_recall_over is not None
+        return not (state.leases.read or is_recalled) and self._session.link.is_connected
 
     async def setattr(
         self,
