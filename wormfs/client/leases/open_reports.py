@@ -47,6 +47,7 @@ class OpenReports:
         self._number = 0
         self._opening = trio.Event()  # there are unreported opens
         self._due = trio.Event()  # there is something to report
+        self._reporting = trio.Event()  # a report is under way
         self._reported = trio.Event()
         self._hurry = trio.Event()
 
@@ -83,10 +84,11 @@ class OpenReports:
         while self._lingering:
             self._let_go(self._lingering.popitem()[1])
 
-    def hurry(self) -> None:
-        """Report the closes so far now: another mount may soon want these files."""
-        if self._closed:
+    async def hurry(self) -> None:
+        """Report what is due ahead of the caller's next request. If a report is under way, it follows that."""
+        if self._due.is_set():
             self._hurry.set()
+            await self._reporting.wait()
 
     def resuming(self) -> None:
         """Drop all reports: the session resumes, and sends a list of all open files."""
@@ -107,8 +109,9 @@ class OpenReports:
         """Wait until the master knows of all closes so far."""
         for _ in range(2):  # a report may be under way that lacks some
             if self._closed or self._sent.inodes:
-                self.hurry()
-                await self._reported.wait()
+                reported = self._reported
+                await self.hurry()
+                await reported.wait()
 
     async def run(self) -> None:
         """Report until cancelled."""
@@ -119,9 +122,10 @@ class OpenReports:
                 with trio.move_on_after(CLOSE_LINGER_S):
                     await self._hurry.wait()
                 self._due, self._hurry = trio.Event(), trio.Event()
+                self._reporting.set()
                 await self._report()
                 self._reported.set()
-                self._reported = trio.Event()
+                self._reporting, self._reported = trio.Event(), trio.Event()
 
     async def _watch_opens(self) -> None:
         while True:

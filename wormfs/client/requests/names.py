@@ -255,7 +255,7 @@ class NameRequests:
         rename = partial(self._delegated.rename, parent, name, new_parent, new_name, flags)
         if await self._done_here(condition, rename, (parent, name), (new_parent, new_name)):
             return
-        self._inodes.reports.hurry()  # a rename often publishes a file that was just closed
+        await self._inodes.reports.hurry()  # a rename often hands over a file that was just closed
         request = filesystem_pb2.RenameRequest(
             parent=parent,
             name=name,
