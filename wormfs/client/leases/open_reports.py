@@ -1,9 +1,9 @@
 """Reports to the master which files are open here, in the background and in batches.
 
 Under a read lease, a program can open a file for reading before the master knows of it (an *unreported*
-open). The open is reported only if it lasts, so that its read lease does not expire. Most end sooner and are
-never reported. Closes are reported a moment later. Before the master frees a removed file, it asks the mounts
-whether they use the file, so no unreported open loses its file.
+open), and under an exclusive lease also for writing. The open is reported only if it lasts, so that its read
+lease does not expire, or if the program writes. Closes are reported a moment later. Before the master frees a
+removed file, it asks the mounts whether they use the file, so no unreported open loses its file.
 
 Until a close is reported, the master counts the file as open, and its leases are valid. The state of a file
 that was appended to, or of a long one that was read again, *lingers* for that long: the next open withdraws
@@ -89,6 +89,13 @@ class OpenReports:
         if self._due.is_set():
             self._hurry.set()
             await self._reporting.wait()
+
+    async def before_write(self, inode: int) -> None:
+        """Report a file's opens now: the master ends its write lease and its reservation at the last close."""
+        if inode in self._unreported:
+            self._unreported[inode] = self._unreported[inode][0], trio.current_time()
+            self._due.set()
+            await self.hurry()
 
     def resuming(self) -> None:
         """Drop all reports: the session resumes, and sends a list of all open files."""

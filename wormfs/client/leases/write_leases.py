@@ -128,6 +128,7 @@ class WriteLeases:
         self._nursery.start_soon(self._kernel.invalidate_inode, state.inode, True)
 
     async def _acquire(self, inode: int) -> CallReply[metadata_pb2.FileMapReply]:
+        await self._inodes.reports.before_write(inode)
         request = metadata_pb2.AcquireWriteLeaseRequest(inode=inode)
         request.caller.SetInParent()
         return await self._maps.query(methods.METADATA_ACQUIRE_WRITE_LEASE, request)

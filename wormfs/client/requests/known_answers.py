@@ -118,24 +118,25 @@ class KnownAnswers:
         return entry
 
     def known_open(self, inode: int, flags: int) -> Handle | None:
-        """Open a file to read, or to append under a write lease. The master learns of it later."""
-        if flags & (os.O_ACCMODE | os.O_TRUNC) != os.O_RDONLY and not self._may_append(inode, flags):
-            return None
+        """Open a file whose leases allow that. The master learns of it later."""
+        reads = flags & (os.O_ACCMODE | os.O_TRUNC) == os.O_RDONLY
         # Without a kernel, the master would free a removed file without asking here.
         if inode in self._inodes.resizes or not self._kernel.has_kernel:
             return None
         state = self._states.get(inode)
         if state is not None:
+            if not (reads or _may_append(state, flags)):
+                return None
             if state.leases.attributes_stale or self._trusted_s(state) < OPEN_LEFT_S:
                 return None
             keep_cache = True
-        elif (state := self._unconfirmed_state(inode)) is not None:
+        elif inode in self._inodes.returns:
+            return None
+        elif (state := self._held_state(inode, flags, reads=reads)) is not None:
             self._states[inode], keep_cache = state, False
         else:
-            found = self._ahead.by_inode(inode)
-            if found is None or inode in self._inodes.returns:
-                return None
-            if not (found.entry.has_content or found.entry.patches):
+            found = self._ahead.by_inode(inode) if reads else None
+            if found is None or not (found.entry.has_content or found.entry.patches):
                 return None
             if found.page.until_s - trio.current_time() < OPEN_LEFT_S:
                 return None
@@ -151,22 +152,18 @@ class KnownAnswers:
         self._inodes.reports.opened(state)
         return Handle(state, flags, keep_cache=keep_cache)
 
-    def _may_append(self, inode: int, flags: int) -> bool:
-        state = self._states.get(inode)
-        if state is None or not only_appends(flags) or state.attributes.flags:
-            return False
-        return state.leases.can_write and not state.leases.recalls
-
-    def _unconfirmed_state(self, inode: int) -> InodeState | None:
-        """The state of a held file that was just written. To ask the master would cut a pack short."""
+    def _held_state(self, inode: int, flags: int, *, reads: bool) -> InodeState | None:
+        """The state of a held file, if its map is not needed yet, or if asking would cut a pack short."""
         delegated = self._session.delegated
-        data = delegated.contents.get(inode)
-        if data is None and (not delegated.has_just_changed(inode) or self._holdings.is_busy([inode])):
-            return None
-        if inode in self._inodes.returns:
-            return None
         row, left_s = self._holdings.row(inode), self._session.lease.valid_s()
         if row is None or not row.is_file or left_s < OPEN_LEFT_S:
+            return None
+        data = delegated.contents.get(inode)
+        if reads:
+            is_wanted = data is not None or delegated.has_just_changed(inode)
+        else:  # as by touch(1); a write gets the map with its lease
+            is_wanted = flags & (os.O_ACCMODE | os.O_TRUNC | os.O_APPEND) == os.O_WRONLY and not row.flags
+        if not is_wanted or (data is None and self._holdings.is_busy([inode])):
             return None
         if data is None:  # the first read fetches the map; rsync opens its files only for fchmod(2)
             state = InodeState(attributes_message(row))
@@ -271,6 +268,11 @@ class KnownAnswers:
             trusted_s = self._session.leased_s(reply.pushes_seen)
             return self._ahead.take(asked, request.inode, reply.message, trusted_s)
         return None
+
+
+def _may_append(state: InodeState, flags: int) -> bool:
+    leases = state.leases
+    return only_appends(flags) and not state.attributes.flags and leases.can_write and not leases.recalls
 
 
 def _state_of(found: Fetched, inline: Iterable[types_pb2.Extent | InlineRange]) -> InodeState:
