@@ -26,6 +26,7 @@ from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.takeover import Takeover, WantedPage, subdirectories_of, wanted_by
 from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
+from wormfs.metadata.state.listings import without_xattrs
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
@@ -198,7 +199,7 @@ class Exclusive:
             return
         if not self._grant_space(state, session, row, reply):
             return
-        granted = [row.inode]
+        granted, plain = [row.inode], without_xattrs(state, listing)
         in_use = self._in_use(request, {child.inode for _, child in listing})
         if state.retention.is_used:
             in_use.update([child.inode for _, child in listing if not may_delegate(state, child)])
@@ -210,6 +211,7 @@ class Exclusive:
                     continue
             if child.inode not in in_use and share_of(state, child) == share:
                 fill_attributes(entry.attributes, child)
+                entry.lacks_xattrs = child.inode in plain
                 granted.append(child.inode)
         reply.directory.CopyFrom(attributes_message(row))
         reply.after, reply.last = wanted.after, b"" if wanted.last == NAMES_END else wanted.last

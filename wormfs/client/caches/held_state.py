@@ -165,6 +165,7 @@ class HeldState:
     def __init__(self) -> None:
         self.rows: dict[int, Inode] = {}  # the oldest first; `change` is 0 after a delegated change
         self.directories: dict[int, HeldDirectory] = {}
+        self.without_xattrs: set[int] = set()  # as DirEntry.lacks_xattrs
         self.inodes = _Inodes(self.rows)
         self.names = _HeldNames(self.directories)
         self.policies = _Policies()
@@ -200,6 +201,7 @@ class HeldState:
         if self.rows.pop(inode, None) is not None:
             self.directories.pop(inode, None)
             self.names.places.pop(inode, None)
+            self.without_xattrs.discard(inode)
             self.released.add(inode)
         elif inode in self.numbers:
             del self.numbers[inode]

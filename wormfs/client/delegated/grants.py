@@ -202,6 +202,8 @@ class Grants:
             entries.append((name, child))
             if entry.HasField("attributes") and take(entry.attributes):
                 state.names.places[child] = (inode, name)
+                if entry.lacks_xattrs:
+                    state.without_xattrs.add(child)
         if take(reply.directory):
             kind = PackKind(
                 reply.policy_number, share, policy.k, policy.stripe_size_bytes, reply.compress, policy.m > 0

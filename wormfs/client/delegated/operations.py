@@ -153,6 +153,7 @@ class DelegatedOperations:
         row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)
         if row is not None:
             del self._held.numbers[number]
+            self._held.without_xattrs.add(number)
             self._losses.made(number)
             if row.is_dir:
                 self._held.directories[row.inode] = replace(directory, names={}, bounds=ALL_NAMES)

@@ -85,13 +85,13 @@ class OpenReports:
             self._let_go(self._lingering.popitem()[1])
 
     async def hurry(self) -> None:
-        """Report what is due ahead of the caller's next request. If a report is under way, it follows that."""
+        """Report what is due ahead of the caller's next request. A report under way is not awaited."""
         if self._due.is_set():
             self._hurry.set()
             await self._reporting.wait()
 
     async def before_write(self, inode: int) -> None:
-        """Report a file's opens now: the master ends its write lease and its reservation at the last close."""
+        """Report a file's opens now: the master ends a write lease and a reservation at the last close."""
         if inode in self._unreported:
             self._unreported[inode] = self._unreported[inode][0], trio.current_time()
             self._due.set()

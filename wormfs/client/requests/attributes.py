@@ -12,11 +12,12 @@ from wormfs.client.delegated.operations import DelegatedOperations
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.requests.inline_xattrs import check_stored, setattr_fields
 from wormfs.client.requests.known_answers import KnownAnswers
-from wormfs.core.errors import DataLossError, TooLargeError
+from wormfs.core.errors import DataLossError, NoXattrError, TooLargeError
 from wormfs.core.limits import FILE_SIZE_MAX_BYTES, ROOT_INODE
 from wormfs.core.model.inline_xattrs import INLINE_FIELDS
 from wormfs.core.model.inode_flags import check_flags, check_writable
 from wormfs.core.model.retention import seals_by_mode
+from wormfs.core.model.totals import XATTR_PREFIX
 from wormfs.rpc import methods
 from wormfs.rpc.stream_client import CallReply
 from wormfs.rpc.v1 import filesystem_pb2
@@ -179,11 +180,16 @@ class AttributeChanges:
 
     async def getxattr(self, inode: int, name: bytes) -> bytes:
         """Return an extended attribute's value; NoXattrError when there is none."""
+        known = None if name.startswith(XATTR_PREFIX) else self._known.known_xattrs(inode)
+        if known is not None and name not in known:
+            raise NoXattrError.about(inode, f"has no attribute {name!r}")
         request = filesystem_pb2.GetXattrRequest(inode=inode, name=name)
         return (await self._session.query(methods.METADATA_GET_XATTR, request)).message.value
 
     async def listxattrs(self, inode: int) -> list[bytes]:
         """Return the names of an inode's extended attributes."""
+        if (known := self._known.known_xattrs(inode)) is not None:
+            return sorted(known)
         request = filesystem_pb2.ListXattrsRequest(inode=inode)
         return list((await self._session.query(methods.METADATA_LIST_XATTRS, request)).message.names)
 

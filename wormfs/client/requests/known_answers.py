@@ -26,6 +26,7 @@ from wormfs.core.model.mirrors import SET_ASIDE_LINK
 from wormfs.core.model.records import InlineRange
 from wormfs.core.model.snapshot_inodes import BY_TIME_NAME, LIST_NAME
 from wormfs.core.namespace.changes import check_name
+from wormfs.core.namespace.xattrs import inline_values
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.rpc import methods
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
@@ -98,6 +99,14 @@ class KnownAnswers:
             return known
         found = self._ahead.by_inode(inode)
         return None if found is None else Entry(found.entry.attributes, self.cache_s(found.page))
+
+    def known_xattrs(self, inode: int) -> dict[bytes, bytes] | None:
+        """All extended attributes of an inode, if it has none but ACLs and file capabilities."""
+        if inode in self._holdings.state.without_xattrs:
+            row = self._holdings.row(inode)
+            return inline_values(row) if row is not None and self._session.lease_left_s() > 0 else None
+        found = self._ahead.by_inode(inode) if self._kernel.has_kernel else None  # S3 sets them by keys
+        return inline_values(found.entry.attributes) if found and found.entry.lacks_xattrs else None
 
     def cache_s(self, page: FetchedPage) -> float:
         """How long the kernel may cache what a page says."""

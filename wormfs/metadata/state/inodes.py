@@ -6,7 +6,7 @@ Rows are kept in memory and written back by `flush`, so that a hot directory cos
 import sqlite3
 import stat
 from collections import ChainMap, Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from heapq import merge
 from itertools import groupby, islice
 from operator import itemgetter
@@ -252,6 +252,14 @@ class SqliteInodes:
         """Names behind `after`, in byte order. `limit` -1: all."""
         query = "SELECT name FROM xattrs WHERE inode = ? AND name BETWEEN ? AND ? ORDER BY name LIMIT ?"
         return [row[0] for row in self._kept.select(XATTRS, query, inode, after + b"\0", NAMES_END, limit)]
+
+    def without_xattrs(self, inodes: Sequence[int]) -> set[int]:
+        """Those of these real inodes that have no extended attributes outside their rows."""
+        query = (
+            "SELECT each.value FROM json_each(?) AS each "
+            "WHERE EXISTS (SELECT 1 FROM xattrs WHERE inode = each.value)"
+        )
+        return set(inodes).difference([row[0] for row in self._execute(query, (str(list(inodes)),))])
 
     def xattr_sizes(self, inode: int) -> dict[bytes, int]:
         """The length of each value, by name."""

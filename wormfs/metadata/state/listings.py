@@ -9,6 +9,7 @@ from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NotDirectoryError
 from wormfs.core.limits import LISTING_PAGE_DEFAULT, NUMBER_MAX, PAGE_ACLS_MAX_BYTES
 from wormfs.core.model.records import Inode
+from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.metadata.state.convert import fill_attributes, inline_messages, stripe_message
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -91,6 +92,13 @@ def add_file(state: "SqliteState", reply: fs.ReadDirReply, name: bytes, row: Ino
     _add_entries(state, reply, [(name, row)], 1)
 
 
+def without_xattrs(state: "SqliteState", page: Sequence[tuple[bytes, Inode]]) -> set[int]:
+    """The inodes for DirEntry.lacks_xattrs. What a snapshot or a mirror's target shows is not looked at."""
+    mirrored = state.mirrors.read_only
+    inodes = [row.inode for _, row in page if row.inode < MADE_UP and row.share not in mirrored]
+    return state.inodes.without_xattrs(inodes) if inodes else set()
+
+
 def _add_entries(
     state: "SqliteState",
     reply: fs.ReadDirReply,
@@ -104,10 +112,11 @@ def _add_entries(
     `stop`: at that limit add no more entries, either.
     """
     told_bytes = 0
-    add = reply.entries.add
+    add, plain = reply.entries.add, without_xattrs(state, page)
     for name, child in page:
         entry = add()
         entry.name, entry.inode, entry.mode = name, child.inode, child.mode
+        entry.lacks_xattrs = child.inode in plain
         fill_attributes(entry.attributes, child)
         if told_bytes < content_bytes and child.is_file:
             told_bytes += _add_content(state, child, entry)

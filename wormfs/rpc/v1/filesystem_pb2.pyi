@@ -262,7 +262,7 @@ class ReadDirRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., after: _Optional[bytes] = ..., limit: _Optional[int] = ..., want_attributes: _Optional[bool] = ..., content_bytes: _Optional[int] = ..., ahead: _Optional[bool] = ...) -> None: ...
 
 class DirEntry(_message.Message):
-    __slots__ = ("name", "inode", "mode", "attributes", "has_content", "stripes", "extents", "patches")
+    __slots__ = ("name", "inode", "mode", "attributes", "has_content", "stripes", "extents", "patches", "lacks_xattrs")
     NAME_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
@@ -271,6 +271,7 @@ class DirEntry(_message.Message):
     STRIPES_FIELD_NUMBER: _ClassVar[int]
     EXTENTS_FIELD_NUMBER: _ClassVar[int]
     PATCHES_FIELD_NUMBER: _ClassVar[int]
+    LACKS_XATTRS_FIELD_NUMBER: _ClassVar[int]
     name: bytes
     inode: int
     mode: int
@@ -279,7 +280,8 @@ class DirEntry(_message.Message):
     stripes: _containers.RepeatedCompositeFieldContainer[_types_pb2.Stripe]
     extents: _containers.RepeatedCompositeFieldContainer[_types_pb2.Extent]
     patches: bytes
-    def __init__(self, name: _Optional[bytes] = ..., inode: _Optional[int] = ..., mode: _Optional[int] = ..., attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., has_content: _Optional[bool] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[bytes] = ...) -> None: ...
+    lacks_xattrs: bool
+    def __init__(self, name: _Optional[bytes] = ..., inode: _Optional[int] = ..., mode: _Optional[int] = ..., attributes: _Optional[_Union[_types_pb2.Attributes, _Mapping]] = ..., has_content: _Optional[bool] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[bytes] = ..., lacks_xattrs: _Optional[bool] = ...) -> None: ...
 
 class ReadDirReply(_message.Message):
     __slots__ = ("entries", "end")
