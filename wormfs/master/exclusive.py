@@ -24,7 +24,7 @@ from wormfs.master.inline_buffer import InlineBuffer
 from wormfs.master.number_grants import GrantedNumbers, NumberGrants
 from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
-from wormfs.master.takeover import Takeover, WantedPage, subdirectories_of, wanted_by
+from wormfs.master.takeover import ANSWER_S, Takeover, WantedPage, subdirectories_of, wanted_by
 from wormfs.metadata.state.convert import attributes_message, fill_attributes, policy_message
 from wormfs.metadata.state.listings import without_xattrs
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -140,16 +140,28 @@ class Exclusive:
         if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
             return []
         reads = self._leases.sessions[request.session_id].reads
-        held = self._leases.exclusive.of(request.session_id)
 
         def is_seen(inode: int) -> bool:
-            return inode in reads or inode in held
+            return inode in reads or self._leases.exclusive.holders.get(inode) == request.session_id
 
-        wanted = self._machine.read(
-            lambda state: wanted_by(state, request, is_seen) if _may_hold(state, request.inode) else []
-        )
+        def pages(state: SqliteState) -> list[WantedPage]:
+            return wanted_by(state, request, is_seen) if _may_hold(state, request.inode) else []
+
+        wanted = self._machine.read(pages)
+        if request.tree and (owed := self._recall_leftovers(request.session_id, wanted)):
+            with trio.move_on_after(ANSWER_S):
+                await self._recalls.wait_answered(owed)
+            wanted = self._machine.read(pages)
         cached = await self._takeover.clear_way(request, wanted) if wanted else set()
         return [] if request.inode in cached else [each for each in wanted if each.inode not in cached]
+
+    def _recall_leftovers(self, session: int, wanted: Iterable[WantedPage]) -> list[int]:
+        """Recall the files that other sessions hold without their directory. Else each costs a miss."""
+        exclusive = self._leases.exclusive
+        if not exclusive.has_foreign(session):
+            return []
+        free = [each for each in wanted if not exclusive.foreign_holder(session, each.inode)]
+        return self.recall_inodes(session, [inode for each in free for inode in each.inodes])
 
     def _grant_all(
         self,
