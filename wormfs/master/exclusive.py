@@ -96,7 +96,7 @@ class Exclusive:
         numbers = await self._new_numbers(notes, min(request.number_count, GRANTED_NUMBERS_MAX))
         self._admission.check(session, context.connection)
         # No task switch may follow: the result is true only now.
-        directories = await self._make_free(request) if 0 < request.inode < MADE_UP else []
+        directories = await self._make_free(request, context) if 0 < request.inode < MADE_UP else []
         self._admission.check(session, context.connection)
         if not machine.read(
             lambda state: self._quotas.may_answer(state, session, gets_numbers=bool(numbers))
@@ -135,7 +135,9 @@ class Exclusive:
         same = self._admission.sessions_of(notes[session].identity)
         return sum([len(exclusive.of(each)) for each in same]) < BOUND_HELD_MAX
 
-    async def _make_free(self, request: metadata_pb2.TakeExclusiveRequest) -> list[WantedPage]:
+    async def _make_free(
+        self, request: metadata_pb2.TakeExclusiveRequest, context: RequestContext
+    ) -> list[WantedPage]:
         """Ask readers to give way. Returns the pages to grant."""
         if not self.has_credit or (not request.takes_over and self._in_use(request, {request.inode})):
             return []
@@ -151,6 +153,7 @@ class Exclusive:
         if request.tree and (owed := self._recall_leftovers(request.session_id, wanted)):
             with trio.move_on_after(ANSWER_S):
                 await self._recalls.wait_answered(owed)
+            self._admission.check(request.session_id, context.connection)
             wanted = self._machine.read(pages)
         cached = await self._takeover.clear_way(request, wanted) if wanted else set()
         return [] if request.inode in cached else [each for each in wanted if each.inode not in cached]
