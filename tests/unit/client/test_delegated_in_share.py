@@ -9,7 +9,7 @@ import pytest
 from tests.support.waiting import until
 from tests.unit.client.masters import Kernel, masters
 from tests.unit.client.test_delegated_operations import Site, contents, mkdir, tree, write
-from tests.unit.client.test_mount_packs import patient_packs, photos, waiting  # noqa: F401 - a fixture
+from tests.unit.client.test_mount_packs import ask_about, patient_packs, photos, waiting  # noqa: F401 - a fixture
 from tests.unit.client.test_takeover import filled, remove_all
 from tests.unit.node.space_world import OPTIONS, space_world
 from wormfs.client.filesystem import open_filesystem
@@ -182,7 +182,7 @@ async def test_it_writes_packs_and_reads_a_file_that_still_waits(tmp_path, encry
         made = await photos(world, 5)
         await until(lambda: waiting(world) == 9, "all but the first create wait")
         assert await world.read(made[-1], world.one) == world.files[made[-1]]
-        assert await world.one.listxattrs(made[-1]) == []  # the master checks an inode whose create waits
+        await ask_about(world, made[-1])  # the master checks an inode whose create waits
         assert world.packs == (1, 5)
         await world.check()
 

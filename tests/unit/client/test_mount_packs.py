@@ -30,7 +30,8 @@ from wormfs.core.types import Policy
 from wormfs.master import delegated_queue, inline_buffer
 from wormfs.metadata.operations.content import commit_write
 from wormfs.metadata.state.convert import inline_messages
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.methods import METADATA_GET_ATTR
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
 from wormfs.workers.compactor import inline_drain
 
 pytestmark = pytest.mark.timeout(60)
@@ -59,6 +60,11 @@ async def mounted(tmp_path, *, encrypted=False, chunk_bytes=1 << 20, m=1, **sett
             await world.make_many(3, world.folder, 100)
             await mount.sync()
             yield world
+
+
+async def ask_about(world, inode):
+    """Have the writer ask the master about an inode, whatever its caches know."""
+    await world.one.session.query(METADATA_GET_ATTR, filesystem_pb2.GetAttrRequest(inode=inode))
 
 
 async def photos(world, count, size_bytes=PHOTO_BYTES):
@@ -275,7 +281,7 @@ async def test_reads_of_the_writer_cut_no_pack_short(tmp_path):
         assert not chunk_files(tmp_path)
         assert await world.read(made[1], world.one) == world.files[made[1]]
         assert not chunk_files(tmp_path)
-        assert await world.one.listxattrs(made[1]) == []
+        await ask_about(world, made[1])
         assert world.packs == (1, 2)
         assert not world.one.session.delegated.contents
 
