@@ -16,7 +16,6 @@ from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.core.namespace.snapshots import decide_purge
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.workers import space_work
-from wormfs.workers.compactor import inline_drain
 
 pytestmark = pytest.mark.timeout(300)
 STEPS = 120
@@ -92,7 +91,7 @@ async def test_all_files_and_snapshots_keep_their_bytes(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(space_work, "REST", 0.0)
-    monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 4000)
+    monkeypatch.setattr("wormfs.core.layout.compaction.INLINE_WEIGHT", 8)
     async with space_world(tmp_path) as world:
         world.random.seed(seed)
         machine, mover = world.node.machine, world.node.repair().mover
@@ -110,9 +109,9 @@ async def test_all_files_and_snapshots_keep_their_bytes(
 
         stop = trio.Event()
         async with trio.open_nursery() as nursery:
-            for work in (lambda: world.packing.look(1e-6), lambda: world.dedup.look(0), move):
+            for work in (world.pack_cold, lambda: world.dedup.look(0), move):
                 nursery.start_soon(_repeat, work, stop)
-            for work in (lambda: world.drain.look(0), world.repacker.look, world.compactor.look):
+            for work in (world.drain, world.repack, world.compact):
                 nursery.start_soon(_repeat, work, stop)
             for _ in range(STEPS):
                 await model.step()

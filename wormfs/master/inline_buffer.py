@@ -1,8 +1,8 @@
 """Inline data as a write buffer: which files have some that can leave, and the bound on it.
 
 The list is in the master's memory. The compactor empties it, and takes out the files whose inline
-data cannot leave, so these hold nobody back. It finds the inline data of earlier masters by a scan, and adds
-only a part of the bound at a time: a large backlog holds nobody back either.
+data cannot leave, so these hold nobody back. The inline data of earlier masters does not count either: the
+compactor finds it by a scan.
 
 A writer is held back after its change is made, by a late reply. So the bound refuses nothing, and changes no
 order of requests.
@@ -104,19 +104,18 @@ class InlineBuffer:
             self._added_bytes += added_bytes
         if listed is None:
             if added_bytes > 0:
-                self.add(inode, added_bytes, trio.current_time())
+                self._add(inode, added_bytes)
         elif listed.length_bytes + added_bytes <= 0:
             self.forget(inode)
         else:
             self._files[inode] = _Listed(listed.since_s, listed.length_bytes + added_bytes)
             self._count(added_bytes)
 
-    def add(self, inode: int, length_bytes: int, since_s: float) -> None:
-        """List a file, unless it is listed."""
+    def _add(self, inode: int, length_bytes: int) -> None:
         if len(self._files) >= FILES_MAX:
             self.has_overflowed = True
-        elif inode not in self._files:
-            self._files[inode] = _Listed(since_s, length_bytes)
+        else:
+            self._files[inode] = _Listed(trio.current_time(), length_bytes)
             self._count(length_bytes + FILE_WEIGHT_BYTES)
 
     def bytes_of(self, inode: int) -> int:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from math import inf
 from operator import attrgetter
 
 import trio
@@ -50,10 +49,8 @@ from wormfs.workers import mover, space_work
 from wormfs.workers.backup_retention import BackupRetention
 from wormfs.workers.catalog import Catalog
 from wormfs.workers.collector import Collector
-from wormfs.workers.compactor.inline_drain import InlineDrain
-from wormfs.workers.compactor.ranges import Compactor
-from wormfs.workers.compactor.small_files import Packer
-from wormfs.workers.compactor.worn_packs import Repacker
+from wormfs.workers.compactor.candidates import CandidateKind
+from wormfs.workers.compactor.worker import Ages, Compactor
 from wormfs.workers.cooling import Cooling
 from wormfs.workers.dedup import Dedup
 from wormfs.workers.disk_watch import DiskWatch
@@ -74,11 +71,9 @@ from wormfs.workers.usage import ClusterSavings
 
 SWEEP_S = 0.5
 _PACED_BY = {
-    "compaction": ("fold_after_s",),
+    "compaction": ("fold_after_s", "pack_after_s", "pack_inline_after_s"),
     "dedup": ("dedup_after_s",),
     "inline-packing": ("pack_inline_after_s",),
-    "packing": ("pack_after_s",),
-    "repacking": ("pack_after_s", "fold_after_s"),
 }
 """Workers whose pause follows a setting. A change of it wakes them."""
 log = logging.getLogger(__name__)
@@ -299,6 +294,13 @@ class MasterRole:
     def _drain_after_s(self) -> float:
         return min(self._config.pack_inline_after_s, self._config.pack_after_s)
 
+    def _compaction_ages(self) -> Ages:
+        return {
+            CandidateKind.INLINE: self._drain_after_s(),
+            CandidateKind.PAGE: self._config.fold_after_s,
+            CandidateKind.FILE: self._config.pack_after_s,
+        }
+
     def _make_webhooks(self, cluster: Cluster) -> Webhooks:
         config, feed = self._parts.settings.current.s3, None
         if cluster.past is not None:
@@ -364,22 +366,15 @@ class MasterRole:
             part.start(nursery)
 
     def _start_saving(self, cluster: Cluster, nursery: trio.Nursery) -> None:
-        """Start packing and dedup, and let them do their jobs."""
-        master, links, jobs = cluster.master, cluster.links, cluster.jobs
-        machine, connect = self._machine, space_work.connector(self._parts.seeds)
-        packing = Packer(machine, self.nodes, master, connect)
-        dedup = Dedup(machine, self.nodes, master, StripeCopier(links, machine.cluster.id), connect)
-        jobs.savers |= {JobKind.PACK: packing.work, JobKind.DEDUP: dedup.work}
-        nursery.start_soon(packing.run, lambda: self._config.pack_after_s)
-        compactor = Compactor(machine, self.nodes, master, connect)
-        nursery.start_soon(compactor.run, lambda: self._config.fold_after_s)
-        repacker = Repacker(machine, self.nodes, master, connect)
+        """Start compaction and dedup, and let them do their jobs."""
+        connect = space_work.connector(self._parts.seeds)
+        space = space_work.SpaceWork(self._machine, self.nodes, cluster.master, connect)
+        compactor = Compactor(space)
+        dedup = Dedup(space, StripeCopier(cluster.links, self._machine.cluster.id))
+        cluster.jobs.savers |= {JobKind.PACK: compactor.work, JobKind.DEDUP: dedup.work}
         assert cluster.trash is not None
-        cluster.trash.hurry_repacker = repacker.hurry
-        nursery.start_soon(
-            repacker.run, lambda: min(self._config.pack_after_s or inf, self._config.fold_after_s)
-        )
-        nursery.start_soon(InlineDrain(machine, self.nodes, master, connect).run, self._drain_after_s)
+        cluster.trash.hurry_compactor = compactor.hurry
+        nursery.start_soon(compactor.run, self._compaction_ages)
         nursery.start_soon(dedup.run, lambda: self._config.dedup_after_s)
 
     async def _watch_disks(self, master: MasterService) -> None:

@@ -40,16 +40,15 @@ from wormfs.core.model.jobs import Job
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import FileStripe, Inode, Span
 from wormfs.core.namespace.changes import existing_inode
-from wormfs.master.nodes import Nodes
-from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.compactor.ranges import planned_moves
-from wormfs.workers.compactor.rewriter import Finder, map_of, would_decrypt
-from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, shift
+from wormfs.workers.compactor.moves import read_pack
+from wormfs.workers.compactor.planner import forced_moves, moves_of_page, would_decrypt
+from wormfs.workers.compactor.rewriter import carry_out
+from wormfs.workers.space_work import FILES_AT_ONCE, EndedError, FilesBelow, Shift, SpaceWork
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
 
@@ -120,13 +119,12 @@ async def _digest(fs: FileSystem, each: FileStripe, data: bytes | bytearray) -> 
     return hashlib.blake2b(digest, key=key.secret, person=b"wormfs dedup", digest_size=len(digest)).digest()
 
 
-class Dedup(Finder):
+class Dedup:
     """The worker that stores equal stripes once."""
 
-    def __init__(
-        self, machine: Machine, nodes: Nodes, master: MasterService, copier: StripeCopier, connect: Connect
-    ) -> None:
-        super().__init__(machine, nodes, master, connect)
+    def __init__(self, space: SpaceWork, copier: StripeCopier) -> None:
+        self._space = space
+        self._machine, self._nodes, self._master, _ = space
         self._copier = copier
         self._tails = LruDict[tuple[bytes, int, int], PackedTail](TAILS_MAX)  # by digest, share and policy
 
@@ -143,7 +141,7 @@ class Dedup(Finder):
         async def count_tail(tail: PackedTail, _: Shift) -> None:
             tally.left_bytes += tail.length_bytes
 
-        async with shift(self._machine, self._connect, tally, goes_on) as work:
+        async with self._space.shift(tally, goes_on) as work:
             tally.left_bytes = 0
             async for inodes in FilesBelow(self._machine, top):
                 for inode in inodes:
@@ -160,10 +158,11 @@ class Dedup(Finder):
             found := self._machine.read(partial(_next_overlaid, inode=inode, first=number))
         ):
             row, number, page = found
-            for move in await planned_moves(page._replace(dedups=True)):
+            for move in await moves_of_page(self._machine, row, page._replace(dedups=True)):
                 if move.target is MoveTarget.STRIPE:
                     with suppress(NoSpaceError):  # merging the other stripes needs no space
-                        await self._rewriter(work).move([(row, move)])
+                        await carry_out([move], work)
+                    await work.rest()
             number += 1
 
     async def run(self, after_s: Seconds) -> None:
@@ -174,7 +173,7 @@ class Dedup(Finder):
     async def look(self, after_s: float) -> None:
         """One pass of `run`."""
         cold_ns = self._machine.now_ns() - int(after_s * 1e9)
-        async with shift(self._machine, self._connect, gently=True) as work:
+        async with self._space.shift(gently=True) as work:
             await self._go_through(_FilesWithDedup(self._machine), cold_ns, work, self._dedup)
 
     async def _go_through(
@@ -230,8 +229,10 @@ class Dedup(Finder):
         await work.rest()
 
     async def _read_tail(self, row: Inode, tail: PackedTail, work: Shift) -> list[bytes]:
-        return await self._rewriter(work).read(
-            map_of(row, 0, [tail.pack._replace(index=0)]),
+        return await read_pack(
+            work,
+            row,
+            tail.pack,
             [Span(tail.offset_bytes, tail.length_bytes)],
             lambda: self._machine.read(partial(packed_tail, inode=tail.inode)) == tail,
         )
@@ -250,7 +251,8 @@ class Dedup(Finder):
 
     async def _unpack(self, tail: PackedTail, work: Shift) -> None:
         row = self._machine.read(lambda state: existing_inode(state, tail.inode))
-        await self._rewriter(work).rewrite(row, [tail.range_index], as_stripes=True)
+        for move in self._machine.read(lambda s: forced_moves(s, row, [tail.range_index], as_stripes=True)):
+            await carry_out([move], work)
         if stripe := self._machine.read(lambda state: state.content.stripe(tail.inode, tail.range_index)):
             await self._share(FileStripe(tail.inode, stripe), work)
 

@@ -3,9 +3,15 @@
 import logging
 import stat
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    suppress,
+)
 from functools import partial
-from typing import Self, TypeAlias
+from typing import NamedTuple, Self, TypeAlias
 
 import trio
 
@@ -13,10 +19,15 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.stripe_content import whole_bytes
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.client.options import ClientOptions
+from wormfs.core.errors import WormError
 from wormfs.core.pacing import REST_MAX_S
 from wormfs.master.mirror_gate import PACKING_LABEL
+from wormfs.master.nodes import Nodes
+from wormfs.master.pacer import WORK_S
+from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc.v1.metadata_pb2 import FileMapReply
+from wormfs.system.worker import item
 from wormfs.workers.name_walk import NameWalk
 from wormfs.workers.tally import JobTally
 
@@ -30,10 +41,6 @@ REST = 4.0
 PROBE_REST = 0.1
 """A job always rests so many times as long as it worked, to see whether requests of users arrive."""
 FOUND_MAX = 20
-NOTED_MAX = 250_000
-"""So many places that have changed are remembered. A scan finds the others."""
-SCAN_S = 86400.0
-"""So often everything is looked at, for what no change has reported."""
 _OPTIONS = ClientOptions(
     cache_bytes=16 << 20,
     block_cache_bytes=0,
@@ -85,27 +92,59 @@ class FilesBelow:
         return found
 
 
+class SpaceWork(NamedTuple):
+    """The parts of the master that compaction and dedup use."""
+
+    machine: Machine
+    nodes: Nodes
+    master: MasterService
+    connect: Connect
+
+    @asynccontextmanager
+    async def shift(
+        self,
+        tally: JobTally | None = None,
+        goes_on: Callable[[], bool] = lambda: True,
+        *,
+        gently: bool = False,
+        is_urgent: Callable[[], bool] = bool,
+    ) -> AsyncIterator["Shift"]:
+        """A pass; for a job with its `tally`. The block ends early once `goes_on` returns False.
+
+        `gently`: nobody waits for the work, so it always rests as if users were busy. It does not rest while
+        it `is_urgent`: users would soon have to wait for it.
+        """
+        with suppress(EndedError):
+            async with AsyncExitStack() as stack:
+                yield Shift(self, stack, tally, goes_on, gently, is_urgent)
+
+
 class Shift:
-    """One pass of packing or dedup. Made by `shift`."""
+    """One pass of compaction or dedup. Made by `SpaceWork.shift`."""
 
     def __init__(
         self,
-        machine: Machine,
-        connect: Connect,
+        space: SpaceWork,
         stack: AsyncExitStack,
         tally: JobTally | None,
         goes_on: Callable[[], bool],
         gently: bool,
+        is_urgent: Callable[[], bool],
     ) -> None:
+        self.machine, self.nodes, self.master, self._connect = space
+        self.is_job = tally is not None
         self._gently = gently
-        self._machine = machine
-        self._connect = connect
+        self._is_urgent = is_urgent
         self._stack = stack
         self._tally = tally
         self._goes_on = goes_on
         self._client: FileSystem | None = None
         self._began_s = trio.current_time()
         self.skipped: set[int] = set()
+
+    def item(self, key: str) -> AbstractContextManager[None]:
+        """An item of the round. Every expected error ends a job's pass, because the job must report it."""
+        return item(key, passes=(WormError, EndedError)) if self.is_job else item(key)
 
     async def client(self) -> FileSystem:
         """A client, because stripes may be encrypted. The first call connects; it must be in no nursery."""
@@ -127,33 +166,18 @@ class Shift:
         if tally is not None and len(tally.found) < FOUND_MAX and line not in tally.found:
             tally.found += (line,)
 
-    async def rest(self, *, is_urgent: bool = False) -> None:
-        """Let users come first, unless they would soon have to wait for this work. Raises EndedError."""
-        worked_s = 0.0 if is_urgent else trio.current_time() - self._began_s
-        requests = self._machine.request_count
+    async def rest(self) -> None:
+        """Let users come first. Raises EndedError."""
+        worked_s = 0.0 if self._is_urgent() else trio.current_time() - self._began_s
+        requests = self.machine.request_count
         await trio.sleep(PROBE_REST * worked_s)
-        if self._gently or self._machine.request_count != requests:
+        if self._gently or self.machine.request_count != requests:
             await trio.sleep(min(REST * worked_s, REST_MAX_S))
         if not self._goes_on():
             raise EndedError
         self._began_s = trio.current_time()
 
-
-@asynccontextmanager
-async def shift(
-    machine: Machine,
-    connect: Connect,
-    tally: JobTally | None = None,
-    goes_on: Callable[[], bool] = lambda: True,
-    *,
-    gently: bool = False,
-) -> AsyncIterator[Shift]:
-    """A pass; for a job with its `tally`. The block ends early once `goes_on` returns False.
-
-    `gently`: nobody waits for the work, so it always rests as if users were busy.
-    """
-    try:
-        async with AsyncExitStack() as stack:
-            yield Shift(machine, connect, stack, tally, goes_on, gently)
-    except EndedError:
-        return
+    async def rest_if_due(self) -> None:
+        """As `rest`, after a step that may have been very short."""
+        if trio.current_time() - self._began_s >= WORK_S:
+            await self.rest()

@@ -116,7 +116,7 @@ class TrashKeeper:
         self._expire_s = -inf
         self._told = ""
         self.free_percent = TRASH_FREE_PERCENT
-        self.hurry_repacker: Callable[[], None] = lambda: None
+        self.hurry_compactor: Callable[[], None] = lambda: None
         """Small files give their space back only when their packs are merged, which is rare otherwise."""
         master.space_waits.hurry = self.hurry
 
@@ -194,7 +194,7 @@ class TrashKeeper:
     async def look(self) -> None:
         """One round."""
         if self._relief.has_given(trio.current_time(), FREEING_S):
-            self.hurry_repacker()
+            self.hurry_compactor()
         if not self._totals().entries:
             return
         await self._give_way()

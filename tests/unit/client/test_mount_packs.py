@@ -32,7 +32,6 @@ from wormfs.metadata.operations.content import commit_write
 from wormfs.metadata.state.convert import inline_messages
 from wormfs.rpc.methods import METADATA_GET_ATTR
 from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2
-from wormfs.workers.compactor import inline_drain
 
 pytestmark = pytest.mark.timeout(60)
 PHOTO_BYTES = 150_000
@@ -422,14 +421,13 @@ async def test_a_synced_save_waits_for_no_slow_disk(
 ):
     let_disks_spin(monkeypatch, cause == "disks")
     async with mounted(tmp_path, **how) as world:
-        world.drain.watch()
+        world.compactor.watch()
         inode = await save(world, way, size_bytes, beside_stream=cause == "stream")
         assert bool(chunk_files(tmp_path)) != is_inline
         assert (world.node.master.inline.waiting_bytes > size_bytes) == is_inline
         await world.check()
-        monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 0)
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         assert world.stripe_ids(inode)
         await world.check()
 

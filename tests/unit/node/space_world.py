@@ -28,12 +28,10 @@ from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.workers import usage
-from wormfs.workers.compactor.inline_drain import InlineDrain
-from wormfs.workers.compactor.ranges import Compactor
-from wormfs.workers.compactor.small_files import Packer
-from wormfs.workers.compactor.worn_packs import Repacker
+from wormfs.workers.compactor.candidates import CandidateKind
+from wormfs.workers.compactor.worker import Compactor
 from wormfs.workers.dedup import Dedup
-from wormfs.workers.space_work import connector
+from wormfs.workers.space_work import SpaceWork, connector
 from wormfs.workers.tally import JobTally
 
 STRIPE_BYTES = POLICY.k * POLICY.chunk_size_bytes
@@ -48,10 +46,8 @@ class World:
     addresses: list[str]
     one: FileSystem
     other: FileSystem
-    packing: Packer
+    space: SpaceWork
     dedup: Dedup
-    drain: InlineDrain
-    repacker: Repacker
     compactor: Compactor
     random: Random = field(default_factory=lambda: Random(1))
     files: dict[int, bytes] = field(default_factory=dict)
@@ -135,7 +131,20 @@ class World:
 
     async def pack(self, top: int = ROOT_INODE) -> JobTally:
         await self.closed()
-        return await self._job(self.packing.work, top)
+        return await self._job(self.compactor.work, top)
+
+    async def drain(self, after_s: float = 0.0) -> None:
+        """A round of the compactor, for inline data alone. The next three are for the other candidates."""
+        await self.compactor.look({CandidateKind.INLINE: after_s})
+
+    async def repack(self, after_s: float = 0.0) -> None:
+        await self.compactor.look({CandidateKind.PACK: after_s})
+
+    async def compact(self, after_s: float = 0.0) -> None:
+        await self.compactor.look({CandidateKind.PAGE: after_s})
+
+    async def pack_cold(self, after_s: float = 0.0) -> None:
+        await self.compactor.look({CandidateKind.FILE: after_s})
 
     async def merge(self, top: int = ROOT_INODE) -> JobTally:
         await self.closed()
@@ -209,13 +218,9 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
         node.master.register(registry)
         registry.add(CLUSTER_GET_CLUSTER_MAP, cluster_map)
         await node.nursery.start(serve_streams, registry, addresses)
-        packing = Packer(node.machine, node.nodes, node.master, connector(addresses))
-        dedup = Dedup(node.machine, node.nodes, node.master, node.copier, connector(addresses))
-        drain = InlineDrain(node.machine, node.nodes, node.master, connector(addresses))
-        repacker = Repacker(node.machine, node.nodes, node.master, connector(addresses))
-        compactor = Compactor(node.machine, node.nodes, node.master, connector(addresses))
+        space = SpaceWork(node.machine, node.nodes, node.master, connector(addresses))
         async with (
             open_filesystem(addresses, label="one", options=OPTIONS) as one,
             open_filesystem(addresses, label="other", options=OPTIONS) as other,
         ):
-            yield World(node, addresses, one, other, packing, dedup, drain, repacker, compactor)
+            yield World(node, addresses, one, other, space, Dedup(space, node.copier), Compactor(space))

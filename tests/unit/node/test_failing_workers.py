@@ -24,7 +24,7 @@ from wormfs.rpc.stream_client import open_connection
 from wormfs.settings.node import load_node_config
 from wormfs.system.worker import Worker
 from wormfs.workers import collector
-from wormfs.workers.compactor import rewriter
+from wormfs.workers.compactor import moves
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -88,9 +88,7 @@ async def test_packing_and_the_collector_skip_a_file_that_fails(tmp_path, monkey
     async with space_world(tmp_path) as world:
         bad, *_ = await world.make_many(20)
         await world.closed()
-        monkeypatch.setattr(
-            rewriter, "map_reply", failing_if(lambda _, row: row.inode == bad, rewriter.map_reply)
-        )
+        monkeypatch.setattr(moves, "map_reply", failing_if(lambda _, row: row.inode == bad, moves.map_reply))
         with worker.round():
             await world.pack()
         assert (world.packs, worker.skipped_count, worker.has_bug) == ((1, 19), 1, True)

@@ -11,9 +11,11 @@ from tests.unit.node.space_world import STRIPE_BYTES, space_world
 from tests.unit.rescue.catalogued import catalogued
 from wormfs.client.calls import Target
 from wormfs.core.errors import DataLossError, UnavailableError, WormError
+from wormfs.core.events import NewFormatUsed
 from wormfs.core.layout.holes import KEEP_SIZE, PUNCH_HOLE
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
+from wormfs.core.state import Decision
 from wormfs.fs.objects import inline_content
 from wormfs.fs.replication.sender import SnapshotSender, empty_spool
 from wormfs.master.snapshots.keeper import SnapshotKeeper
@@ -26,8 +28,9 @@ from wormfs.rpc.v1.metadata_pb2 import CommitWriteRequest
 from wormfs.rpc.v1.snapshot_stream_pb2 import StreamHead
 from wormfs.rpc.v1.snapshots_pb2 import PathChange
 from wormfs.workers import old_inline
-from wormfs.workers.compactor import rewriter
-from wormfs.workers.space_work import connector, shift
+from wormfs.workers.compactor import moves
+from wormfs.workers.compactor.planner import forced_moves
+from wormfs.workers.compactor.rewriter import carry_out
 from wormfs.workers.tally import JobTally
 
 pytestmark = pytest.mark.timeout(120)
@@ -65,9 +68,9 @@ async def clone(world, inode):
 
 async def compact(world, inode):
     node, tally = world.node, JobTally.of(Job(1, 0))
-    async with shift(node.machine, connector(world.addresses), tally) as work:
-        await rewriter.Rewriter(node.machine, node.nodes, node.master, work).rewrite(
-            world.row(inode), [0], as_stripes=True
+    async with world.space.shift(tally) as work:
+        await carry_out(
+            node.machine.read(lambda s: forced_moves(s, world.row(inode), [0], as_stripes=True)), work
         )
     if tally.found:
         raise DataLossError(*tally.found)
@@ -155,7 +158,7 @@ async def test_nothing_is_copied_that_has_changed_on_its_way(tmp_path, monkeypat
         await world.closed()
         with monkeypatch.context() as faulty:
             sound = replies.inline_messages
-            for module in (replies, rewriter):
+            for module in (replies, moves):
                 faulty.setattr(module, "inline_messages", lambda each: flip_messages(sound(each)))
             with pytest.raises(DataLossError, match="checksum"):
                 await (compact(world, inode) if move == "compact" else send(world, inode, output))
@@ -235,18 +238,22 @@ async def test_old_rows_get_the_checksums_of_the_agreed_bytes(
         await world.check()
 
 
+@pytest.mark.parametrize("is_queued", [False, True])
 async def test_old_rows_are_drained_only_when_the_replicas_agree_on_them(
-    tmp_path, formed_by_older_release, monkeypatch
+    tmp_path, formed_by_older_release, monkeypatch, is_queued
 ):
-    monkeypatch.setattr("wormfs.workers.compactor.inline_drain.PACK_MIN_BYTES", 0)
+    monkeypatch.setattr("wormfs.core.layout.compaction.INLINE_WEIGHT", 1000)
     async with space_world(tmp_path) as world:
         machine, inode = world.node.machine, await world.make(DATA)
         await world.closed()
+        if is_queued:
+            machine.change(lambda _: Decision((NewFormatUsed(),)))
+            await world.compact()  # its scan finds the file
         flip_stored(machine, inode)
         machine.cluster.enable_features()
         work = old_inline.OldInline(machine, world.node.master, AsyncMock(return_value=[""]))
         for _ in range(3):  # the first rebuilds the state, and the second adds the checksums
-            await world.drain.look(0)
+            await world.drain()
             await work.look()
         assert world.packs == (1, 1)
         await world.check()

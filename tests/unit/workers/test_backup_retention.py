@@ -51,14 +51,14 @@ async def scrub_and_repair(world, upkeep):
 
 
 async def fold(world, _):
-    await world.compactor.look()
+    await world.compact()
 
 
 CHANGES = {
     "convert": convert,
     "repair": scrub_and_repair,
     "fold": fold,
-    "pack": lambda world, _: world.repacker.look(),
+    "pack": lambda world, _: world.repack(),
     "dedup": lambda world, _: world.merge(),
     "remove": lambda world, _: world.remove(*world.files),
 }

@@ -85,7 +85,7 @@ async def test_a_rescue_right_after_a_merge_finds_the_files_that_nobody_changed(
         catalog = await started(node) if trouble == "new master" else first
         if trouble == "slow and short of space":
             monkeypatch.setattr(backup_retention, "FREE_MIN_BYTES", 1 << 60)
-        await world.repacker.look()
+        await world.repack()
         disks, looks = node.machine.garbage.disks(), []
         assert len(disks) == 3
         monkeypatch.setattr(catalog, "hurry", lambda entry, real=catalog.hurry: looks.append(real(entry)))
@@ -98,7 +98,7 @@ async def test_a_rescue_right_after_a_merge_finds_the_files_that_nobody_changed(
 @pytest.mark.parametrize("is_new_master", [False, True])
 async def test_the_collector_does_not_wait_for_the_interval_of_the_catalog(tmp_path, writes, is_new_master):
     async with worn(tmp_path) as (world, catalog):
-        await world.repacker.look()
+        await world.repack()
         start_collector(world.node, await started(world.node) if is_new_master else catalog)
         await until(lambda: not world.node.machine.garbage.disks(), "the old pack is deleted")
         await check_rescue(world, tmp_path)
@@ -107,7 +107,7 @@ async def test_the_collector_does_not_wait_for_the_interval_of_the_catalog(tmp_p
 async def test_garbage_on_spinning_disks_waits_for_the_regular_write(tmp_path, writes, monkeypatch):
     monkeypatch.setattr(collector, "SPINNING_PATIENCE_S", 3600)
     async with worn(tmp_path) as (world, catalog):
-        await world.repacker.look()
+        await world.repack()
         node, hurries = world.node, []
         spinning = node.nodes.map()
         for disk in spinning.disks:
@@ -129,7 +129,7 @@ async def test_full_disks_get_their_space_back_without_a_catalog(tmp_path, write
         if trouble == "hanging":
             writes.may_go = trio.Event()
         catalog = await started(node) if trouble == "no first copy" else first
-        await world.repacker.look()
+        await world.repack()
         start_collector(node, catalog)
         if trouble != "off":  # the disks fill up while the collector waits
             await until(lambda: writes.failure_count or trouble == "hanging", "the catalog fails")

@@ -15,7 +15,7 @@ from wormfs.core.features import Feature
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.state import Decision
-from wormfs.workers.compactor import ranges
+from wormfs.workers.compactor import candidates, planner, worker
 
 pytestmark = pytest.mark.timeout(120)
 QUARTER_BYTES = STRIPE_BYTES // 4
@@ -31,9 +31,9 @@ async def settled(world: World) -> int:
     """The stored bytes after compaction, which must have come to an end."""
     await world.closed()
     for _ in range(2):
-        await world.compactor.look()
+        await world.compact()
     before = world.stripe_ids()
-    await world.compactor.look()
+    await world.compact()
     assert world.stripe_ids() == before
     return stored_bytes(world)
 
@@ -51,12 +51,12 @@ async def punched(world: World, count: int = 8, folder: int = ROOT_INODE) -> int
 async def test_a_punched_file_shrinks_and_keeps_its_holes_and_times(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encrypted: bool, is_watched: bool
 ) -> None:
-    monkeypatch.setattr(ranges, "SCANNED_AT_ONCE", 3)
+    monkeypatch.setattr(candidates, "SCANNED_AT_ONCE", 3)
     async with space_world(tmp_path) as world:
         folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
         await world.make(world.random.randbytes(4 * STRIPE_BYTES), folder)
         if is_watched:  # else a scan must find it, as what an older release has left
-            await world.compactor.look()
+            await world.compact()
         inode = await punched(world, folder=folder)
         row, handle = world.row(inode), await world.other.open(inode, os.O_RDONLY)
 
@@ -87,12 +87,12 @@ async def test_what_is_left_of_truncated_files_shares_a_pack(tmp_path: Path) -> 
         await world.check()
         for inode in inodes:
             await world.truncate(inode, 1024)
-        await world.repacker.look()  # its scan is over
+        await world.repack()  # its scan is over
         for inode in inodes:
             await world.truncate(inode, 512)
         await settled(world)
         for _ in range(2):
-            await world.repacker.look()
+            await world.repack()
         assert stored_bytes(world) == 8 * 512
         await world.check()
 
@@ -101,7 +101,7 @@ async def test_packed_files_that_were_overwritten_leave_their_pack_for_another(t
     async with space_world(tmp_path) as world:
         inodes = [await world.make(world.random.randbytes(8192)) for _ in range(10)]
         await world.pack()
-        await world.compactor.look()
+        await world.compact()
         first = world.stripe_ids()
         for inode in inodes[:4]:
             await world.punch(inode, 4096, 4096)
@@ -175,15 +175,15 @@ async def test_snapshots_that_show_a_file_as_it_is_shrink_with_it(tmp_path: Path
 
 async def test_cold_ranges_move_while_the_file_is_written(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
-        await world.compactor.look()
+        await world.compact()
         inode = await punched(world)
         cold_s = trio.current_time()
         await world.punch(inode, 8 * STRIPE_BYTES - 8192, 4096)
-        await world.compactor.look(3600)
+        await world.compact(3600)
         assert stored_bytes(world) == 8 * STRIPE_BYTES
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(ranges, "trio", Mock(current_time=lambda: cold_s, lowlevel=trio.lowlevel))
-            await world.compactor.look()
+            patch.setattr(worker, "trio", Mock(current_time=lambda: cold_s, lowlevel=trio.lowlevel))
+            await world.compact()
         assert [each.index for each in world.node.stripes(inode) if each.index < OVERLAY_FIRST_INDEX] == [7]
         await world.check()
 
@@ -203,7 +203,7 @@ async def test_a_writer_with_dirty_data_loses_nothing(
 
         await write(len(content) - 1, 1)
         before_commit(monkeypatch, lambda: write(index * STRIPE_BYTES + 100, 5000))
-        await world.compactor.look()
+        await world.compact()
         assert stored_bytes(world) == (STRIPE_BYTES if is_moved else 4 * STRIPE_BYTES)
         world.collect()
         await write(STRIPE_BYTES + 20_000, 90_000)  # the writer must not use its old map
@@ -219,7 +219,7 @@ async def test_a_round_looks_only_at_what_has_changed(
     async with space_world(tmp_path) as world:
         inodes = [await punched(world, 4) for _ in range(3)]
         await settled(world)
-        monkeypatch.setattr(ranges, "read_page", reads := Mock(wraps=ranges.read_page))
+        monkeypatch.setattr(planner, "read_page", reads := Mock(wraps=planner.read_page))
         await world.make(world.random.randbytes(2 * STRIPE_BYTES))
         await world.punch(inodes[1], STRIPE_BYTES - 4096, 4096)
         await settled(world)

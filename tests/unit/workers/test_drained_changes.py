@@ -34,7 +34,7 @@ async def test_a_drained_write_changes_only_its_own_bytes(tmp_path: Path) -> Non
         for name, offset_bytes in (("b", 100), ("c", 20_000)):  # into a pack, and into an overlay
             await world.write(inode, offset_bytes, world.random.randbytes(5000))
             await world.closed()
-            await world.drain.look(0)
+            await world.drain()
             await snapshots.take(name)
         assert len(world.node.stripes(inode)) == 2 + 2
         assert changed(world, snapshots, "a", "b") == [Span(100, 5000)]
@@ -61,8 +61,8 @@ async def test_no_byte_differs_outside_of_the_changed_ranges(
                 await world.truncate(inode, random.choice([3000, 11_000, 2 * STRIPE_BYTES]))
             else:
                 await world.closed()
-                await world.drain.look(0)
-                await world.repacker.look()
+                await world.drain()
+                await world.repack()
         for old, new in permutations(snapshots.shown, 2):
             (before,), (after,) = snapshots.shown[old].values(), snapshots.shown[new].values()
             copy = bytearray(before[: len(after)].ljust(len(after), b"\0"))

@@ -20,6 +20,7 @@ from wormfs.client.filesystem import open_filesystem
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.events import FileWritten, NewFormatUsed
+from wormfs.core.layout import compaction
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import overlay_index
 from wormfs.core.model.records import InlineRange
@@ -34,7 +35,7 @@ from wormfs.metadata.log.etcd import ENTRY_MAX_BYTES
 from wormfs.metadata.state.convert import fill_event
 from wormfs.rpc.v1 import event_pb2
 from wormfs.workers import space_work
-from wormfs.workers.compactor import inline_drain, inline_plan
+from wormfs.workers.compactor import candidates, moves, planner
 
 pytestmark = pytest.mark.timeout(120)
 PAGE_BYTES = FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES
@@ -44,7 +45,7 @@ PAGE_BYTES = FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES
 def _inline_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mounts see no bursts, however fast the machine is, and the drain writes any pack."""
     monkeypatch.setattr("wormfs.client.master.pack_files.BURST_BYTES", inf)
-    monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 0)
+    monkeypatch.setattr(compaction, "INLINE_WEIGHT", 1000)
     monkeypatch.setattr(space_work, "REST", 0.0)
 
 
@@ -69,7 +70,7 @@ def before_commit(monkeypatch: pytest.MonkeyPatch, action: Callable[[], Awaitabl
 async def test_small_files_and_writes_over_long_ones_share_a_pack(tmp_path: Path, encrypted: bool) -> None:
     async with space_world(tmp_path) as world:
         folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
-        world.drain.watch()
+        world.compactor.watch()
         small = await world.make_many(10, folder, size_bytes=9000)
         await world.make(b"tiny", folder)
         long = await world.make(world.random.randbytes(2 * STRIPE_BYTES), folder)
@@ -80,9 +81,9 @@ async def test_small_files_and_writes_over_long_ones_share_a_pack(tmp_path: Path
         await world.closed()
         rows, recalls = list(map(world.row, world.files)), world.node.master.recalls.sent_count
 
-        await world.drain.look(3600)
+        await world.drain(3600)
         assert world.packs == (0, 0)
-        await world.drain.look(0)
+        await world.drain()
 
         assert (inline_bytes(world), world.packs) == (4, (1, len(small) + 2))
         assert bool(world.stripe(small[0]).encryption) is encrypted
@@ -98,7 +99,7 @@ async def test_a_file_that_is_written_all_the_time_is_drained_under_its_writer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path) as world:
-        world.drain.watch()
+        world.compactor.watch()
         inode = await world.make(world.random.randbytes(3 * STRIPE_BYTES))
         await world.closed()
         content, handle = bytearray(world.files[inode]), await world.one.open(inode, os.O_RDWR)
@@ -113,7 +114,7 @@ async def test_a_file_that_is_written_all_the_time_is_drained_under_its_writer(
                 await write(shift_bytes + at * 60_000)
             recalls = world.node.master.recalls.sent_count
             before_commit(monkeypatch, lambda at=shift_bytes: write(at + 60_000))
-            await world.drain.look(0)
+            await world.drain()
             assert inline_bytes(world) == 8192
             assert (world.node.master.recalls.sent_count, handle.state.leases.can_write) == (recalls, True)
         assert len(world.node.stripes(inode)) == 3 + 2
@@ -128,11 +129,11 @@ async def test_a_packed_file_that_changes_is_packed_anew(tmp_path: Path) -> None
     async with space_world(tmp_path) as world:
         inodes = await world.make_many(3)
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         first = world.stripe_ids()
         await world.write(inodes[0], 100, b"z" * 1000)
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         assert (inline_bytes(world), world.packs) == (0, (2, 3))
         assert world.stripe_ids(inodes[0]).isdisjoint(first)
         await world.check()
@@ -146,11 +147,11 @@ async def test_a_pack_on_a_later_page_counts_in_usage(tmp_path: Path) -> None:
         await world.one.write(handle, 300 * STRIPE_BYTES, b"b" * 6144)
         await world.one.release(handle)
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         assert world.stripe(handle.inode).index == overlay_index(1)
         a, b = [await world.usage(folder) for folder in folders]
         assert (b.disk_bytes, b.copies_bytes, b.metadata_bytes) == (3 * a.disk_bytes, 0, 0)
-        await world.packing.look(0)  # it is not worn
+        await world.repack()  # it is not worn
         assert world.stripe_ids(handle.inode) == world.stripe_ids()
 
 
@@ -162,7 +163,7 @@ async def test_a_snapshot_follows_the_drain_and_keeps_no_inline_data(tmp_path: P
         shown = {Shown(inode, slot).number: data for inode, data in world.files.items()}
         await world.write(changed, 10, b"after the snapshot")
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         assert inline_bytes(world) == world.node.master.inline.waiting_bytes == 0
         kept = world.node.machine.keeper.state.connection.execute("SELECT DISTINCT inode FROM kept_extents")
         assert kept.fetchall() == [(changed,)]
@@ -208,7 +209,7 @@ async def test_what_only_snapshots_keep_counts_and_is_drained(
         folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
         snapshots, buffer = Snapshots(world), world.node.master.inline
         if is_watched:  # else a scan must find it, as that of a new master
-            await world.drain.look(0)
+            await world.drain()
         for name in "abc":
             inodes = [await world.make(world.random.randbytes(4096), folder) for _ in range(4)]
             await snapshots.take(name)
@@ -216,12 +217,12 @@ async def test_what_only_snapshots_keep_counts_and_is_drained(
         assert (inline_bytes(world), kept_bytes(world)) == (0, 12 * 4096)
         assert buffer.waiting_bytes == is_watched * 12 * (4096 + inline_buffer.FILE_WEIGHT_BYTES)
 
-        await world.drain.look(0)
+        await world.drain()
 
         assert (kept_bytes(world), buffer.waiting_bytes, world.packs[0]) == (0, 0, 1)
         await snapshots.check()
         await snapshots.delete("b")
-        await world.repacker.look()
+        await world.repack()
         (merged,) = world.node.machine.read(lambda state: state.content.shared_after(0, 100))
         assert (merged.stripe.length_bytes, bool(merged.stripe.encryption)) == (8 * 4096, encrypted)
         await snapshots.check()
@@ -249,19 +250,18 @@ async def test_snapshots_that_share_some_inline_data_keep_their_bytes(tmp_path: 
                 await snapshots.delete(random.choice(list(snapshots.shown)))
             else:
                 await world.closed()
-                await world.drain.look(0)
-                await world.repacker.look()
-                await world.compactor.look()
+                await world.drain()
+                await world.repack()
+                await world.compact()
         await world.remove(*inodes)
         await snapshots.check()
         for _ in range(2):  # a snapshot's second part may have lost the place of the pack to its first
-            world.drain._later_s = -inf
-            await world.drain.look(0)
+            await world.drain()
         assert kept_bytes(world) < 4096
         while snapshots.shown:
             await snapshots.check()
             await snapshots.delete(random.choice(list(snapshots.shown)))
-            await world.repacker.look()
+            await world.repack()
         await world.check()
         assert world.node.machine.counts().stripes == 0
 
@@ -280,7 +280,7 @@ async def test_very_many_inline_ranges_move_in_entries_that_etcd_takes(
             machine.change(lambda _, event=event: Decision((event,)))
         world.files |= dict.fromkeys(inodes, ((b"x\0" * 1000).ljust(STRIPE_BYTES, b"\0") * range_count))
         world.files = {inode: data[: 2000 - STRIPE_BYTES] for inode, data in world.files.items()}
-        decide = inline_drain.decide_move_inline
+        decide = moves.decide_move_inline
 
         def measured(*args: Any, **options: Any) -> Decision:
             decision, message = decide(*args, **options), event_pb2.Event()
@@ -288,8 +288,8 @@ async def test_very_many_inline_ranges_move_in_entries_that_etcd_takes(
             lengths_bytes.append(message.ByteSize())
             return decision
 
-        monkeypatch.setattr(inline_drain, "decide_move_inline", measured)
-        await world.drain.look(0)
+        monkeypatch.setattr(moves, "decide_move_inline", measured)
+        await world.drain()
         assert inline_bytes(world) == 0
         assert max(lengths_bytes) < ENTRY_MAX_BYTES // 4
         assert await world.read(inodes[-1]) == world.files[inodes[-1]]
@@ -325,10 +325,10 @@ async def test_the_master_serves_others_between_the_pages_of_a_long_file(
         shown = Shown(inode, slot_of((await keeper.take("s")).number)).number
         if is_kept:
             await world.one.setattr(inode, size_bytes=0)
-        steps, seen, real = Steps(), set(), inline_plan.takes_overlay
+        steps, seen, real = Steps(), set(), planner.takes_overlay
         trio.lowlevel.add_instrument(steps)
-        monkeypatch.setattr(inline_plan, "takes_overlay", lambda *args: seen.add(steps.count) or real(*args))
-        await world.drain.look(0)
+        monkeypatch.setattr(planner, "takes_overlay", lambda *args: seen.add(steps.count) or real(*args))
+        await world.drain()
         assert len(seen) == 4
         assert (inline_bytes(world), kept_bytes(world)) == (0, 0)
         handle = await world.other.open(shown, os.O_RDONLY)
@@ -341,27 +341,27 @@ async def test_bytes_that_come_while_a_long_file_is_planned_are_not_forgotten(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path) as world:
-        await world.drain.look(0)
-        inode, rest = await on_pages(world, 2, b"x"), world.drain._rest
+        await world.drain()
+        inode, rest = await on_pages(world, 2, b"x"), space_work.Shift.rest
 
         async def write_first(work: space_work.Shift) -> None:
-            monkeypatch.setattr(world.drain, "_rest", rest)
+            monkeypatch.setattr(space_work.Shift, "rest", rest)
             event = FileWritten(inode, (), (InlineRange(100, b"y" * 5000),), PAGE_BYTES + 1, 1)
             world.node.machine.change(lambda _: Decision((event,)))
             await rest(work)
 
-        monkeypatch.setattr(world.drain, "_rest", write_first)
+        monkeypatch.setattr(space_work, "WORK_S", inf)
+        monkeypatch.setattr(space_work.Shift, "rest", write_first)
         for _ in range(2):
-            await world.drain.look(0)
-            world.drain._later_s = -inf
+            await world.drain()
         assert inline_bytes(world) == 1
 
 
 @pytest.mark.usefixtures("formed_by_older_release")
-async def test_an_upgraded_cluster_drains_its_backlog_far_below_the_bound(
+async def test_an_upgraded_cluster_drains_its_backlog_and_holds_nobody_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(inline_drain, "FILES_AT_ONCE", 7)
+    monkeypatch.setattr(candidates, "SCANNED_AT_ONCE", 7)
     async with space_world(tmp_path) as world:
         machine, buffer = world.node.machine, world.node.master.inline
         buffer.bound_bytes, seen = 100_000, []
@@ -370,12 +370,12 @@ async def test_an_upgraded_cluster_drains_its_backlog_far_below_the_bound(
         long = await world.make(world.random.randbytes(2 * STRIPE_BYTES))
         await world.write(long, 0, b"x" * 1000)
         await world.closed()
-        await world.drain.look(0)  # release 0.3.0 could still take over
+        await world.drain()  # release 0.3.0 could still take over
         assert (world.packs, buffer.waiting_bytes) == ((0, 0), 0)
         machine.change(lambda _: Decision((NewFormatUsed(),)))
-        await world.drain.look(0)
+        await world.drain()
         assert (inline_bytes(world), world.packs[1], buffer.waiting_bytes) == (1000, 40, 0)
-        assert 0 < max(seen) < buffer.bound_bytes / 2
+        assert not seen
         assert {each.index for inode in world.files for each in world.node.stripes(inode)} == {
             0,
             1,
@@ -390,18 +390,17 @@ async def test_what_cannot_leave_stops_counting(tmp_path: Path, monkeypatch: pyt
         world.node.machine.change(
             lambda state: decide_set_policy(state, world.row(bare), Policy(2, 0, 65536))
         )
-        world.drain.watch()
+        world.compactor.watch()
         await world.make(b"x" * 500)
         await world.make(b"y" * 5000, bare)
         await world.make(b"z" * 5000)
         await world.closed()
         assert buffer.waiting_bytes == 10_500 + 3 * inline_buffer.FILE_WEIGHT_BYTES
         set_online(world, 1)
-        await world.drain.look(0)
+        await world.drain()
         assert (buffer.waiting_bytes, inline_bytes(world)) == (0, 10_500)
         set_online(world, 4)
-        monkeypatch.setattr(world.drain, "_later_s", -inf)
-        await world.drain.look(0)
+        await world.drain()
         assert (buffer.waiting_bytes, inline_bytes(world)) == (0, 5500)
 
 
@@ -412,34 +411,50 @@ async def test_a_long_list_of_files_that_cannot_leave_is_tried_only_once(
         inodes = await world.make_many(12, size_bytes=10_000)
         await world.closed()
         world.node.master.inline.bound_bytes, tried = 100_000, []
-        plan_file = inline_drain.plan_file
+        plan = planner.MovePlanner.plan
 
-        def plan_once(state: Any, row: Any, page: Any, **options: bool) -> Any:
-            assert row.inode not in tried
-            tried.append(row.inode)
-            return plan_file(state, row, page, **options)
+        async def plan_once(self: Any, candidate: candidates.MoveCandidate, cold_s: float) -> Any:
+            assert candidate.number not in tried
+            tried.append(candidate.number)
+            return await plan(self, candidate, cold_s)
 
-        monkeypatch.setattr(inline_drain, "plan_file", plan_once)
+        monkeypatch.setattr(planner.MovePlanner, "plan", plan_once)
         set_online(world, 1)
         for _ in range(2):
-            await world.drain.look(0)
+            await world.drain()
             assert sorted(tried) == inodes
             tried.clear()
-            monkeypatch.setattr(world.drain, "_later_s", -inf)
+
+
+async def test_a_backlog_gets_no_narrow_pack_from_the_pressure_of_others(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        old = await world.make_many(5, size_bytes=10_000)
+        await world.closed()
+        await world.compact()  # its scan finds them
+        world.node.master.inline.bound_bytes = 100_000
+        new = await world.make_many(5, size_bytes=10_000)
+        await world.closed()
+        set_online(world, 2)
+        await world.drain(3600)
+        assert (bool(world.stripe_ids(*new)), world.stripe_ids(*old)) == (True, set())
+        set_online(world, 4)
+        await world.drain()
+        assert inline_bytes(world) == 0
+        await world.check()
 
 
 async def test_a_trickle_waits_for_more_unless_the_buffer_is_pressed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(inline_drain, "PACK_MIN_BYTES", 1 << 20)
+    monkeypatch.setattr(compaction, "INLINE_WEIGHT", 2)
     async with space_world(tmp_path) as world:
-        world.drain.watch()
-        inodes = [await world.make(bytes([number]) * 4000) for number in range(10)]
+        world.compactor.watch()
+        inodes = [await world.make(bytes([number]) * 1000) for number in range(10)]
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         assert world.packs == (0, 0)
-        world.node.master.inline.bound_bytes = 4 * 40_000
-        await world.drain.look(3600)
+        world.node.master.inline.bound_bytes = 4 * 12_000
+        await world.drain(3600)
         assert [bool(world.stripe_ids(inode)) for inode in inodes] == [True] * 6 + [False] * 4
 
 
@@ -450,7 +465,7 @@ async def test_a_writer_waits_at_the_bound(tmp_path: Path, monkeypatch: pytest.M
     async with space_world(tmp_path) as world:
         buffer, inodes = world.node.master.inline, [await world.make(b"x") for _ in range(2)]
         await world.closed()
-        await world.drain.look(0)
+        await world.drain()
         buffer.bound_bytes, synced = 20_000, trio.Event()
         handle = await world.one.open(inodes[0], os.O_WRONLY)
         world.files[inodes[0]] = world.random.randbytes(30_000)
@@ -470,13 +485,13 @@ async def test_a_writer_waits_at_the_bound(tmp_path: Path, monkeypatch: pytest.M
             await world.write(inodes[1], 0, b"a few bytes pass")
             assert not synced.is_set()
             if end == "drain":
-                await world.drain.look(3600)
+                await world.drain(3600)
             elif end == "recall":
                 assert await world.read(inodes[0]) == world.files[inodes[0]]
             else:
                 before_commit(monkeypatch, fail)
                 with pytest.raises(NoSpaceError):
-                    await world.drain.look(3600)
+                    await world.drain(3600)
         await world.one.release(handle)
         await world.check()
 
@@ -488,7 +503,7 @@ async def test_delegated_commands_are_performed_at_the_bound_and_confirmed_late(
     monkeypatch.setattr(inline_buffer, "STALLED_S", 100.0)
     async with mounted(tmp_path) as world:
         buffer, before_bytes = world.node.master.inline, inline_bytes(world)
-        await world.drain.look(0)
+        await world.drain()
         buffer.bound_bytes = 1000
         await photos(world, 20, 300)  # too short for the delay of ordinary commits
         await world.one.sync()
@@ -499,7 +514,7 @@ async def test_delegated_commands_are_performed_at_the_bound_and_confirmed_late(
 
 async def test_a_helper_thread_may_apply_entries_again(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
-        world.drain.watch()
+        world.compactor.watch()
         report = world.node.machine.keeper.state.content.on_inline
         await trio.to_thread.run_sync(report, 99, 1 << 30)
         assert world.node.master.inline.waiting_bytes == 0

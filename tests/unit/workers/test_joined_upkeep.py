@@ -11,7 +11,7 @@ from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
 from wormfs.fs.joining import Slice, append_slices
 from wormfs.master.snapshots.keeper import SnapshotKeeper
-from wormfs.workers.compactor import ranges
+from wormfs.workers.compactor import planner
 
 pytestmark = pytest.mark.timeout(120)
 PART_BYTES = STRIPE_BYTES + 70_001
@@ -37,13 +37,13 @@ async def test_compaction_rewrites_only_what_frees_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path) as world:
-        monkeypatch.setattr(ranges, "read_page", scans := Mock(wraps=ranges.read_page))
+        monkeypatch.setattr(planner, "read_page", scans := Mock(wraps=planner.read_page))
 
         async def rewritten() -> int:
             await world.closed()
             before = world.stripe_ids()
             for _ in range(4):
-                await world.compactor.look()
+                await world.compact()
             return len(world.stripe_ids() - before)
 
         hole, part = await world.make(b""), await world.make(world.random.randbytes(12 * STRIPE_BYTES))
@@ -82,8 +82,9 @@ async def test_packed_parts_stay_known_as_packs(tmp_path: Path) -> None:
         await world.remove(large, *small)
         assert world.packs == (1, 1)
         await world.check()
+        before = world.stripe_ids()
         await world.pack()
-        assert world.packs == (0, 0)
+        assert (world.packs, len(before - world.stripe_ids())) == ((1, 1), 1)  # the worn pack is merged
         await world.check()
 
 

@@ -30,6 +30,7 @@ from wormfs.master.capabilities import Capabilities
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
+from wormfs.workers.compactor.candidates import CandidateKind
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -149,13 +150,17 @@ async def test_a_worn_pack_is_packed_anew_before_the_upgrade_is_final(tmp_path: 
         await world.pack()
         first = world.stripe_ids()
         await world.remove(*inodes[:2])
-        await world.packing.look(0)
+        await world.repack()
         assert world.stripe_ids() == first
         await world.remove(*inodes[2:26])
         await world.write(inodes[26], 3 * STRIPE_BYTES, b"now too long for a pack")
         await world.truncate(inodes[27], 10)
         await world.closed()
-        await world.packing.look(0)
+        set_online(world, 2)
+        await world.repack()
+        assert first <= world.stripe_ids()  # a new pack would be narrow
+        set_online(world, 4)
+        await world.repack()
         assert world.stripe_ids().isdisjoint(first)
         assert world.packs == (1, 3)
         await world.check()
@@ -217,7 +222,7 @@ async def test_a_new_share_gets_no_capability_until_it_has_its_own_pack(tmp_path
         capabilities.foreign_packs = world.node.master.foreign_packs
         assert not has_capability(world, capabilities, inside[0])
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(world.packing.run, 0)
+            nursery.start_soon(world.compactor.run, lambda: dict.fromkeys(CandidateKind, 3600.0))
             await until(lambda: world.packs[0] == 2, "the share has its own pack")
             nursery.cancel_scope.cancel()
         assert all(has_capability(world, capabilities, inode) for inode in inside)
@@ -238,7 +243,7 @@ async def test_the_mover_switches_all_files_in_one_entry_and_folding_leaves_pack
         assert new != old.stripe_id
         assert world.node.machine.read(lambda state: state.stripe_notes.pack(new))
         await world.remove(*inodes[1:])
-        await world.compactor.look()
+        await world.compact()
         assert world.stripe_ids() == {new}
         await world.check()
 
@@ -266,13 +271,12 @@ async def test_only_cold_files_are_packed_and_not_while_a_rollback_is_possible(t
         machine = world.node.machine
         await world.make_many(10)
         await world.closed()
-        await world.packing.look(1e-6)
+        await world.pack_cold()
         assert not machine.read(lambda state: state.content.new_format_used)
         machine.change(lambda _: Decision((NewFormatUsed(),)))
-        await world.packing.look(3600)
-        await world.packing.look(0)
+        await world.pack_cold(3600)
         assert not world.stripe_ids()
-        await world.packing.look(1e-6)
+        await world.pack_cold()
         assert world.packs[1] == 10
 
 
@@ -280,7 +284,7 @@ async def test_a_new_cluster_with_only_small_files_packs_them(tmp_path: Path) ->
     async with space_world(tmp_path) as world:
         await world.make_many(10)
         await world.closed()
-        await world.packing.look(1e-6)
+        await world.pack_cold()
         assert world.stripe_ids()
         assert world.node.machine.counts().inline_bytes == 0
         await world.check()
@@ -359,7 +363,7 @@ async def test_files_without_parity_leave_the_metadata_only_on_request(tmp_path:
         )
         await world.make_many(10, folder)
         await world.closed()
-        await world.packing.look(1e-6)
+        await world.pack_cold()
         assert world.packs == (0, 0)
         await world.pack()
         assert world.packs == (1, 10)

@@ -1,6 +1,5 @@
 """Worn packs are found by what changed, and merged under their files and snapshots."""
 
-from math import inf
 from pathlib import Path
 
 import pytest
@@ -23,14 +22,13 @@ pytestmark = pytest.mark.timeout(120)
 async def pack_of(world: World, count: int, folder: int = 1) -> list[int]:
     inodes = [await world.make(world.random.randbytes(2048), folder) for _ in range(count)]
     await world.closed()
-    await world.drain.look(0)
+    await world.drain()
     return inodes
 
 
 async def settle(world: World) -> int:
-    """Two rounds. Returns the length of all packs."""
-    await world.repacker.look()
-    await world.repacker.look()
+    """A round. Returns the length of all packs."""
+    await world.repack()
     shared = world.node.machine.read(lambda state: state.content.shared_after(0, 100))
     return sum([each.stripe.length_bytes for each in shared])
 
@@ -41,15 +39,15 @@ async def test_worn_packs_become_one_and_tails_stay_in_it(tmp_path: Path, encryp
         folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
         long = await world.make(world.random.randbytes(STRIPE_BYTES), folder)
         await world.write(long, STRIPE_BYTES, world.random.randbytes(2048))
-        one, two, sound = [await pack_of(world, count, folder) for count in (9, 10, 10)]
-        assert await settle(world) == 30 * 2048  # the scan of a new master is over
+        one, two, sound = [await pack_of(world, count, folder) for count in (9, 10, 40)]
+        assert await settle(world) == 60 * 2048  # the scan of a new master is over
         kept, rows = world.stripe_ids(*sound), [world.row(inode) for inode in (long, *one[5:])]
         assert await world.read(one[-1]) == world.files[one[-1]]
         await world.remove(*one[:5], *two[:3], *sound[:2])
 
-        await world.repacker.look()
+        await world.repack(3600)
         assert world.packs[0] == 3  # more of their files may be about to go
-        assert await settle(world) == (5 + 7 + 10) * 2048
+        assert await settle(world) == (5 + 7 + 40) * 2048
 
         assert (world.packs[0], world.stripe_ids(*sound[2:])) == (2, kept)
         assert [world.row(row.inode) for row in rows] == rows
@@ -60,16 +58,16 @@ async def test_worn_packs_become_one_and_tails_stay_in_it(tmp_path: Path, encryp
 async def test_snapshots_follow_and_keep_only_what_they_show(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         machine = world.node.machine
-        snapshots, inodes = SnapshotKeeper(machine, world.node.master), await pack_of(world, 12)
+        snapshots, inodes = SnapshotKeeper(machine, world.node.master), await pack_of(world, 13)
         await settle(world)
-        await world.remove(*inodes[:3])
+        await world.remove(inodes.pop(), *inodes[:3])
         slot = slot_of((await snapshots.take("s")).number)
         shown = {Shown(inode, slot).number: data for inode, data in world.files.items()}
         await world.remove(*inodes[3:6])
         await world.truncate(inodes[6], 1024)
         await world.write(inodes[7], 0, b"n" * 1024)
         await world.closed()
-        await world.drain.look(0)  # the file gets another pack than its snapshot has
+        await world.drain()  # the file gets another pack than its snapshot has
 
         assert await settle(world) == (9 + 1 + 1) * 2048  # one of padding
         await world.check()
@@ -97,7 +95,7 @@ async def test_files_may_change_while_their_pack_is_merged(
             await world.write(inodes[6], 7, b"over the patch")
 
         before_commit(monkeypatch, change)
-        await world.repacker.look()
+        await world.repack()
         assert world.stripe(inodes[6]).length_bytes == 6 * 2048
         await world.check()
 
@@ -107,7 +105,7 @@ async def test_the_master_serves_others_while_worn_packs_wait_for_disks(tmp_path
         await world.remove(*(await pack_of(world, 4))[:2])
         set_online(world, 2)
         with trio.testing.assert_checkpoints():
-            await world.repacker.look()
+            await world.repack()
         assert await settle(world) == 4 * 2048
         set_online(world, 4)
         assert await settle(world) == 2 * 2048
@@ -156,7 +154,7 @@ async def test_a_disk_without_its_reserve_holds_up_only_its_own_packs(
         await world.remove(*groups[0][2:], *groups[1][2:])
         fill_disks(world, monkeypatch, {1: 40 << 20, 2: 0, 3: 0, 4: 0})
         with pytest.raises(NoSpaceError):
-            await world.repacker.look()
+            await world.repack()
         assert [world.stripe(each[0]).length_bytes for each in groups] == [4 * 2048, 2 * 2048]
         fill_disks(world, monkeypatch, dict.fromkeys(range(1, 5), 0))
         assert await settle(world) == 4 * 2048
@@ -177,8 +175,7 @@ async def test_the_drain_and_the_mover_leave_the_reserve_to_merges(
         assert (world.stripe_ids(), world.node.master.inline.waiting_bytes) == ({each.stripe.stripe_id}, 0)
 
         fill_disks(world, monkeypatch, {})
-        monkeypatch.setattr(world.drain, "_later_s", -inf)
-        await world.drain.look(0)
+        await world.drain()
         await mover.rewrite(each)
         assert (world.packs, each.stripe.stripe_id in world.stripe_ids()) == ((2, 4), False)
         await world.check()

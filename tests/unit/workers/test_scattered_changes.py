@@ -39,7 +39,7 @@ class Table:
 
     async def drain(self):
         await self.world.closed()
-        await self.world.drain.look(0)
+        await self.world.drain()
 
     async def round(self, start_bytes=0):
         """Returns the ranges that crossed the link. `reads` has the id of the stripe of each read."""
@@ -230,7 +230,7 @@ async def test_the_copy_follows_any_writes(tmp_path, monkeypatch, seed):
                 await it.world.truncate(it.inode, near + 2 * STRIPE_BYTES + random.randrange(-4000, 4000))
             elif choice == 9:
                 await it.drain()
-                await it.world.repacker.look()
+                await it.world.repack()
             else:
                 await it.round()
         await it.round()

@@ -155,7 +155,7 @@ async def test_a_long_expiry_does_not_keep_the_trash_from_giving_way(world, monk
 async def test_packs_are_merged_at_once_while_the_trash_gives_way(world):
     async with world() as t:
         keeper, woken = keeper_of(t), []
-        keeper.hurry_repacker = lambda: woken.append(True)
+        keeper.hurry_compactor = lambda: woken.append(True)
         t.make("/small", size=1000)
         t.remove("/small")
         await keeper.look()

@@ -20,7 +20,7 @@ from wormfs.core.content.packs import PACK_INDEX, pieces_in_pack
 from wormfs.core.errors import DataLossError, InvalidError
 from wormfs.core.events import InlineMoved, NewFormatUsed, PacksMerged
 from wormfs.core.layout import owners
-from wormfs.core.layout.compaction import MOVED_PIECES_MAX, Gain
+from wormfs.core.layout.compaction import MOVED_PIECES_MAX
 from wormfs.core.layout.file_map import WrittenStripe, complete_stripe
 from wormfs.core.limits import PAGE_OVERLAYS_MAX, RANGE_PATCHES_MAX
 from wormfs.core.model.patches import (
@@ -204,11 +204,6 @@ def needed_runs(uses: Iterable[PatchRow]) -> list[Span]:
         else:
             runs.append(span)
     return runs
-
-
-def is_worn(stripe: Stripe, runs: Iterable[Span]) -> bool:
-    """Whether a pack of which these parts are needed should be written anew."""
-    return Gain(stripe.length_bytes, sum([run.length_bytes for run in runs])).is_worth
 
 
 def _moved_uses(view: StateView, stripe_id: int, runs: bytes) -> list[PatchRow] | None:

@@ -4,6 +4,9 @@ A move is made only if it frees at least what it writes, and if it removes waste
 to what it writes. Waste and pieces come only from writes, and a move adds none. So the work over a file's
 life is at most a constant times the bytes written.
 
+Inline data weighs more than its length, because the metadata is the dearer place. The only other reason for a
+move is that a share must not read the pack in which its bytes lie.
+
 Lengths leave out parity, so that a cluster with too few disks for its policy sees no gain in writing a narrow
 stripe again.
 """
@@ -24,6 +27,10 @@ WASTE_SHARE = 4
 PIECE_SHARE = 8
 """A piece that fills its range divided by this is read as cheaply as a longer one."""
 CHUNK_HEADER_BYTES = 4096
+INLINE_WEIGHT = 2
+"""A byte of inline data counts as so many of a stripe: each copy of the metadata has it twice."""
+PRESSED_INLINE_WEIGHT = 8
+"""The same if it cannot wait for more: the write buffer is under pressure, or nothing will join it."""
 MOVED_PIECES_MAX = 8192
 """One event moves so many pieces. It must fit into a log entry; all requests wait for it."""
 
@@ -34,12 +41,31 @@ class Gain(NamedTuple):
     freed_bytes: int = 0
     written_bytes: int = 0
     joined_bytes: int = 0  # in short pieces, or not yet in the form that the file's settings ask for
+    forced_bytes: int = 0  # that must leave their pack
 
     @property
     def is_worth(self) -> bool:
         """The rule."""
         waste_bytes = self.freed_bytes - self.written_bytes
-        return waste_bytes >= 0 and max(WASTE_SHARE * waste_bytes, 2 * self.joined_bytes) > self.written_bytes
+        gains = (
+            waste_bytes >= 0 and max(WASTE_SHARE * waste_bytes, 2 * self.joined_bytes) > self.written_bytes
+        )
+        return gains or self.forced_bytes > 0
+
+    def pays_for_stripe(self, k: int) -> bool:
+        """The rule, for moves that need one new stripe, overlay or pack with k data chunks."""
+        return self._replace(written_bytes=self.written_bytes + headers_bytes(k)).is_worth
+
+
+def headers_bytes(k: int) -> int:
+    """What a stripe takes beside its content."""
+    return k * CHUNK_HEADER_BYTES
+
+
+def inline_gain(inline_bytes: int, length_bytes: int, *, can_wait: bool) -> Gain:
+    """The gain of moving `length_bytes`, of which some are inline data."""
+    weight = INLINE_WEIGHT if can_wait else PRESSED_INLINE_WEIGHT
+    return Gain(length_bytes + (weight - 1) * inline_bytes, length_bytes)
 
 
 def total(gains: Iterable[Gain]) -> Gain:
@@ -72,7 +98,7 @@ class Page(NamedTuple):
     @property
     def headers_bytes(self) -> int:
         """What a stripe takes beside its content."""
-        return self.k * CHUNK_HEADER_BYTES
+        return headers_bytes(self.k)
 
     def is_small(self, length_bytes: int) -> bool:
         """Whether so few bytes should share their chunks with others."""

@@ -239,19 +239,23 @@ class SqliteContent:
         query = f"SELECT stripe_index, packed FROM patches {_INDEXES} ORDER BY stripe_index LIMIT ?"
         return dict(self._select(PATCHES, query, inode, first_index, end_index, limit))
 
-    def uneven_after(self, after: Key, limit: int) -> tuple[list[Key], Key | None]:
-        """The overlays and the cut or punched stripes among the next rows, and the next `after`."""
+    def uneven_after(
+        self, after: Key, short_bytes: int, limit: int
+    ) -> tuple[list[Key], list[int], Key | None]:
+        """Of the next rows: the overlays and cut or punched stripes, the short files, and `after`."""
         rows = self._execute(
-            "SELECT inode, stripe_index, valid_bytes < length_bytes OR holes != x'' FROM stripes "
-            "WHERE (inode, stripe_index) > (?, ?) AND inode < ? ORDER BY inode, stripe_index LIMIT ?",
+            "SELECT inode, stripe_index, valid_bytes < length_bytes OR holes != x'', valid_bytes "
+            "FROM stripes WHERE (inode, stripe_index) > (?, ?) AND inode < ? "
+            "ORDER BY inode, stripe_index LIMIT ?",
             (*after, MADE_UP, limit),
         ).fetchall()
         found = [
             (inode, index)
-            for inode, index, is_cut in rows
+            for inode, index, is_cut, _ in rows
             if is_cut or (index >= OVERLAY_FIRST_INDEX and not is_pack(index))
         ]
-        return found, rows[-1][:2] if len(rows) == limit else None
+        short = [inode for inode, index, _, valid_bytes in rows if not index and valid_bytes <= short_bytes]
+        return found, short, rows[-1][:2] if len(rows) == limit else None
 
     def put_patches(self, inode: int, patches: Iterable[RangePatches]) -> None:
         """Replace all patches of these stripes; empty ones remove them."""

@@ -14,6 +14,11 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 _ASK_S = 3.0
+_FORMER_NAMES = {
+    "compaction": ("packing", "repacking", "share-separation"),
+    "inline-packing": ("file-separation",),
+}
+"""Workers of earlier releases, by the one that does their work now. Programs may look for their status."""
 
 
 @operation(m.CLUSTER_LIST_WORKERS, Permission.VIEW)
@@ -32,6 +37,11 @@ async def list_workers(
             into.problem = str(error) or "it does not answer"
 
     reply = pb.ListWorkersReply(workers=worker_statuses(cluster.workers.values()))
+    for status in list(reply.workers):
+        for name in _FORMER_NAMES.get(status.name, ()):
+            reply.workers.append(status)
+            reply.workers[-1].name, reply.workers[-1].purpose = name, f"is a part of {status.name}"
+    reply.workers.sort(key=lambda status: status.name)
     async with trio.open_nursery() as nursery:
         for node in cluster.nodes.trusted():
             listed = reply.nodes.add(name=node.name, problem="" if node.online else "it is offline")

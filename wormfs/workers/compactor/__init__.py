@@ -1,1 +1,1 @@
-"""The compactor: four finders of live bytes that should move, and the rewriter that moves them."""
+"""The compactor (docs/use/space.md): candidates are planned into moves, which the rewriter carries out."""

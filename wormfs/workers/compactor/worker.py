@@ -1,0 +1,326 @@
+"""The compactor: takes candidates from the queue, lets the rule decide, and has batches of moves carried out.
+
+The same round runs in two tasks. One takes the candidates for which clients wait: inline data, and packs that
+a share must not read. The other takes the rest, so that no long move and no recall holds up the write buffer.
+"""
+
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+from math import inf
+
+import trio
+
+from wormfs.client.master.pack_files import PackKind
+from wormfs.core.content import packs
+from wormfs.core.errors import NoSpaceError, UnavailableError
+from wormfs.core.features import Feature
+from wormfs.core.layout.compaction import MoveTarget
+from wormfs.core.limits import ROOT_INODE
+from wormfs.core.model.jobs import Job
+from wormfs.core.placement.new_stripes import new_k
+from wormfs.core.shares.share_keys import newest_key
+from wormfs.master.placing import may_stay
+from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.system.worker import Worker
+from wormfs.workers.compactor.candidates import CandidateKind, CandidateQueue, MoveCandidate
+from wormfs.workers.compactor.moves import ContentMove, MoveOfPack
+from wormfs.workers.compactor.planner import MovePlanner, may_pack
+from wormfs.workers.compactor.rewriter import MoveBatch, carry_out
+from wormfs.workers.space_work import FilesBelow, Shift, SpaceWork
+from wormfs.workers.tally import JobTally
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 30.0
+"""The longest pause between rounds, and the longest round. A pack is cold after this time."""
+SCAN_S = 86400.0
+WATCH_S = 1.0
+"""How often the compactor checks that the state is still the one that reports to it."""
+RETRY_S = 10.0
+URGENT_S = 5.0
+Ages = Mapping[CandidateKind, float]
+"""The kinds of candidates to look at, and for how long each must have been unchanged."""
+
+
+class Compactor:
+    """The worker that lets space follow the live data."""
+
+    def __init__(self, space: SpaceWork) -> None:
+        self._space = space
+        self._machine, self._buffer = space.machine, space.master.inline
+        self._foreign = space.master.foreign_packs
+        self._queue = CandidateQueue(space.machine, self._buffer)
+        self._watched: object = None
+        self._urgent_until_s = -inf
+        self._worker = Worker("compaction", "rewrites what wastes space or lies in many pieces", log)
+        self._drain = Worker("inline-packing", "does the compaction for which clients wait", log)
+
+    def hurry(self) -> None:
+        """Space is short: merge worn packs now, and do not rest for a while."""
+        self._urgent_until_s = trio.current_time() + URGENT_S
+        self._worker.wake()
+
+    async def run(self, settings: Callable[[], Ages]) -> None:
+        """Work until cancelled or no longer master. `settings`: the ages of all but packs; 0: never."""
+
+        def pause_s() -> float:
+            ages = settings()
+            return min(LOOK_S, ages[CandidateKind.PAGE] / 2, ages[CandidateKind.FILE] or inf)
+
+        async def compact() -> None:
+            ages = {kind: age_s for kind, age_s in settings().items() if age_s}
+            ages.pop(CandidateKind.INLINE, None)
+            ages[CandidateKind.PACK] = 0.0 if trio.current_time() < self._urgent_until_s else pause_s()
+            await self.look(ages, self._worker)
+
+        async def drain() -> None:
+            await self.look({CandidateKind.INLINE: settings()[CandidateKind.INLINE]}, self._drain)
+
+        def drain_pause_s() -> float:
+            return min(LOOK_S, settings()[CandidateKind.INLINE] or inf)
+
+        self._buffer.on_pressure = self._foreign.files.on_added = self._drain.wake
+        self._foreign.directories.on_added = self._worker.wake
+        watcher = Worker("inline-watch", "lets the metadata report its changes", log, level=logging.DEBUG)
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(partial(watcher.run, at_once=True), self.watch, WATCH_S)
+                nursery.start_soon(partial(self._drain.run, at_once=True), drain, drain_pause_s, RETRY_S)
+                await self._worker.run(compact, pause_s)
+                nursery.cancel_scope.cancel()
+        finally:
+            self._queue.watch(())
+
+    def watch(self) -> None:
+        """Let the queue follow the present state. What could not move so far needs a scan."""
+        machine, kinds = self._machine, {CandidateKind.PAGE}
+        if may_pack(machine, self._space.master):
+            kinds = set(CandidateKind) - (set() if self._buffer.bound_bytes else {CandidateKind.INLINE})
+        features = list(map(machine.cluster.has, (Feature.RELOCATION, Feature.DENSE_OVERLAYS)))
+        if self._watched != (machine.keeper.state, kinds, features):
+            self._watched = machine.keeper.state, kinds, features
+            self._queue.watch(kinds)
+        if self._may_separate():
+            self._worker.wake()
+
+    def _may_separate(self) -> bool:
+        """Whether a new share waits for packs of its own, and all its files are marked."""
+        return bool(self._foreign.directories) and not self._machine.read(lambda s: bool(s.shares.unmarked))
+
+    async def look(self, ages: Ages, worker: Worker | None = None) -> None:
+        """One round. That of a `worker` ends early when more urgent work may wait, and another one follows.
+
+        Raises UnavailableError, NoSpaceError.
+        """
+        self.watch()
+        buffer, drains = self._buffer, CandidateKind.INLINE in ages
+
+        def is_urgent() -> bool:
+            return buffer.is_half_full if drains else trio.current_time() < self._urgent_until_s
+
+        if drains:
+            buffer.note_drain(works=not self._drain.failures_in_a_row)
+        try:
+            async with self._space.shift(is_urgent=is_urgent) as work:
+                while drains and buffer.bound_bytes and buffer.is_pressed:
+                    await self._pass(ages, worker, work, can_wait=False)
+                    await trio.lowlevel.checkpoint()
+                await self._pass(ages, worker, work, can_wait=True)
+        except Exception:
+            if drains:
+                buffer.note_drain(works=False)
+                if worker and (buffer.is_pressed or self._foreign.files):
+                    worker.wake()
+            raise
+
+    async def _pass(self, ages: Ages, worker: Worker | None, work: Shift, *, can_wait: bool) -> None:
+        """Unless it `can_wait`, it takes only what relieves the write buffer, and what a share waits for."""
+        queue, buffer, drains = self._queue, self._buffer, CandidateKind.INLINE in ages
+        one = _Pass(queue, work, ages, can_wait=can_wait)
+        if drains:
+            while self._foreign.files:
+                await one.take(
+                    self._machine.read(partial(_foreign_packs, inodes=[self._foreign.files.pop()]))
+                )
+            listed = buffer.due(one.cold_s(CandidateKind.INLINE))
+            await one.take([MoveCandidate(CandidateKind.INLINE, inode) for inode in listed])
+        while worker is not self._drain and self._may_separate():
+            async for inodes in FilesBelow(self._machine, self._foreign.directories.pop()):
+                if not self._machine.read(lambda state: state.stripe_notes.pack_count):
+                    break
+                await one.take(self._machine.read(partial(_foreign_packs, inodes=inodes)))
+        end_s = trio.current_time() + LOOK_S
+        for each in self._queued(ages, scans=worker is not self._drain) if can_wait else ():
+            await work.rest_if_due()
+            is_pack = each is not None and each.kind is CandidateKind.PACK
+            if worker and (trio.current_time() > end_s or (worker.is_woken and not is_pack)):
+                worker.wake()
+                break
+            if each and each.kind in ages and queue.is_due(each, one.cold_s(each.kind)):
+                await one.take([each])
+            elif each and each.kind is CandidateKind.FILE:
+                queue.done(each, inf)
+        await one.finish()
+
+    def _queued(self, ages: Ages, *, scans: bool) -> Iterator[MoveCandidate | None]:
+        """What is in the queue, and then what the scan finds, with None between its steps."""
+        queue = self._queue
+        self._machine.read(queue.note_snapshots)
+        for kind in filter(ages.__contains__, CandidateKind):
+            yield from queue.of_kind(kind)
+        if scans:  # only the scan finds that a small file has become cold
+            queue.begin_scan(min(SCAN_S, ages.get(CandidateKind.FILE, inf)))
+            while (found := queue.scan()) is not None:
+                yield from (*found, None)
+
+    async def work(self, job: Job, tally: JobTally, goes_on: Callable[[], bool]) -> None:
+        """Do a job: pack the small files below its path that nobody writes, and merge their worn packs."""
+
+        def candidates(state: SqliteState, inodes: list[int]) -> list[MoveCandidate]:
+            owned = [each.stripe_id for inode in inodes for each in packs.packs_of(state, inode)]
+            found = [MoveCandidate(CandidateKind.FILE, inode) for inode in inodes]
+            return found + [MoveCandidate(CandidateKind.PACK, stripe_id) for stripe_id in owned]
+
+        async with self._space.shift(tally, goes_on) as work:
+            tally.left_bytes = 0
+            for counted in (tally, None):
+                one = _Pass(self._queue, work, {}, can_wait=False, only_counts=counted)
+                async for inodes in FilesBelow(self._machine, job.inode or ROOT_INODE):
+                    await one.take(self._machine.read(partial(candidates, inodes=inodes)))
+                    await work.rest()
+                await one.finish()
+
+
+def _foreign_packs(state: SqliteState, inodes: Iterable[int]) -> list[MoveCandidate]:
+    """The packs of these files that their share must not read."""
+    return [
+        MoveCandidate(CandidateKind.PACK, each.stripe_id)
+        for row in filter(None, map(state.inodes.get, inodes))
+        for each in packs.packs_of(state, row.inode)
+        if packs.is_foreign(state, row, each.stripe_id)
+    ]
+
+
+class _Pass:
+    """Plans candidates, collects their moves into batches, and has those carried out that the rule wants."""
+
+    def __init__(
+        self,
+        queue: CandidateQueue,
+        work: Shift,
+        ages: Ages,
+        *,
+        can_wait: bool,
+        only_counts: JobTally | None = None,
+    ) -> None:
+        self._queue = queue
+        self._work = work
+        self._cold_s = {kind: trio.current_time() - age_s for kind, age_s in ages.items()}
+        self._can_wait = can_wait
+        self._counted = only_counts
+        self._planner = MovePlanner(queue, work, can_wait=can_wait)
+        self._seen: set[MoveCandidate] = set()  # a commit must not name the same ranges twice
+        self._filling: dict[object, MoveBatch] = {}
+        self._refused: dict[object, NoSpaceError] = {}
+
+    def cold_s(self, kind: CandidateKind) -> float:
+        return self._cold_s.get(kind, inf)
+
+    async def take(self, candidates: Iterable[MoveCandidate]) -> None:
+        for each in candidates:
+            if each in self._seen:
+                continue
+            if each.kind is not CandidateKind.FILE:
+                self._seen.add(each)
+            moves, cold_s = None, self.cold_s(each.kind)
+            try:
+                with self._work.item(str(each)):
+                    moves = await self._planner.plan(each, cold_s)
+            finally:
+                if not moves:
+                    (self._queue.postpone if moves is None else self._queue.done)(each, cold_s)
+            for move in moves or ():
+                await self._add(each, move)
+            await self._work.rest_if_due()
+
+    async def _add(self, candidate: MoveCandidate, move: ContentMove) -> None:
+        if self._counted is not None:
+            self._counted.left_bytes += move.load.length_bytes
+            return
+        key: object = type(move), move.kind, bool(move.gain.forced_bytes)
+        if isinstance(move, MoveOfPack) and not self._has_disks(move.kind):
+            # Then packs on the same disks are merged onto these. The new one is as safe as they were, and
+            # each of the disks gains space, so the nodes let it use their reserves.
+            key = key, frozenset(move.stripe.disks)
+            move.kind = move.kind._replace(replaces=move.stripe.stripe_id)
+        if move.target is not MoveTarget.PACK:  # the planner has asked the rule
+            await self._write(key, MoveBatch.of(candidate, move))
+        elif (batch := self._filling.get(key)) is None or not batch.add(candidate, move):
+            self._filling[key] = MoveBatch.of(candidate, move)
+            if batch is not None and batch.is_worth:
+                await self._write(key, batch)
+            elif batch is not None:
+                self._settle(batch, self._queue.done)
+
+    async def finish(self) -> None:
+        """Write the batches that are not full. One that is not worth a pack stays due, to wait for more."""
+        for key, batch in self._filling.items():
+            if batch.is_worth:
+                await self._write(key, batch)
+            elif not self._can_wait:
+                self._settle(batch, self._queue.postpone)
+        if self._refused:
+            raise next(iter(self._refused.values()))
+
+    def _has_disks(self, kind: PackKind, *, may_be_weak: bool = False) -> bool:
+        """Whether a new stripe gets disks with space, and is as strong as on a healthy cluster."""
+        machine = self._work.machine
+        views = self._work.nodes.views(hosted=bool(machine.read(partial(newest_key, share=kind.share))))
+        policy = machine.cluster.policies[kind.policy]
+        is_weak = packs.is_weakened(views, policy) and not may_be_weak
+        if is_weak and self._work.is_job:
+            raise UnavailableError(
+                f"disks are offline or full, so packs would be weaker than policy {policy}: "
+                "bring disks back, or add some"
+            )
+        return not is_weak and (new_k(views, policy) > 0 or self._work.is_job)  # a job says why it fails
+
+    async def _write(self, key: object, batch: MoveBatch) -> None:
+        work, first, buffer = self._work, batch.moves[0], self._work.master.inline
+        drains = any(each.kind is CandidateKind.INLINE for each in batch.candidates)
+        if isinstance(first, MoveOfPack) and first.kind.replaces:
+            has_place = may_stay(work.nodes, first.stripe)
+        else:
+            is_urgent = bool(batch.gain.forced_bytes) or (drains and not self._can_wait)
+            has_place = self._has_disks(first.kind, may_be_weak=is_urgent)
+        if drains and not has_place and self._has_disks(first.kind, may_be_weak=True):
+            for each in batch.candidates:  # what counts stays: under pressure, it gets a weaker pack
+                if not buffer.bytes_of(each.number):
+                    self._queue.postpone(each, self.cold_s(each.kind))
+            return
+        try:
+            if has_place and key not in self._refused:
+                with work.item(f"the move of {next(iter(batch.candidates))}"):
+                    await carry_out(batch.moves, work)
+                    if drains:
+                        buffer.note_drain(works=True)
+                work.advance(batch.load.length_bytes)
+        except NoSpaceError as error:  # other disks may have space
+            self._refused[key] = error
+        finally:
+            self._settle(batch, self._queue.postpone)
+        await work.rest()
+
+    def _settle(self, batch: MoveBatch, settle: Callable[[MoveCandidate, float], None]) -> None:
+        """What is lost waits for the next scan. A file whose inline data is gone needs no other look."""
+        for each, inode in batch.candidates.items():
+            is_drained = each.kind is CandidateKind.INLINE and not self._work.machine.read(
+                partial(_listed_bytes, inode=each.number)
+            )
+            is_done = is_drained or inode in self._work.skipped
+            (self._queue.done if is_done else settle)(each, self.cold_s(each.kind))
+
+
+def _listed_bytes(state: SqliteState, inode: int) -> int:
+    return state.content.listed_bytes(inode)
