@@ -390,10 +390,11 @@ async def opened_for_save(world, way):
     return await world.other.open(handle.inode, os.O_WRONLY | os.O_TRUNC)
 
 
-async def save(world, way, size_bytes, *, beside_stream=False):
+async def save(world, way, size_bytes, *, beside_stream=False, step_bytes=1 << 20):
     fs, handle = world.one if way == "delegated" else world.other, await opened_for_save(world, way)
     data = world.files[handle.inode] = world.random.randbytes(size_bytes)
-    await fs.write(handle, 0, data)
+    for start in range(0, size_bytes, step_bytes):
+        await fs.write(handle, start, data[start : start + step_bytes])
     async with fs.stripe_writer.window if beside_stream else nullcontext():
         await fs.fsync(handle)
     assert world.row(handle.inode).size_bytes == size_bytes
@@ -429,6 +430,17 @@ async def test_a_synced_save_waits_for_no_slow_disk(
         await world.closed()
         await world.drain()
         assert world.stripe_ids(inode)
+        await world.check()
+
+
+@pytest.mark.parametrize("way", ["delegated", "new"])
+@pytest.mark.parametrize("encrypted", [False, True])
+async def test_a_synced_save_of_many_short_writes_is_one_commit(tmp_path, monkeypatch, way, encrypted):
+    """The master would refuse a second commit: it is no whole file, and too long for inline data."""
+    let_disks_spin(monkeypatch, True)
+    async with mounted(tmp_path, encrypted=encrypted) as world:
+        await save(world, way, 250_000, step_bytes=3000)
+        assert not chunk_files(tmp_path)
         await world.check()
 
 

@@ -299,8 +299,7 @@ class FileWriter:
             state.write_lease_ended()
         for index, storing in begun.items():
             if storing.dirty.end_bytes:
-                storing.error = error
-                storing.ended.set()
+                storing.fail(error)
             else:
                 if state.unanswered:  # the commit may be done: the next write must ask for `change`
                     state.leases.read_ended()
@@ -371,34 +370,19 @@ class FileWriter:
             await self._commit_inline(state, small)
         except WormError as error:
             log.debug("inode %d: %d small writes are not committed: %s", state.inode, len(small), error)
-        else:
-            self._clean(state)
 
     async def _commit_inline(self, state: InodeState, small: Sequence[Range]) -> None:
         """Commit these ranges, which are in `storing`, as inline data."""
-        begun = [state.storing[each.index] for each in small]
+        pieces = [(each.index, piece) for each in small for piece in each.dirty.inline_pieces()]
         try:
-            pieces = [(each.index, piece) for each in small for piece in self.short_pieces(state, each.dirty)]
             await self.commits.send_pieces(state, pieces)
         except BaseException as error:
             why = error if isinstance(error, WormError) else UnavailableError("the commit was cancelled")
-            for storing in begun:
-                storing.error = why
-            raise
-        else:
             for each in small:
-                del state.storing[each.index]
-        finally:
-            for storing in begun:
-                storing.ended.set()
-
-    def short_pieces(self, state: InodeState, dirty: DirtyStripe) -> list[Piece]:
-        """Dirty bytes as pieces that are short enough for inline data."""
-        if not dirty.has_short_pieces:
-            state.version += 1  # reads under way may have the buffer
-            if (buffer := dirty.into_short_pieces()) is not None:
-                self._pool.release(buffer)
-        return dirty.pieces
+                state.storing[each.index].fail(why)
+            raise
+        for each in small:
+            self._flushed(state, each.index)
 
     # --- flushes ------------------------------------------------------------------------------
 

@@ -56,6 +56,11 @@ class StripeInFlight:
     behind: bool = False  # stored in the background: the next fsync or close reports an error
     deferral: Deferral | None = None  # its disks flush it together with other stripes
 
+    def fail(self, error: WormError) -> None:
+        """The bytes are not committed. They stay here until a flush takes them back."""
+        self.error = error
+        self.ended.set()
+
 
 @dataclass(slots=True)
 class Turn:

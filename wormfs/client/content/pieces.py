@@ -171,11 +171,12 @@ class DirtyStripe:
         self.pieces = []
         self._piece_bytes = 0
 
-    def into_short_pieces(self) -> bytearray | None:
-        """Move the bytes, which begin at 0 and have no gap, into `pieces_of`. Returns the former buffer."""
-        buffer, data = self.buffer, self.joined()
-        self.buffer, self.ranges, self.pieces, self._piece_bytes = None, [], pieces_of(data), len(data)
-        return buffer
+    def inline_pieces(self) -> list[Piece]:
+        """The bytes for inline ranges. If they begin at 0 and have no gap, in as few pieces as possible.
+
+        Other bytes must be in short pieces already.
+        """
+        return pieces_of(self.joined()) if self.covers(0, self.end_bytes) else self.pieces
 
     def write(self, start_bytes: int, data: Buffer) -> None:
         """Lay `data` over what is here."""

@@ -18,7 +18,7 @@ from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
 from wormfs.client.content.commits import encrypted_ranges
 from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_writing
-from wormfs.client.content.flush_plan import NEW_PIECES_MAX, NewFile, Reason, plan_new_file
+from wormfs.client.content.flush_plan import NewFile, Reason, plan_new_file
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Piece, pieces_of
 from wormfs.client.content.shared_packs import PackBatcher
@@ -263,7 +263,7 @@ class DelegatedOperations:
         )
         if kind is not None and form is NewFile.PACK:
             file = PackFile.closed(kind, row.inode, dirty.joined(), now_s)
-        pieces = self._writer.short_pieces(state, dirty) if file is None else pieces_of(bytes(file.data))
+        pieces = dirty.inline_pieces() if file is None else pieces_of(bytes(file.data))
         commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)
         if not self._send([row.inode], self._now_ns(), commands, file):
             return None
@@ -275,10 +275,10 @@ class DelegatedOperations:
     def _inline_commands(
         self, state: InodeState, index: int, pieces: list[Piece], *, for_pack: bool
     ) -> list[dict[str, Any]]:
-        """The commands that commit a file's last range. A pack may take their bytes."""
+        """The commands that commit a file's last range. Several only if a pack may take their bytes."""
         fields = {"inode": state.inode, "size_bytes": state.size_bytes, "mtime_ns": state.local_mtime_ns}
-        count = DELEGATED_PART_MAX_BYTES // INLINE_MAX_BYTES if for_pack else NEW_PIECES_MAX
-        parts = [pieces[first : first + count] for first in range(0, len(pieces), count)] or [pieces]
+        count = DELEGATED_PART_MAX_BYTES // INLINE_MAX_BYTES
+        parts = [pieces[at : at + count] for at in range(0, len(pieces), count)] if for_pack else [pieces]
         return [
             {
                 "commit_write": fields | {"extents": self._inline_ranges(state, index, part)},
