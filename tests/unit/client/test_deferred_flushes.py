@@ -378,7 +378,10 @@ async def test_the_next_process_of_a_mount_flushes_and_reads_the_stripes(
             assert await world.read(inode) == world.files[inode]
 
 
-async def test_a_closed_file_survives_a_power_cut_that_outlasts_the_deadline(tmp_path, flushes, monkeypatch):
+@pytest.mark.parametrize("size_bytes", [STRIPE, STRIPE - 1], ids=["full", "short"])
+async def test_a_closed_file_survives_a_power_cut_that_outlasts_the_deadline(
+    tmp_path, flushes, monkeypatch, size_bytes
+):
     monkeypatch.setattr(delegated_queue, "DISCONNECTED_WAIT_S", 3600)
     async with mounted(tmp_path) as world:
         session, failed = world.one.session, []
@@ -387,10 +390,10 @@ async def test_a_closed_file_survives_a_power_cut_that_outlasts_the_deadline(tmp
             failed.append(True)
             raise UnavailableError("got no placement from the master in time")
 
-        handle = await written(world, STRIPE)
-        deferral = handle.state.storing[0].deferral
+        handle = await written(world, size_bytes)
         await world.one.flush(handle)
         await world.one.release(handle)
+        (deferral,) = session.delegated._long_files[0].deferrals
         lose_chunks(world, flushes, 1, 2, 3)
         async with session.link._linking:  # no master answers
             session.link.give_up_connection()

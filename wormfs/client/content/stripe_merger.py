@@ -83,30 +83,13 @@ class StripeMerger:
         *,
         keeps: bool = False,
     ) -> types_pb2.Stripe:
-        """Store a stripe. If the session ended meanwhile, the stripe is garbage: store it again.
-
-        The stripe of a closed file outlasts an outage of the master, as its delegated command does.
-        `keeps`: its bytes stay in the cache.
-        """
-        while True:
-            session_id, attempts = self._session.link.session_id, self._session.link.attempts
-            try:
-                stripe = await self._store(state, index, dirty, deferral, keeps)
-            except WormError:
-                if deferral is None or not deferral.is_awaited or self._had_master(attempts):
-                    raise
-                deferral.flushes.forget(deferral)  # other writers have a deadline
-                await trio.sleep(OUTAGE_PAUSE_S)
-                continue
-            if deferral is not None:
-                await deferral.wait_for_close()
-            if self._session.link.session_id == session_id or (deferral is not None and deferral.is_closed):
-                return stripe
-
-    def _had_master(self, attempts: int) -> bool:
-        """Whether the master has answered on one connection since `SessionLink.attempts` had this value."""
-        link = self._session.link
-        return link.attempts == attempts and link.is_connected and link.lease.valid_s() > 0
+        """Store a range's dirty bytes over its committed ones. `keeps`: the bytes stay in the cache."""
+        buffer, length, holes = await self._merged(state, index, dirty)
+        stripe = await self._store(state, index, buffer, length, deferral)
+        for start, count in holes:
+            stripe.holes.add(offset_bytes=start, length_bytes=count)
+        self._done(state, stripe, buffer, dirty, keeps)
+        return stripe
 
     async def store_overlay(
         self, state: InodeState, ranges: Sequence[Range], *, keeps: bool = False, whole: bool = False
@@ -115,26 +98,18 @@ class StripeMerger:
 
         `keeps`: as for `store`. `whole`: there is one range, and the overlay gets its stored bytes, too.
         """
-        size, page = state.stripe_size_bytes, page_of(ranges[0].index)
-        key = await self._keys.for_writing(state.attributes.share)
+        first = ranges[0]
         if whole:
-            buffer, length, holes = await self._merged(state, ranges[0].index, ranges[0].dirty)
-            places = {ranges[0].index: _close_holes(buffer, length, holes)}
+            buffer, length, holes = await self._merged(state, first.index, first.dirty)
+            places = {first.index: _close_holes(buffer, length, holes)}
         else:
-            buffer = self._pool.acquire(size + STRIPE_SLACK_BYTES)
+            buffer = self._pool.acquire(state.stripe_size_bytes + STRIPE_SLACK_BYTES)
             places = _lay_out(memoryview(buffer), ranges)
         length = sum([count for found in places.values() for _, count, _ in found])
-        while True:  # as in `store`
-            session_id = self._session.link.session_id
-            overlay = await self._stripes.store(state.inode, overlay_index(page), size, buffer, length, key)
-            if self._session.link.session_id == session_id:
-                break
+        overlay = await self._store(state, overlay_index(page_of(first.index)), buffer, length)
         number = overlay_number(overlay.stripe_id)
         overlay.index += number
-        if keeps:
-            self._reader.segments.remember(state.inode, overlay, memoryview(buffer)[:length])
-        if buffer is not ranges[0].dirty.buffer:
-            self._pool.release(buffer)
+        self._done(state, overlay, buffer, first.dirty, keeps)
         return overlay, [
             types_pb2.RangePatches(
                 index=index, packed=pack([(start, count, number, at) for start, count, at in found])
@@ -143,19 +118,42 @@ class StripeMerger:
         ]
 
     async def _store(
-        self, state: InodeState, index: int, dirty: DirtyStripe, deferral: Deferral | None, keeps: bool
+        self, state: InodeState, index: int, buffer: bytearray, length: int, deferral: Deferral | None = None
     ) -> types_pb2.Stripe:
-        size = state.stripe_size_bytes
+        """Store a stripe. If the session ended meanwhile, the stripe is garbage: store it again.
+
+        The stripe of a closed file outlasts an outage of the master, as its delegated command does. Other
+        requests wait for that command, so no later attempt may ask for a map or a key.
+        """
+        link, size = self._session.link, state.stripe_size_bytes
         key = await self._keys.for_writing(state.attributes.share)
-        buffer, length, holes = await self._merged(state, index, dirty)
-        stripe = await self._stripes.store(state.inode, index, size, buffer, length, key, deferral)
-        for start, count in holes:
-            stripe.holes.add(offset_bytes=start, length_bytes=count)
+        while True:
+            session_id, attempts = link.session_id, link.attempts
+            try:
+                stripe = await self._stripes.store(state.inode, index, size, buffer, length, key, deferral)
+            except WormError:
+                if deferral is None or not deferral.is_awaited or self._had_master(attempts):
+                    raise
+                deferral.flushes.forget(deferral)  # other writers have a deadline
+                await trio.sleep(OUTAGE_PAUSE_S)
+                continue
+            if deferral is not None:
+                await deferral.wait_for_close()
+            if link.session_id == session_id or (deferral is not None and deferral.is_closed):
+                return stripe
+
+    def _had_master(self, attempts: int) -> bool:
+        """Whether the master has answered on one connection since `SessionLink.attempts` had this value."""
+        link = self._session.link
+        return link.attempts == attempts and link.is_connected and link.lease.valid_s() > 0
+
+    def _done(
+        self, state: InodeState, stripe: types_pb2.Stripe, buffer: bytearray, dirty: DirtyStripe, keeps: bool
+    ) -> None:
         if keeps:
-            self._reader.segments.remember(state.inode, stripe, memoryview(buffer)[:length])
+            self._reader.segments.remember(state.inode, stripe, memoryview(buffer))
         if buffer is not dirty.buffer:
             self._pool.release(buffer)
-        return stripe
 
     async def _merged(
         self, state: InodeState, index: int, dirty: DirtyStripe
