@@ -10,7 +10,7 @@ from tests.unit.client.test_segment_reader import SIZE, Disks, empty_map
 from wormfs.client.content import packs_ahead, stripe_cache
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.read_ahead import ReadPattern
-from wormfs.core.errors import TooFewChunksError
+from wormfs.core.errors import ChunksOfflineError, TooFewChunksError
 from wormfs.core.model.patches import PACK_NUMBER, overlay_index, pack
 
 KIB = 1 << 10
@@ -98,10 +98,11 @@ async def test_idle_packs_are_freed(nursery, autojump_clock):
     assert tree.disks.cache.packs.used_bytes == 0
 
 
-async def test_the_files_of_a_pack_that_cannot_be_read_whole_are_read_singly(nursery, autojump_clock):
+@pytest.mark.parametrize("error", [TooFewChunksError, ChunksOfflineError])
+async def test_the_files_of_a_pack_that_cannot_be_read_whole_are_read_singly(nursery, autojump_clock, error):
     async def fail(*_):
         await trio.sleep(1)
-        raise TooFewChunksError("a block of another file is damaged")
+        raise error("the blocks of other files cannot be read")
 
     tree = Tree(nursery, 1, 32 * KIB)
     tree.disks.read_full = fail

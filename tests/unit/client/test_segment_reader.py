@@ -11,6 +11,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.read_ahead import ReadPattern
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.options import ClientOptions
+from wormfs.core.errors import ChunksOfflineError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import PACK_NUMBER, overlay_index, pack, page_of
 from wormfs.core.model.records import InlineRange
@@ -229,3 +230,21 @@ async def test_a_read_outlives_the_cancelled_read_whose_fetch_it_shared(nursery,
     await trio.sleep(1)
     assert await disks.read(state, ReadPattern(), 5, 100) == data[5:105]
     assert trio.current_time() == 2
+
+
+async def test_a_failed_read_ahead_fails_only_the_reads_whose_own_chunk_is_offline(nursery, autojump_clock):
+    disks, reply, pattern, step = Disks(nursery), empty_map(1, SIZE), ReadPattern(), SIZE // K // 2
+    stripe, data = disks.stripe(0)
+    reply.stripes.append(stripe)
+    state, read_range = InodeState.of_map(reply, ()), disks.read_range
+
+    async def fail(*_):
+        await trio.sleep(4)
+        raise ChunksOfflineError("only the first chunk can be read")
+
+    disks.read_full = fail
+    disks.read_range = lambda *args: (fail if args[2] else read_range)(*args)
+    pattern.expect(0, SIZE)
+    assert await disks.read(state, pattern, 0, 2 * step) == data[: 2 * step]
+    with pytest.raises(ChunksOfflineError):
+        await disks.read(state, pattern, 2 * step, step)

@@ -5,7 +5,6 @@ fetches of what the cache lacks (fetch_plan.py), and waits for those and for the
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from itertools import accumulate, chain, groupby, pairwise
 from operator import attrgetter
@@ -19,7 +18,7 @@ from wormfs.client.content.pieces import Buffer, Piece
 from wormfs.client.content.stripe_cache import Cached, CacheLimit, overlapping
 from wormfs.client.content.stripe_content import StripeContent, whole_bytes
 from wormfs.codec.buffers import mapped_memory
-from wormfs.core.errors import ChunksOfflineError, WormError
+from wormfs.core.errors import WormError
 from wormfs.core.layout.segments import Segment
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.model.patches import is_pack
@@ -167,11 +166,8 @@ class SegmentReader:
         """The bytes of each segment, in parts that are valid until the next await."""
         needed = _by_stripe(segments)
         found = await self._hold(inode, needed, long_ranges, missed, shares=True)
-        failed = [each for entries in found.values() for each in entries if each.has_failed]
-        for entry in failed:
-            if isinstance(entry.error, ChunksOfflineError):  # a second fetch would wait as long
-                raise entry.error.copy() from entry.error
-        if failed:  # that fetch was cancelled, or it took more bytes, or followed an older map
+        if any(each.has_failed for entries in found.values() for each in entries):
+            # That fetch was cancelled, or it needed other chunks, too, or it followed an older map.
             found = await self._hold(inode, needed, long_ranges, None, shares=False)
         gathered: list[list[Buffer]] = []
         for segment in segments:
@@ -246,14 +242,10 @@ class SegmentReader:
     async def _fetch(self, inode: int, fetch: _Fetch) -> None:
         stripe, entry = fetch
         start, end, out = entry.start_bytes, entry.end_bytes, memoryview(entry.buffer)
-        try:
-            if end - start == stripe.length_bytes:
-                await self._stripes.read_whole(inode, stripe, out[: whole_bytes(stripe)])
-            else:
-                await self._stripes.read_range(inode, stripe, start, end, out[: end - start])
-        except WormError as error:
-            self._cache.ended(entry, has_failed=True, error=error)
-            raise
+        if end - start == stripe.length_bytes:
+            await self._stripes.read_whole(inode, stripe, out[: whole_bytes(stripe)])
+        else:
+            await self._stripes.read_range(inode, stripe, start, end, out[: end - start])
         self._cache.ended(entry)
 
     # --- fetching ahead ---------------------------------------------------------------------------
@@ -304,8 +296,10 @@ class SegmentReader:
             began_s, entry = trio.current_time(), fetch[1]
             if entry.limit is None and not entry.users:  # it was dropped while it waited for its turn
                 return
-            with suppress(WormError):  # a program that needs these bytes gets the error from its own read
+            try:
                 await self._fetch(inode, fetch)
+            except WormError:  # a program that needs these bytes gets the error from its own read
+                self._cache.ended(entry, has_failed=True)
             if took is not None and entry.is_pooled:
                 took(trio.current_time() - began_s)
 

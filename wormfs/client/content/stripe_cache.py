@@ -14,7 +14,6 @@ import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import WormError
 
 IDLE_S = 30.0
 """The memory of packs is freed after a period of this length in which none was read."""
@@ -51,7 +50,6 @@ class Cached:
     is_pooled: bool = False
     users: int = 0  # tasks that need the buffer after an await
     has_failed: bool = False
-    error: WormError | None = None  # of the failure; None: the fetch was cancelled
     limit: CacheLimit | None = None  # None: it is not in the cache
 
     def view(self, start_bytes: int, end_bytes: int) -> memoryview:
@@ -120,12 +118,12 @@ class StripeCache:
             has_many_spent = limit.spent_bytes * _SPENT_SHARE > limit.limit_bytes or len(limit.entries) <= 1
             self.drop(next(iter(limit.spent if limit.spent and has_many_spent else limit.entries)))
 
-    def ended(self, entry: Cached, *, has_failed: bool = False, error: WormError | None = None) -> None:
+    def ended(self, entry: Cached, *, has_failed: bool = False) -> None:
         """The fetch of an entry has ended, unless it had before."""
         if entry.fetching is None:
             return
         if has_failed:
-            entry.has_failed, entry.error = True, error
+            entry.has_failed = True
             self.drop(entry)
         entry.fetching.set()
         entry.fetching = None
