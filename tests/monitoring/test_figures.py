@@ -6,7 +6,7 @@ import re
 import pytest
 
 from tests.monitoring.watched import DOCS
-from wormfs.cli.top import ClusterRates, next_rates, tables
+from wormfs.cli.top import ClusterRates, next_rates, summed, tables
 from wormfs.core.timings import Timing, quantile_s
 from wormfs.core.wording import human_latency
 from wormfs.metrics.process import ProcessFigures
@@ -46,6 +46,14 @@ def test_bytes_moved_are_compared_with_what_programs_read_and_write() -> None:
     assert moved(**busy, to_cluster_bytes=900_000, from_cluster_bytes=100_000) == [2.5, "2.5x"]
     assert moved(**busy) == [None, "-"]  # an older client
     assert moved(read_bytes=10, from_cluster_bytes=5000) == [None, "-"]
+
+
+def test_an_older_client_does_not_lower_the_bytes_moved_of_its_share() -> None:
+    before = next_rates([], [Activity(name=name, uptime_s=1) for name in ("new", "old")])
+    new = Activity(name="new", uptime_s=2, read_bytes=100_000, from_cluster_bytes=300_000)
+    rates = next_rates(before, [new, Activity(name="old", uptime_s=2, read_bytes=900_000)])
+    (share,) = summed(rates, lambda _: "share")
+    assert (share.read_bytes_s, share.moved_per_byte) == (1_000_000, 3.0)
 
 
 def test_thirty_nodes_fit_a_small_terminal_and_a_dead_one_is_shown() -> None:

@@ -83,6 +83,7 @@ class Rates:
     written_bytes_s: float = 0.0
     to_cluster_bytes_s: float = 0.0
     from_cluster_bytes_s: float = 0.0
+    compared_bytes_s: float = 0.0  # read and written by clients that count their bytes moved: not by 0.6.0
     cores: float = 0.0
 
     @property
@@ -93,9 +94,8 @@ class Rates:
     @property
     def moved_per_byte(self) -> float | None:
         """Bytes to and from the cluster for each byte that programs read or write; None if not known."""
-        moved = self.to_cluster_bytes_s + self.from_cluster_bytes_s
-        used = self.read_bytes_s + self.written_bytes_s
-        return moved / used if moved and used >= _COMPARED_MIN_BYTES_S else None
+        moved, used = self.to_cluster_bytes_s + self.from_cluster_bytes_s, self.compared_bytes_s
+        return moved / used if used >= _COMPARED_MIN_BYTES_S else None
 
     def plain_sum(self) -> dict[str, object]:
         """For JSON: the figures that can be added up."""
@@ -151,6 +151,7 @@ def summed(every: Iterable[Rates], name_of: Callable[[Activity], str]) -> list[R
             total.written_bytes_s += each.written_bytes_s
             total.to_cluster_bytes_s += each.to_cluster_bytes_s
             total.from_cluster_bytes_s += each.from_cluster_bytes_s
+            total.compared_bytes_s += each.compared_bytes_s
     return list(sums.values())
 
 
@@ -204,6 +205,8 @@ def _rates(last: Rates | None, sample: Activity, background: bool) -> Rates:
     rates.written_bytes_s = per_s(sample.written_bytes, before.written_bytes)
     rates.to_cluster_bytes_s = per_s(sample.to_cluster_bytes, before.to_cluster_bytes)
     rates.from_cluster_bytes_s = per_s(sample.from_cluster_bytes, before.from_cluster_bytes)
+    if sample.to_cluster_bytes or sample.from_cluster_bytes:
+        rates.compared_bytes_s = rates.read_bytes_s + rates.written_bytes_s
     earlier = {each.operation: each for each in before.operations}
     for now in sample.operations:
         then = earlier.get(now.operation, type(now)(buckets=[0] * len(now.buckets)))
