@@ -101,6 +101,14 @@ def test_a_damaged_block_is_left_to_the_node(tmp_path: Path, damage: str, was_re
     assert [read(blocks, tmp_path, 1) for _ in range(5)] == [None] * 5
 
 
+def test_a_stripe_id_that_a_restore_gave_to_another_file_does_not_find_the_old_chunk(tmp_path: Path) -> None:
+    path, data = put(tmp_path, 0)
+    blocks = LocalBlocks()
+    with path.open("rb"):
+        wait_until(lambda: read(blocks, tmp_path, 0) == bytearray(data[:BLOCK]), "a block is read here", 10)
+        assert [blocks.read(str(tmp_path), "ours", INODE + 1, STRIPE, 0, 0) for _ in range(5)] == [None] * 5
+
+
 def test_a_chunk_of_another_cluster_is_left_to_the_node(tmp_path: Path) -> None:
     put(tmp_path, 0, "theirs")
     assert read(LocalBlocks(), tmp_path, 0) is None

@@ -93,7 +93,7 @@ class LocalBlocks:
 
     def __init__(self, meter: LinkMeter | None = None) -> None:
         self._meter = meter or LinkMeter()
-        self._chunks = LruDict[tuple[str, int, int], _Chunk](HEADERS_MAX)  # by disk, stripe id, index
+        self._chunks = LruDict[tuple[str, ChunkKey], _Chunk](HEADERS_MAX)  # by disk and key
         self._backoff = Backoff()
         self._folders = LocalFolders()
         self._count = 0
@@ -105,10 +105,9 @@ class LocalBlocks:
         self._count += 1
         if not self._count % NODE_EVERY or not self._backoff.allows():
             return None
-        name = disk_path, stripe.stripe_id, index
-        chunk = self._chunks.get(name)
+        key = ChunkKey(stripe.file or inode, stripe.stripe_id, index)
+        chunk = self._chunks.get((disk_path, key))
         if chunk is None:
-            key = ChunkKey(stripe.file or inode, stripe.stripe_id, index)
             paths = map(os.fsencode, layout.chunk_paths(f"{disk_path}/{layout.CHUNKS_NAME}", key))
             descriptor, path = self._open(disk_path, paths)
             chunk = _Chunk(path, b"")
@@ -124,7 +123,8 @@ class LocalBlocks:
                 os.posix_fadvise(descriptor, header_bytes + start, length, os.POSIX_FADV_WILLNEED)
                 header = parse_header(read_cached(descriptor, 0, header_bytes, PATIENCE_S) or b"").header
                 check_identity(header, key, cluster_id)
-                chunk = self._remember(name, _Chunk(chunk.path, header.checksums))
+                chunk = _Chunk(chunk.path, header.checksums)
+                self._chunks.put((disk_path, key), chunk)
             data = read_cached(descriptor, header_bytes + start, length, PATIENCE_S)
         except (OSError, WormError):
             data = None
@@ -150,7 +150,3 @@ class LocalBlocks:
         else:
             self._backoff.failed()
         return -1, b""
-
-    def _remember(self, name: tuple[str, int, int], chunk: _Chunk) -> _Chunk:
-        self._chunks.put(name, chunk)
-        return chunk
