@@ -91,15 +91,15 @@ class FileMaps:
         except (NoKeyError, InlineChecksumError):
             return None
 
-    async def ensure(self, state: InodeState, index: int) -> None:
-        """Fetch attributes and the map page of a stripe index, unless both are here and trusted."""
+    async def ensure(self, state: InodeState, index: int, untrusted_tries: int = MAP_UNTRUSTED_TRIES) -> None:
+        """Fetch attributes and the map page of a stripe index, unless both are here and trusted.
+
+        If recalls overtake `untrusted_tries` replies, the last is used: it was correct when it was sent.
+        """
         for attempt in range(MAP_TRIES):
-            trusted = self.trusted(state)
-            if state.has_map(index) and (trusted or attempt >= MAP_UNTRUSTED_TRIES):
+            if state.has_map(index) and (attempt >= untrusted_tries or self.trusted(state)):
                 return
             await self.fetch(state, index)
-            # Recalls keep overtaking the replies: use the last reply, which was correct when the master sent
-            # it.
         if not state.has_map(index):
             raise UnavailableError.at(state.inode, "its map changes faster than it can be read")
 
@@ -109,11 +109,7 @@ class FileMaps:
         A stripe without its map page reads as a hole, and would be written as one. The caller must use the
         map before its next await.
         """
-        for _ in range(MAP_TRIES):
-            if state.has_map(index):
-                return
-            await self.fetch(state, index)
-        raise UnavailableError.at(state.inode, "its map changes faster than it can be read")
+        await self.ensure(state, index, 0)
 
     async def query(
         self, method: methods.Method[Any, metadata_pb2.FileMapReply], request: Any

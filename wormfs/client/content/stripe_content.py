@@ -36,7 +36,7 @@ def whole_bytes(stripe: types_pb2.Stripe) -> int:
 
 def _padded_payload_bytes(stripe: types_pb2.Stripe) -> int:
     if not stripe.seal:
-        return stripe.k * stripe.chunk_length_bytes
+        return coded_bytes(stripe)
     parts = Encryption.unpack(stripe.seal).parts
     return parts * chunk_length_bytes(payload_bytes(stripe), parts)
 
@@ -96,11 +96,9 @@ class StripeContent:
             return
         encryption = Encryption.unpack(stripe.seal)
         key = await self._keys.key(encryption.key)
-        encrypted_bytes = stripe.k * stripe.chunk_length_bytes
-        buffer = (self.pool.acquire_at_least if stripe.compressed_bytes else self.pool.acquire)(
-            encrypted_bytes
-        )
-        with memoryview(buffer)[:encrypted_bytes] as encrypted:
+        acquire = self.pool.acquire_at_least if stripe.compressed_bytes else self.pool.acquire
+        buffer = acquire(coded_bytes(stripe))
+        with memoryview(buffer)[: coded_bytes(stripe)] as encrypted:
             await self._stripes.read_full(inode, stripe, encrypted)
             for run in runs(payload_bytes(stripe), encryption.parts, 0, len(out)):
                 blocks = encrypted[run.coded_start_bytes : run.coded_start_bytes + run.coded_length_bytes]
