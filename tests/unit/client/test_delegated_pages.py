@@ -174,6 +174,18 @@ async def test_a_directory_outgrows_the_memory_for_names_and_is_emptied_again(tm
         assert await listed(site.other, site.folder) == []
 
 
+async def test_names_that_come_in_pages_count_towards_the_limit(tmp_path, monkeypatch):
+    monkeypatch.setattr(grants, "NAMES_MAX", 100)
+    names = [b"%04d" % number for number in range(400)]
+    async with large(tmp_path, monkeypatch, names=names, page=50) as (site, _):
+        counts = []
+        for name in names:
+            await site.fs.setattr((await site.fs.lookup(site.folder, name)).attributes.inode, mode=0o600)
+            if held := site.fs.caches.holdings.directory(site.folder):
+                counts.append(len(held.names))
+        assert 0 < max(counts) <= 100
+
+
 def test_random_names_in_a_huge_directory_cost_few_pages():
     counts, cost = misses.Misses(), 0
     for number in range(10_000):

@@ -14,6 +14,7 @@ from fuse_client.tables import OpenFile
 from tests.support.waiting import until
 from tests.support.work import Work, sizes
 from tests.unit.client.masters import masters
+from wormfs.client.caches.held_state import HeldDirectory, HeldState
 from wormfs.client.content.entries import DirPage
 from wormfs.client.leases import file_locks
 from wormfs.core.leases.locks import LockOwner, RangeLock
@@ -82,6 +83,23 @@ async def test_a_change_costs_nothing_for_open_directories_that_have_no_entries_
         tables.listings.remove(numbers[0])
         assert not kernel.may_cache_names_of(100, [7])
         assert not tables.listings.with_pages()
+    work.assert_flat()
+
+
+def test_a_grant_costs_nothing_for_the_held_directories_while_their_names_are_within_the_limit():
+    work = Work()
+    for count in sizes(10):
+        state = HeldState()
+        for inode in range(count):
+            state.directories[inode] = HeldDirectory(0)
+            state.names.put(inode, b"name", 1000 + inode)
+        for _ in range(5):
+            state.names.put(0, b"temporary", 999)
+            state.names.delete(0, b"temporary", 999)
+        assert not list(state.excess(count, count))
+        with work.counting():
+            assert not list(state.excess(count, count))
+        assert list(state.excess(count, count - 2)) == [0, 1]
     work.assert_flat()
 
 

@@ -7,6 +7,7 @@ same code as the master. A rule that needs anything else gets NotHeldError.
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import takewhile
 
 from wormfs.client.master.pack_files import PackKind
 from wormfs.core.limits import NAMES_END
@@ -112,6 +113,7 @@ class _HeldNames:
     def __init__(self, directories: dict[int, HeldDirectory]) -> None:
         self._directories = directories
         self.places: dict[int, tuple[int, bytes]] = {}
+        self.estimate = 0  # the names and bounds at the last count, and the names that were added since
 
     def get(self, parent: int, name: bytes) -> int | None:
         directory = self._directories.get(parent)
@@ -131,6 +133,7 @@ class _HeldNames:
     def put(self, parent: int, name: bytes, inode: int) -> None:
         self._directories[parent].names[name] = inode
         self.places[inode] = (parent, name)
+        self.estimate += 1
 
     def delete(self, parent: int, name: bytes, _inode: int) -> None:
         del self._directories[parent].names[name]
@@ -212,9 +215,9 @@ class HeldState:
         if len(self.rows) > rows_max:
             oldest = sorted(self.rows, key=self.directories.__contains__)
             yield from oldest[: len(oldest) - rows_max * 3 // 4]
-        names = sum(len(each.names) + len(each.bounds) for each in self.directories.values())
-        for inode, directory in list(self.directories.items()):
-            if names <= names_max:
-                break
-            names -= len(directory.names) + len(directory.bounds)
-            yield inode
+        if self.names.estimate > names_max:
+            sizes = {inode: len(each.names) + len(each.bounds) for inode, each in self.directories.items()}
+            self.names.estimate = sum(sizes.values())
+            for inode in takewhile(lambda _: self.names.estimate > names_max, sizes):
+                self.names.estimate -= sizes[inode]
+                yield inode

@@ -163,6 +163,7 @@ class Holdings:
         source, target = map(self.state.directories.get, parents)
         if source is None or not self._overlapped.isdisjoint(parents):
             return False
+        self.state.names.estimate += 1
         if isinstance(request, fs.MakeNodeRequest):
             if source.knows(request.name):
                 source.names[request.name] = reply.attributes.inode

@@ -214,6 +214,7 @@ class Grants:
                 held = replace(held, names=known.names, bounds=known.bounds)
             held.add_page(reply.after, reply.last or NAMES_END, entries)
             state.directories[inode] = held
+            state.names.estimate += len(entries) + 2
             self._misses.granted(inode)
         state.limited_uids = frozenset(reply.limited_uids)
         state.policies.all[reply.policy_number] = policy
