@@ -12,6 +12,7 @@ from wormfs.core.errors import InlineChecksumError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.rpc.map_deltas import KnownPages, SentPages
 from wormfs.rpc.v1.metadata_pb2 import FileMapReply, GetFileMapRequest
+from wormfs.rpc.v1.types_pb2 import Attributes
 
 pytestmark = pytest.mark.timeout(60)
 PAGE_BYTES = FILE_MAP_PAGE_DEFAULT * STRIPE_BYTES
@@ -173,3 +174,15 @@ async def test_a_long_map_is_read_and_written_within_its_bound(tmp_path, monkeyp
         for page in [*pages, *pages]:
             assert bytes(await one.fs.read(handle, page * PAGE_BYTES, 3)) == bytes([page, ord("x"), page])
             assert max(len(state.pages), len(state.stripes), len(state.inline)) <= 3
+
+
+def test_the_map_of_a_full_tebibyte_stays_within_its_bound():
+    stripe_bytes, kept = 4 << 20, inode_state.PAGES_MAX * FILE_MAP_PAGE_DEFAULT
+    attributes = Attributes(inode=7, size_bytes=1 << 40, stripe_size_bytes=stripe_bytes)
+    state, count = inode_state.InodeState(attributes), attributes.size_bytes // stripe_bytes
+    for first in range(0, count, FILE_MAP_PAGE_DEFAULT):
+        stripes = [{"index": first + each} for each in range(FILE_MAP_PAGE_DEFAULT)]
+        state.adopt_map(FileMapReply(first_index=first, count=len(stripes), stripes=stripes))
+        assert len(state.stripes) <= kept
+    assert sorted(state.stripes) == list(range(count - kept, count))
+    assert kept <= count // 8

@@ -33,12 +33,11 @@ async def test_a_file_with_a_long_hole_is_renamed_linked_and_verified(tmp_path):
 async def test_a_transfer_costs_what_a_file_holds_and_not_its_length(tmp_path):
     work = Work()
     async with two_sites(tmp_path) as (a, b):
-        await a.write("first", b"fills the caches")
         await a.send(b)
-        for far in FAR >> 10, FAR:
+        for far, counted in (FAR >> 11, Work()), (FAR >> 10, work), (FAR, work):  # the first fills caches
             await a.write(name := str(far), b"data", offset=far)
             await a.setattr(name, size_bytes=2 * far)
-            with work.counting(a.machine.keeper.state.connection, b.machine.keeper.state.connection):
+            with counted.counting(a.machine.keeper.state.connection, b.machine.keeper.state.connection):
                 assert (await a.send(b)).data_bytes == 4
     work.assert_flat()
 
