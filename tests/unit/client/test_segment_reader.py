@@ -1,5 +1,6 @@
 """The reader of segments returns what a bytearray has, and fetches no more than it needs."""
 
+from contextlib import suppress
 from random import Random
 
 import pytest
@@ -248,3 +249,46 @@ async def test_a_failed_read_ahead_fails_only_the_reads_whose_own_chunk_is_offli
     assert await disks.read(state, pattern, 0, 2 * step) == data[: 2 * step]
     with pytest.raises(ChunksOfflineError):
         await disks.read(state, pattern, 2 * step, step)
+
+
+@pytest.mark.parametrize("limit", [0, SIZE, 4 * SIZE])
+async def test_failures_cancellations_and_evictions_leave_right_bytes_and_no_fetch(
+    nursery, autojump_clock, limit
+):
+    disks = Disks(nursery, cache_bytes=limit, block_cache_bytes=limit // 8)
+    random, files, done = disks.random, [random_file(disks, inode) for inode in range(1, 7)], []
+
+    def unreliable(read):
+        async def call(*args):
+            await trio.sleep(random.expovariate(1))
+            if random.random() < 0.05:
+                raise ChunksOfflineError("a node is gone")
+            found = await read(*args)
+            await trio.sleep(random.expovariate(1))
+            return found
+
+        return call
+
+    async def read_runs():
+        for _ in range(40):
+            (state, content), pattern = random.choice(files), ReadPattern()
+            first, step = random.choice([0, random.randrange(SIZE)]), random.choice([50_000, 200_000])
+            if random.random() < 0.5:
+                pattern.expect(first, SIZE)
+            with trio.move_on_after(random.expovariate(0.1)), suppress(ChunksOfflineError):
+                for start in range(first, SIZE, step):
+                    assert await disks.read(state, pattern, start, step) == content[start : start + step]
+                    done.append(start)
+            if random.random() < 0.3:
+                disks.cache.closed(state.inode)
+
+    disks.read_full, disks.read_range = unreliable(disks.read_full), unreliable(disks.read_range)
+    async with trio.open_nursery() as readers:
+        for _ in range(8):
+            readers.start_soon(read_runs)
+    await trio.sleep(1000)
+    left = [each for stripe_id in disks.kept for each in disks.cache.find(stripe_id, 0, SIZE)]
+    assert len(done) > 300
+    assert not [each for each in left if each.fetching or each.users or each.has_failed]
+    disks.cache.clear()
+    assert disks.cache.streams.used_bytes == disks.cache.blocks.used_bytes == 0
