@@ -201,6 +201,12 @@ async def test_only_inodes_without_extended_attributes_need_no_request(tmp_path,
         assert await two.getxattr(plain[-1], b"user.new") == b"new"
         assert await two.listxattrs(plain[-2]) == [b"security.capability"]
         assert await two.getxattr(plain[-2], b"security.capability") == capability
+        await walk(two, folder)
+        for _ in range(150):  # until the inode is held anew
+            await two.setattr(plain[-1], uid=6)
+            await walk(two, folder)
+        assert two.caches.holdings.row(plain[-1]) is not None
+        assert await two.listxattrs(plain[-1]) == [b"user.new"]
 
 
 async def test_touch_opens_held_files_without_a_request_and_a_write_still_arrives(tmp_path):
