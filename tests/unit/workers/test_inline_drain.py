@@ -426,6 +426,20 @@ async def test_a_long_list_of_files_that_cannot_leave_is_tried_only_once(
             tried.clear()
 
 
+@pytest.mark.usefixtures("formed_by_older_release")
+async def test_a_few_inline_bytes_do_not_copy_a_stripe_that_a_snapshot_keeps(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        inode, snapshots = await world.make(world.random.randbytes(100_000)), Snapshots(world)
+        await world.truncate(inode, 60_000)  # now it fits into a pack
+        await snapshots.take("s")
+        await world.write(inode, 100, b"z" * 600)
+        await world.closed()
+        before = world.stripe_ids(inode)
+        await world.drain()
+        assert (len(before), inline_bytes(world), world.stripe_ids(inode)) == (1, 600, before)
+        await snapshots.check()
+
+
 async def test_a_backlog_gets_no_narrow_pack_from_the_pressure_of_others(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         old = await world.make_many(5, size_bytes=10_000)
