@@ -38,8 +38,9 @@ from wormfs.store.buffer_pool import BufferPool
 from wormfs.system.scratch import ScratchError
 from wormfs.system.worker import item
 from wormfs.workers.fsck import Fsck
-from wormfs.workers.name_walk import NameWalk, paths_of, shown, unnamed
+from wormfs.workers.name_walk import paths_of, shown, unnamed
 from wormfs.workers.repair import Repair
+from wormfs.workers.space_work import FilesBelow
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
 from wormfs.workers.walk import PAGE, Page, StripeWalk
@@ -185,10 +186,10 @@ class Scrub:
         Raises UnavailableError, NotMasterError.
         """
         if job.inode:
-            async for stripes in _FilesBelow(self._machine, job.inode):
-                await self._check_or_skip(stripes, job, tally)
-                if not save():
-                    return
+            async for inodes in FilesBelow(self._machine, job.inode):
+                for inode in inodes:
+                    if not await self._check_file(inode, job, tally, save):
+                        return
             return
         total_bytes = sum(self._repair.used_bytes.values())
         tally.left_bytes = max(0, total_bytes - tally.done_bytes)
@@ -204,6 +205,17 @@ class Scrub:
             await self._compare(tally)
         except ScratchError as error:  # a paused job would list all disks again and again
             self._add(tally, f"the disks were not searched for leftover chunks: {error.message}")
+
+    async def _check_file(self, inode: int, job: Job, tally: JobTally, save: Callable[[], bool]) -> bool:
+        """False: the job was cancelled."""
+        index = 0
+        while save():
+            await trio.lowlevel.checkpoint()
+            if not (stripes := self._machine.content.file_stripes(inode, index, PAGE)):
+                return True
+            await self._check_or_skip([FileStripe(inode, stripe) for stripe in stripes], job, tally)
+            index = stripes[-1].index + 1
+        return False
 
     async def _check_or_skip(self, page: Page, job: Job, tally: JobTally) -> None:
         what = f"the page of stripes that begins at inode {page[0].inode if page else 0}"
@@ -341,31 +353,6 @@ class Scrub:
             async for reply in replies:
                 if reply.problem and reply.kind not in _SEEN_BEFORE:
                     self._add(tally, f"{reply.kind}: {reply.problem}")
-
-
-class _FilesBelow:
-    """`async for page in _FilesBelow(machine, inode)`: stripes of a file, or of all below a directory."""
-
-    def __init__(self, machine: Machine, top: int) -> None:
-        self._machine = machine
-        self._names = NameWalk(machine, top)
-        self._files = [top]
-        self._next = 0  # stripe of the first of `_files`
-
-    def __aiter__(self) -> "_FilesBelow":
-        return self
-
-    async def __anext__(self) -> Page:
-        while not self._files:
-            page = await self._names.__anext__()
-            self._files = list(dict.fromkeys(entry.inode for entry in page.entries))
-        inode = self._files[0]
-        stripes = self._machine.content.file_stripes(inode, self._next, PAGE)
-        self._next = stripes[-1].index + 1 if stripes else 0
-        if not stripes:
-            del self._files[0]
-        await trio.lowlevel.checkpoint()
-        return [FileStripe(inode, stripe) for stripe in stripes]
 
 
 async def scrub_metadata(nodes: Nodes, links: NodeLinks) -> list[FsckReply]:

@@ -87,7 +87,7 @@ class FilesBelow:
     async def __anext__(self) -> list[int]:
         if not self._left:
             page = await anext(self._names)
-            self._left = [entry.inode for entry in page.entries if stat.S_ISREG(entry.mode)]
+            self._left = list(dict.fromkeys(each.inode for each in page.entries if stat.S_ISREG(each.mode)))
         found, self._left = self._left[:FILES_AT_ONCE], self._left[FILES_AT_ONCE:]
         return found
 
