@@ -184,6 +184,10 @@ async def test_overwriting_a_part_of_a_sparse_range_wastes_little(world_with, is
         for _ in range(20):
             world.fs.peers.map.features[:] = [Feature.DENSE_OVERLAYS] if is_finalized else []
             await world.write(file, 300 * KIB, 80 * KIB)
+            assert file.state.has_map(0)  # no rewrite costs a request for the map
+            assert {each.stripe_id for each in file.state.all_stripes()} == {
+                each.stripe_id for each in world.stored(file)
+            }
             assert world.stored_bytes(file) <= 3 * (160 if is_finalized else 880) * KIB
         assert (len(world.overlays(file)) == len(world.stored(file))) == is_finalized
 

@@ -336,10 +336,7 @@ class FileWriter:
             self._failed(state, begun, UnavailableError("the client ends"))
             raise
         else:
-            if whole:
-                state.drop_map()
-            else:
-                state.committed_overlay(overlay, patches)
+            state.committed_overlay(overlay, patches, replaces_ranges=whole)
             for index in begun:
                 self._flushed(state, index)
 

@@ -376,25 +376,40 @@ class InodeState:
 
     def committed_stripe(self, stripe: types_pb2.Stripe) -> None:
         """Update the map after a commit of a stripe. It replaces all patches and inline data of its range."""
-        if self.patches(stripe.index).count:
-            self.patch_pages[page_of(stripe.index)].remove(stripe.index)
+        self._drop_stored(stripe.index)
         self.stripes[stripe.index] = stripe
         self.inline.pop(stripe.index, None)
         self.map_version += 1
         self.version += 1
 
-    def committed_overlay(self, stripe: types_pb2.Stripe, patches: Iterable[types_pb2.RangePatches]) -> None:
-        """Update the map for a committed overlay. Its patches replace all inline data of their ranges."""
+    def committed_overlay(
+        self,
+        stripe: types_pb2.Stripe,
+        patches: Iterable[types_pb2.RangePatches],
+        *,
+        replaces_ranges: bool = False,
+    ) -> None:
+        """Update the map for a committed overlay. Its patches replace all inline data of their ranges.
+
+        `replaces_ranges`: they replace the stripes and the older patches, too.
+        """
         page = self.patch_pages.setdefault(page_of(stripe.index), PatchPage())
         if overlay_number(stripe.index) in page.overlays:  # a newer map came before the commit's reply
             self.version += 1  # reads under way may have the dirty data, whose buffer is reused now
             return
         page.overlays[overlay_number(stripe.index)] = stripe
         for each in patches:
+            if replaces_ranges:
+                self._drop_stored(each.index)
             page.add(each.index, each.packed)
             self.inline.pop(each.index, None)
         self.map_version += 1
         self.version += 1
+
+    def _drop_stored(self, index: int) -> None:
+        self.stripes.pop(index, None)
+        if self.patches(index).count:
+            self.patch_pages[page_of(index)].remove(index)
 
     def committed_piece(self, index: int, piece: Piece) -> None:
         """Update the map after a commit of an inline range."""
