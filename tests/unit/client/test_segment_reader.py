@@ -201,7 +201,7 @@ async def test_remembered_pieces_are_merged_without_a_read_after_a_close_and_a_s
     disks = Disks(nursery)
     reply, content = patched_file(disks, SIZE // 4, 4)
     for overlay in reply.stripes:
-        disks.reader.segments.remember(1, overlay, memoryview(disks.kept[overlay.stripe_id]))
+        disks.reader.segments.remember(overlay, memoryview(disks.kept[overlay.stripe_id]))
     film = empty_map(2, 40 * SIZE)
     film.stripes.extend(disks.stripe(index)[0] for index in range(40))
     await disks.read(InodeState.of_map(film, ()), ReadPattern(), 0, 40 * SIZE)

@@ -116,7 +116,7 @@ class FileReader:
         """The bytes of segments, valid until the next await. None: some must be fetched."""
         found = []
         for segment in segments:
-            if (data := self.segments.in_memory(state.inode, segment)) is None:
+            if (data := self.segments.in_memory(segment)) is None:
                 return None
             found.append(data)
         return found[0] if len(found) == 1 else b"".join(found)

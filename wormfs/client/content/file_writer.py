@@ -477,7 +477,7 @@ class FileWriter:
             replaces_ranges=Feature.DENSE_OVERLAYS in self._peers.map.features,
             scatters_inline=not self._session.link.master_is_older,
             are_disks_slow=self.are_disks_slow,
-            is_cached=lambda segment: self._reader.segments.in_memory(state.inode, segment) is not None,
+            is_cached=lambda segment: self._reader.segments.in_memory(segment) is not None,
         )
 
     @property

@@ -51,7 +51,7 @@ class SegmentReader:
 
     # --- from memory ------------------------------------------------------------------------------
 
-    def in_memory(self, inode: int, segment: MapSegment) -> bytes | memoryview | None:
+    def in_memory(self, segment: MapSegment) -> bytes | memoryview | None:
         """The bytes of a segment, valid until the next await. None: they must be fetched."""
         _, length, source, at = segment
         if source is None:
@@ -60,7 +60,7 @@ class SegmentReader:
             return source.data[at : at + length]
         return self._cache.get(source.stripe_id, at, at + length)
 
-    def remember(self, inode: int, stripe: types_pb2.Stripe, data: memoryview) -> None:
+    def remember(self, stripe: types_pb2.Stripe, data: memoryview) -> None:
         """Cache a copy of the plain bytes of a stripe or overlay that this client has just stored."""
         if length := min(len(data), stripe.length_bytes):
             self._cache.add(
@@ -173,7 +173,7 @@ class SegmentReader:
         for segment in segments:
             _, length, source, at = segment
             if not isinstance(source, types_pb2.Stripe):
-                gathered.append([self.in_memory(inode, segment) or b""])
+                gathered.append([self.in_memory(segment) or b""])
                 continue
             entries = overlapping(found[source.stripe_id], at, at + length)
             gathered.append([each.view(at, at + length) for each in entries])

@@ -88,7 +88,7 @@ class StripeMerger:
         stripe = await self._store(state, index, buffer, length, deferral)
         for start, count in holes:
             stripe.holes.add(offset_bytes=start, length_bytes=count)
-        self._done(state, stripe, buffer, dirty, keeps)
+        self._done(stripe, buffer, dirty, keeps)
         return stripe
 
     async def store_overlay(
@@ -109,7 +109,7 @@ class StripeMerger:
         overlay = await self._store(state, overlay_index(page_of(first.index)), buffer, length)
         number = overlay_number(overlay.stripe_id)
         overlay.index += number
-        self._done(state, overlay, buffer, first.dirty, keeps)
+        self._done(overlay, buffer, first.dirty, keeps)
         return overlay, [
             types_pb2.RangePatches(
                 index=index, packed=pack([(start, count, number, at) for start, count, at in found])
@@ -147,11 +147,9 @@ class StripeMerger:
         link = self._session.link
         return link.attempts == attempts and link.is_connected and link.lease.valid_s() > 0
 
-    def _done(
-        self, state: InodeState, stripe: types_pb2.Stripe, buffer: bytearray, dirty: DirtyStripe, keeps: bool
-    ) -> None:
+    def _done(self, stripe: types_pb2.Stripe, buffer: bytearray, dirty: DirtyStripe, keeps: bool) -> None:
         if keeps:
-            self._reader.segments.remember(state.inode, stripe, memoryview(buffer))
+            self._reader.segments.remember(stripe, memoryview(buffer))
         if buffer is not dirty.buffer:
             self._pool.release(buffer)
 
