@@ -100,19 +100,18 @@ def plan_flush(
     if plan_new_file(state, reason, None, are_disks_slow=conditions.are_disks_slow) is NewFile.INLINE:
         return FlushPlan(inline=ranges)
     plan, space = FlushPlan(), InlineSpace(state, scattered=conditions.scatters_inline)
+    has_overlays = conditions.has_overlays and page_of(ranges[0].index) < OVERLAY_PAGES
     patched = []
     for each in ranges:
         if _becomes_full(state, each) and _is_worth_a_stripe(state, each, conditions):
             plan.stripes.append(each)
         elif space.takes(each):
             plan.inline.append(each)
-        elif not conditions.has_overlays or _is_worth_a_stripe(state, each, conditions):
+        elif not has_overlays or _is_worth_a_stripe(state, each, conditions):
             plan.stripes.append(each)
         else:
             patched.append(each)
-    if page_of(ranges[0].index) >= OVERLAY_PAGES:
-        plan.stripes += patched
-    elif patched or (conditions.has_overlays and _are_many(state, plan.inline, conditions)):
+    if patched or (has_overlays and _are_many(state, plan.inline, conditions)):
         patched, plan.inline = sorted(patched + plan.inline, key=lambda each: each.index), []
         _plan_overlays(plan, state, patched, conditions)
     return plan
