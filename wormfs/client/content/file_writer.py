@@ -46,6 +46,7 @@ from wormfs.core.model.patches import page_of
 from wormfs.core.model.stripes import split_range
 from wormfs.core.times import next_written_at
 from wormfs.core.wording import counted
+from wormfs.rpc.v1 import types_pb2
 
 log = logging.getLogger(__name__)
 
@@ -181,26 +182,25 @@ class FileWriter:
         size = state.stripe_size_bytes
         self.take_back_failed(state)
         cut = any(index * size + dirty.end_bytes > size_bytes for index, dirty in state.dirty.items())
-        for index in list(state.dirty):
-            dirty = state.dirty[index]
+        for index, dirty in list(state.dirty.items()):
             dirty.cut(max(0, size_bytes - index * size))
             if not dirty.end_bytes:
-                self._forget_dirty(state, index)
+                self._release(state.dirty.pop(index))
         state.version += 1
         self._clean(state)
         return cut
 
     def committed_inline(self, state: InodeState, index: int, pieces: Sequence[Piece]) -> None:
         """A delegated command has committed the dirty bytes of a stripe, as these pieces."""
-        self._forget_dirty(state, index)
+        self._release(state.dirty.pop(index))
         for piece in pieces:
             state.committed_piece(index, piece)
         self._clean(state)
 
     def committed_stripes(self, state: InodeState) -> None:
         """Delegated commands have committed all dirty data, with stripes that may yet be replaced."""
-        for index in list(state.dirty):
-            self._forget_dirty(state, index)
+        while state.dirty:
+            self._release(state.dirty.popitem()[1])
         for storing in state.storing.values():
             assert storing.deferral is not None
             storing.deferral.close()
@@ -208,8 +208,7 @@ class FileWriter:
         state.drop_map()
         self._clean(state)
 
-    def _forget_dirty(self, state: InodeState, index: int) -> None:
-        dirty = state.dirty.pop(index)
+    def _release(self, dirty: DirtyStripe) -> None:
         if dirty.buffer is not None:
             self._pool.release(dirty.buffer)
 
@@ -241,55 +240,54 @@ class FileWriter:
     async def _store_stripe(
         self, state: InodeState, index: int, storing: StripeInFlight, keeps: bool
     ) -> None:
+        stripe = None
         try:
             if storing.deferral is None:
                 async with self._slots:
-                    storing.stripe = await self.merger.store(state, index, storing.dirty, keeps=keeps)
-            else:
-                await self._store_deferred(state, index, storing, storing.deferral)
-                if storing.deferral.is_closed:
-                    return
-            assert storing.stripe is not None
-            await self.commits.send(state, [storing.stripe], [])
+                    stripe = await self.merger.store(state, index, storing.dirty, keeps=keeps)
+            elif (stripe := await self._store_deferred(state, index, storing, storing.deferral)) is None:
+                return
+            await self.commits.send(state, [stripe], [])
         except WormError as error:
             self._failed(state, {index: storing}, error)
-            if storing.stripe is not None:  # the next attempt stores another one
-                self.stripes.give_up(storing.stripe)
+            if stripe is not None:  # the next attempt stores another one
+                self.stripes.give_up(stripe)
             level = logging.DEBUG if storing.behind else logging.ERROR  # WriteBack logs it once
             log.log(level, "inode %d stripe %d could not be written: %s", state.inode, index, error.message)
         else:
-            state.committed_stripe(storing.stripe)
+            state.committed_stripe(stripe)
             self._flushed(state, index)
         finally:
             storing.ended.set()
 
     async def _store_deferred(
         self, state: InodeState, index: int, storing: StripeInFlight, deferral: Deferral
-    ) -> None:
-        """Make a stripe durable. If a delegated close commits it, also clean up after the confirmation."""
+    ) -> types_pb2.Stripe | None:
+        """Make a stripe durable. None: a delegated close has committed it, and is confirmed or lost."""
+        durable = None
         try:
-            storing.stripe = await self.merger.store(state, index, storing.dirty, deferral)
+            durable = await self.merger.store(state, index, storing.dirty, deferral)
         except WormError as error:
             if not deferral.is_closed:
                 raise
             log.error("inode %d stripe %d could not be flushed: %s", state.inode, index, error.message)
         finally:
             deferral.leave_close()
-            self._flushes.end(deferral, storing.stripe)
-        if deferral.is_closed:
-            if storing.dirty.buffer is not None:
-                self._pool.release(storing.dirty.buffer)
-            await deferral.confirmed.wait()
-            for stripe in filter(None, (deferral.stripe, deferral.durable)):
-                self.stripes.give_up(stripe)  # nothing, if the file has it
-            if not state.leases.open_count:
-                self.stripes.done_with(state.inode)
+            self._flushes.end(deferral, durable)
+        if not deferral.is_closed:
+            return durable
+        self._release(storing.dirty)
+        await deferral.confirmed.wait()
+        for stripe in filter(None, (deferral.stripe, durable)):
+            self.stripes.give_up(stripe)  # nothing, if the file has it
+        if not state.leases.open_count:
+            self.stripes.done_with(state.inode)
+        return None
 
     def _flushed(self, state: InodeState, index: int) -> None:
         """A stripe leaves `storing`: the map has all its bytes."""
         storing = state.storing.pop(index)
-        if storing.dirty.buffer is not None:
-            self._pool.release(storing.dirty.buffer)
+        self._release(storing.dirty)
         self._clean(state)
         storing.ended.set()
 
@@ -515,8 +513,7 @@ class FileWriter:
         for start, data in newer.spans():
             dirty.write(start, data)
         dirty.last_write = newer.last_write
-        if newer.buffer is not None:
-            self._pool.release(newer.buffer)
+        self._release(newer)
 
     def discard(self, state: InodeState, why: WormError) -> None:
         """Drop bytes that could not be written, after the last close of the file. Logs the loss.
@@ -532,8 +529,8 @@ class FileWriter:
             counted(len(state.dirty) + len(state.storing), "stripe"),
             why.message,
         )
-        for index in list(state.dirty):
-            self._forget_dirty(state, index)
+        while state.dirty:
+            self._release(state.dirty.popitem()[1])
         for index in [each for each, storing in state.storing.items() if storing.error is not None]:
             del state.storing[index]
         state.version += 1

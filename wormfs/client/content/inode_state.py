@@ -51,7 +51,6 @@ class StripeInFlight:
 
     dirty: DirtyStripe
     ended: trio.Event = field(default_factory=trio.Event)  # committed, or failed
-    stripe: types_pb2.Stripe | None = None  # set once durable
     error: WormError | None = None
     behind: bool = False  # stored in the background: the next fsync or close reports an error
     deferral: Deferral | None = None  # its disks flush it together with other stripes
