@@ -16,8 +16,7 @@ const nameOf = ({ name, client_id }) => (+client_id ? `${client_id} ${name}` : n
 const speed = (value) => `${bytes(value)}/s`;
 // If programs read and write less, a client's renewals and reports would dominate its bytes moved.
 const COMPARED_MIN_BYTES_S = 16 * 1024;
-const movedPerByte = ({ moved, read, written } = {}) =>
-  moved && read + written >= COMPARED_MIN_BYTES_S ? `${(moved / (read + written)).toFixed(1)}×` : "–";
+const movedPerByte = ({ moved, compared } = {}) => (compared >= COMPARED_MIN_BYTES_S ? `${(moved / compared).toFixed(1)}×` : "–");
 const CHARTS = {
   read: { label: "Read", format: speed, steps: BINARY_STEPS, least: 1024 },
   written: { label: "Written", format: speed, steps: BINARY_STEPS, least: 1024 },
@@ -32,9 +31,12 @@ function ratesOf(now, before) {
   if (!seconds) return before.rates;
   const total = (sample, key) => sample.operations.reduce((sum, each) => sum + (each.background ? 0 : +each[key]), 0);
   const count = total(now, "count") - total(before, "count");
+  const read = (now.read_bytes - before.read_bytes) / seconds;
+  const written = (now.written_bytes - before.written_bytes) / seconds;
   return {
-    read: (now.read_bytes - before.read_bytes) / seconds,
-    written: (now.written_bytes - before.written_bytes) / seconds,
+    read,
+    written,
+    compared: +now.to_cluster_bytes ? read + written : 0, // clients of 0.6.0 do not count their bytes moved
     moved: (now.to_cluster_bytes - before.to_cluster_bytes + (now.from_cluster_bytes - before.from_cluster_bytes)) / seconds,
     operations: count / seconds,
     latency: count ? (total(now, "total_s") - total(before, "total_s")) / count : null,
@@ -49,11 +51,12 @@ function ratesOf(now, before) {
 function summed(reports, groupOf) {
   const sums = new Map();
   for (const report of reports.filter((each) => each.rates)) {
-    const { read, written, moved, operations, latency } = report.rates;
-    const sum = sums.get(groupOf(report)) ?? { read: 0, written: 0, moved: 0, operations: 0, latency: null };
+    const { read, written, moved, compared, operations, latency } = report.rates;
+    const sum = sums.get(groupOf(report)) ?? { read: 0, written: 0, moved: 0, compared: 0, operations: 0, latency: null };
     if (operations) sum.latency = (sum.latency * sum.operations + latency * operations) / (sum.operations + operations);
     Object.assign(sum, { read: sum.read + read, written: sum.written + written, operations: sum.operations + operations });
     sum.moved += moved;
+    sum.compared += compared;
     sums.set(groupOf(report), sum);
   }
   return sums;
