@@ -51,7 +51,7 @@ class Reason(Enum):
     COMMIT = auto()  # the file is closed, recalled, or changed in another way
 
 
-class NewFile(Enum):
+class SmallForm(Enum):
     """Where all bytes of a new, small file go."""
 
     INLINE = auto()
@@ -97,7 +97,7 @@ def plan_flush(
 ) -> FlushPlan:
     """Plan the flush of dirty ranges, by index. They lie on one page, and the state has its map."""
     ranges = [Range(index, each, state.inline.get(index, ())) for index, each in dirty.items()]
-    if plan_new_file(state, reason, None, are_disks_slow=conditions.are_disks_slow) is NewFile.INLINE:
+    if plan_new_file(state, reason, None, are_disks_slow=conditions.are_disks_slow) is SmallForm.INLINE:
         return FlushPlan(inline=ranges)
     plan, space = FlushPlan(), InlineSpace(state, scattered=conditions.scatters_inline)
     has_overlays = conditions.has_overlays and page_of(ranges[0].index) < OVERLAY_PAGES
@@ -124,7 +124,7 @@ def plan_new_file(
     *,
     are_disks_slow: bool = False,
     is_crowded: bool = False,
-) -> NewFile | None:
+) -> SmallForm | None:
     """The first rule of `plan_flush`, which needs no map. None: the file is not new, or not small.
 
     `kind`: of the packs that the caller can write. `is_crowded`: other files would share the pack.
@@ -135,13 +135,15 @@ def plan_new_file(
     is_small, is_whole = size <= min(INLINE_MAX_BYTES, stripe_bytes), dirty.covers(0, size)
     may_buffer = reason is Reason.SYNC and are_disks_slow and state.buffers_saves
     if is_whole and may_buffer and size <= save_max_bytes(stripe_bytes):
-        return NewFile.INLINE
+        return SmallForm.INLINE
     # A pack without parity is less safe than the metadata.
     wants_pack = kind is not None and (not is_small or (is_crowded and kind.has_parity))
     if is_whole and wants_pack and size <= file_max_bytes(stripe_bytes):
-        return NewFile.PACK
+        return SmallForm.PACK
     return (
-        NewFile.INLINE if is_small and dirty.buffer is None and len(dirty.pieces) <= NEW_PIECES_MAX else None
+        SmallForm.INLINE
+        if is_small and dirty.buffer is None and len(dirty.pieces) <= NEW_PIECES_MAX
+        else None
     )
 
 

@@ -18,7 +18,7 @@ from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
 from wormfs.client.content.commits import encrypted_ranges
 from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_writing
-from wormfs.client.content.flush_plan import NewFile, Reason, plan_new_file
+from wormfs.client.content.flush_plan import Reason, SmallForm, plan_new_file
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Piece, pieces_of
 from wormfs.client.content.shared_packs import PackBatcher
@@ -261,7 +261,7 @@ class DelegatedOperations:
             are_disks_slow=synced and self._writer.are_disks_slow,
             is_crowded=self._commands.burst.takes(state.size_bytes, now_s),
         )
-        if kind is not None and form is NewFile.PACK:
+        if kind is not None and form is SmallForm.PACK:
             file = PackFile.closed(kind, row.inode, dirty.joined(), now_s)
         pieces = dirty.inline_pieces() if file is None else pieces_of(bytes(file.data))
         commands = self._inline_commands(state, 0, pieces, for_pack=file is not None)

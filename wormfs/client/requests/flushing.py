@@ -12,7 +12,7 @@ import trio
 
 from wormfs.client.content.entries import Handle, locked_for_writing
 from wormfs.client.content.file_writer import FileWriter
-from wormfs.client.content.flush_plan import NewFile, Reason, plan_new_file
+from wormfs.client.content.flush_plan import Reason, SmallForm, plan_new_file
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.shared_packs import PackPlace, SharedPacks
 from wormfs.client.delegated.operations import DelegatedOperations
@@ -40,7 +40,7 @@ def _fits(state: InodeState, kind: PackKind) -> bool:
     """Whether a file goes into a pack, if others share it."""
     if state.kernel_attributes is not None or not state.leases.can_write or state.unanswered:
         return False
-    return plan_new_file(state, Reason.COMMIT, kind, is_crowded=True) is NewFile.PACK
+    return plan_new_file(state, Reason.COMMIT, kind, is_crowded=True) is SmallForm.PACK
 
 
 class UploadPacks:
