@@ -69,6 +69,12 @@ async def test_shuffled_reads_of_more_packs_than_fit_cost_about_their_files(
     assert tree.disks.read_bytes <= len(files) * (2 * file_bytes + packs_ahead.REQUEST_BYTES) + 2 * SIZE
 
 
+async def test_longer_files_that_are_read_out_of_order_are_fetched_once(nursery):
+    tree = Tree(nursery, 2, 128 * KIB, 8 * SIZE)
+    await tree.read(reversed(tree.files))
+    assert tree.disks.read_bytes == 2 * 8 * SIZE
+
+
 async def test_the_headers_of_files_earn_no_pack(nursery):
     tree = Tree(nursery, 2, 32 * KIB, 2 * SIZE)
     await tree.read(tree.files, 4 * KIB)
