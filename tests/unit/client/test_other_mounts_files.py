@@ -13,10 +13,10 @@ from tests.unit.client.test_delegated_in_share import bound
 from tests.unit.client.test_delegated_operations import contents, mkdir, write
 from tests.unit.client.test_takeover import filled, walk
 from wormfs.client.leases import open_reports
-from wormfs.core.errors import NoXattrError, SessionExpiredError
+from wormfs.core.errors import DeadlineError, NoXattrError, SessionExpiredError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.master.recalls import Recalls
-from wormfs.rpc.methods import METADATA_RECALL_DONE, METADATA_TAKE_EXCLUSIVE
+from wormfs.rpc.methods import METADATA_CLOSE_FILES, METADATA_RECALL_DONE, METADATA_TAKE_EXCLUSIVE
 from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import ServerConnection
 from wormfs.rpc.v1 import metadata_pb2
@@ -227,6 +227,54 @@ async def test_touch_opens_held_files_without_a_request_and_a_write_still_arrive
         assert made.service.leases.is_open(last)
         assert (await contents(one, folder))[b"099"] == b"xy"
         assert [each.mtime_ns for each in await walk(one, folder)][:-1] == [7] * 99
+
+
+@asynccontextmanager
+async def held_file_behind_a_report(tmp_path, monkeypatch, **options):
+    """A held file is open, and the reply to an earlier report waits for the event."""
+    async with two_mounts(tmp_path, **options) as (made, one, two):
+        folder = await filled(one, ROOT_INODE, b"folder", 50)
+        *_, closed, last = await walk(two, folder, lambda _, __, has: two.setattr(has.inode, uid=5))
+        query, reporting, replies = two.session.query, trio.Event(), trio.Event()
+
+        async def delays_reports(method, request):
+            reply = await query(method, request)
+            if method is METADATA_CLOSE_FILES:
+                reporting.set()
+                await replies.wait()
+            return reply
+
+        monkeypatch.setattr(two.session, "query", delays_reports)
+        await two.release(await two.open(closed.inode, os.O_RDWR))
+        await reporting.wait()
+        handle = await two.open(last.inode, os.O_WRONLY)
+        assert not made.service.leases.is_open(last.inode)
+        yield made, two, handle, replies
+
+
+async def test_a_write_lease_ends_with_a_close_behind_a_slow_report(tmp_path, monkeypatch):
+    async with held_file_behind_a_report(tmp_path, monkeypatch) as (made, fs, handle, replies):
+
+        async def save():
+            await fs.write(handle, 0, b"y")
+            await fs.release(handle)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(save)
+            await trio.sleep(open_reports.OPEN_LINGER_S / 2)
+            replies.set()
+        await fs.inodes.reports.wait_closes_told()
+        assert made.service.leases.writers == {}
+        assert not made.service.leases.is_open(handle.inode)
+
+
+async def test_a_write_waits_for_a_report_only_until_its_deadline(tmp_path, monkeypatch):
+    async with held_file_behind_a_report(tmp_path, monkeypatch, deadline_s=1.0) as (_, fs, handle, replies):
+        with pytest.raises(DeadlineError):
+            await fs.write(handle, 0, b"y")
+        replies.set()
+        assert await fs.write(handle, 0, b"y") == 1
+        await fs.release(handle)
 
 
 @asynccontextmanager

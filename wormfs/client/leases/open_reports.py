@@ -90,12 +90,14 @@ class OpenReports:
             self._hurry.set()
             await self._reporting.wait()
 
-    async def before_write(self, inode: int) -> None:
-        """Report a file's opens now: the master ends a write lease and a reservation at the last close."""
-        if inode in self._unreported:
-            self._unreported[inode] = self._unreported[inode][0], trio.current_time()
-            self._due.set()
-            await self.hurry()
+    async def before_write(self, state: InodeState) -> None:
+        """Wait until the master knows that a file is open: only a close that it learns of ends the lease."""
+        leases = state.leases
+        while 0 < leases.open_count == leases.unreported_opens or state.inode in self._sent.opened:
+            if leases.unreported_opens:
+                self._unreported[state.inode] = state, trio.current_time()
+                self._due.set()
+            await self._session.wait_for_master(self._wait_report)
 
     def resuming(self) -> None:
         """Drop all reports: the session resumes, and sends a list of all open files."""
@@ -116,9 +118,11 @@ class OpenReports:
         """Wait until the master knows of all closes so far."""
         for _ in range(2):  # a report may be under way that lacks some
             if self._closed or self._sent.inodes:
-                reported = self._reported
-                await self.hurry()
-                await reported.wait()
+                await self._wait_report()
+
+    async def _wait_report(self) -> None:
+        self._hurry.set()
+        await self._reported.wait()
 
     async def run(self) -> None:
         """Report until cancelled."""

@@ -103,7 +103,7 @@ class WriteLeases:
     async def _acquire_unless_gone(self, state: InodeState) -> CallReply[metadata_pb2.FileMapReply]:
         """As `_acquire`. Drops the dirty bytes of a file that is gone or sealed: no retry can flush them."""
         try:
-            return await self._acquire(state.inode)
+            return await self._acquire(state)
         except (StaleError, RetainedError) as gone:
             await self._writer.stored(state)
             if not state.has_dirty:
@@ -127,9 +127,9 @@ class WriteLeases:
         """Have the kernel drop a file's pages, in the background."""
         self._nursery.start_soon(self._kernel.invalidate_inode, state.inode, True)
 
-    async def _acquire(self, inode: int) -> CallReply[metadata_pb2.FileMapReply]:
-        await self._inodes.reports.before_write(inode)
-        request = metadata_pb2.AcquireWriteLeaseRequest(inode=inode)
+    async def _acquire(self, state: InodeState) -> CallReply[metadata_pb2.FileMapReply]:
+        await self._inodes.reports.before_write(state)
+        request = metadata_pb2.AcquireWriteLeaseRequest(inode=state.inode)
         request.caller.SetInParent()
         return await self._maps.query(methods.METADATA_ACQUIRE_WRITE_LEASE, request)
 
@@ -213,7 +213,7 @@ class WriteLeases:
         if request.stripes and not request.stripes[0].stripe_id:
             return None  # this is the request of `commit_done` below
         while True:
-            reply = await self._acquire(request.inode)
+            reply = await self._acquire(state)
             message = reply.message
             if message.write_lease and state.leases.may_commit_over(message.attributes.change):
                 return None

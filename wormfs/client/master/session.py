@@ -198,16 +198,17 @@ class ClientSession:
     async def confirm_delegated(self) -> None:
         """Wait until the master has confirmed all delegated commands so far, or until they are lost."""
         self.delegated.burst.end()
-        await self._wait_for_delegated(self.delegated.wait_confirmed)
+        await self.wait_for_master(self.delegated.wait_confirmed)
 
     async def send_delegated(self) -> None:
         """Wait until all delegated commands so far have left this process.
 
         Then programs may get their replies.
         """
-        await self._wait_for_delegated(self.delegated.wait_sent)
+        await self.wait_for_master(self.delegated.wait_sent)
 
-    async def _wait_for_delegated(self, wait: Callable[[], Awaitable[None]]) -> None:
+    async def wait_for_master(self, wait: Callable[[], Awaitable[None]]) -> None:
+        """Wait for a request of another task, under the deadline of the caller's own requests."""
         with trio.move_on_after(self._options.patience_s):
             await wait()
             return
