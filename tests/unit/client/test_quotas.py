@@ -211,6 +211,20 @@ async def test_holes_count_and_an_open_file_without_a_name_keeps_its_room(tmp_pa
         assert site.saved() == Amount(LIMIT, 1)
 
 
+async def test_a_held_file_that_is_opened_and_removed_stays_under_its_quota(tmp_path: Path) -> None:
+    roomy_bytes = 4 * DELEGATED_AMOUNT.bytes
+    async with limited(tmp_path, roomy_bytes) as site:
+        for number in range(30):
+            await write(site.one, site.limited, b"%d" % number, b"x")
+        inode = (await site.one.lookup(site.limited, b"29")).attributes.inode
+        await site.one.inodes.reports.wait_closes_told()
+        assert site.one.caches.holdings.row(inode) is not None
+        handle = await site.one.open(inode, os.O_WRONLY)
+        await site.one.unlink(site.limited, b"29")
+        with pytest.raises(QuotaError):
+            await site.one.write(handle, roomy_bytes, b"x")
+
+
 async def test_delegated_operations_go_on_below_a_roomy_quota_and_stop_at_its_last_file(
     tmp_path: Path,
 ) -> None:

@@ -58,6 +58,7 @@ class KnownAnswers:
         self._sweeps = caches.sweeps
         self._locks = files.locks
         self._kernel = files.kernel
+        self._reservations = files.reservations
         self._nursery = nursery
         reader = files.maps.reader
         self._next_files = NextFiles(reader.stripes.packs, reader.segments.expect, options.ahead_bytes // 2)
@@ -170,6 +171,8 @@ class KnownAnswers:
         data = delegated.contents.get(inode)
         if reads:
             is_wanted = data is not None or delegated.has_just_changed(inode)
+        elif self._reservations.are_needed:  # a quota counts a removed file only if its open was known
+            return None
         else:  # as by touch(1); a write gets the map with its lease
             is_wanted = flags & (os.O_ACCMODE | os.O_TRUNC | os.O_APPEND) == os.O_WRONLY and not row.flags
         if not is_wanted or (data is None and self._holdings.is_busy([inode])):
