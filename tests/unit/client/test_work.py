@@ -48,6 +48,7 @@ async def test_requests_cost_nothing_for_other_open_files(tmp_path):
                 await handlers.seek(request)
             with telling.counting():
                 await fs.reservations._answer(AskUnsaved())
+                fs.reservations.give_up()
             await fs.fsync_directory(ROOT_INODE)
             assert not opened.handle.state.has_dirty
             with syncing.counting():

@@ -130,6 +130,7 @@ class OpenInodes:
         self._cache = maps.reader.stripes.cache
         self._writer = writer
         self.states: dict[int, InodeState] = {}
+        self.with_reservation: set[InodeState] = set()
         self.returns = LeaseReturns()
         self.unreported = Marks(JournalKind.LOST_BYTES)
         self.reports = OpenReports(session, self.let_go_if_unused)
@@ -207,6 +208,7 @@ class OpenInodes:
         self.reports.closed(state, may_linger=may_linger)
         if not state.leases.open_count:
             state.reserved_bytes = 0
+            self.with_reservation.discard(state)
             if state.kept_lease is not None:  # only an open file has one
                 state.kept_lease.drop()
                 state.kept_lease = None

@@ -6,7 +6,6 @@ round, because a grant and a report may cross in flight.
 """
 
 import logging
-from collections.abc import Iterable
 
 import trio
 
@@ -55,23 +54,30 @@ class Reservations:
         """Take the reservation in a reply, if there is one."""
         if reservation.round == self._round and state.leases.open_count:
             state.reserved_bytes = max(state.reserved_bytes, reservation.size_bytes)
+            self._inodes.with_reservation.add(state)
             self.are_needed = reservation.has_quotas
 
     def made_here(self, state: InodeState, *, has_quota: bool) -> None:
         """A delegated operation has made a file. Its reservation came with the exclusive lease."""
         if not self._reporting:
             state.reserved_bytes = NEW_FILE_RESERVATION_BYTES if has_quota else FILE_SIZE_MAX_BYTES
+            self._inodes.with_reservation.add(state)
 
     # --- reports ------------------------------------------------------------------------------
 
     def give_up(self) -> metadata_pb2.Unsaved:
         """End all reservations. Returns the report that must reach the master."""
         self._round += 1
-        for state in self._inodes.states.values():
-            state.reserved_bytes = 0
-        dirty_data = _report_of(self._inodes.states.values())  # a write may be about to use its reservation
-        dirty_data.round = self._round
-        return dirty_data
+        while self._inodes.with_reservation:
+            self._inodes.with_reservation.pop().reserved_bytes = 0
+        return self._report(self._round)
+
+    def _report(self, new_round: int = 0) -> metadata_pb2.Unsaved:
+        report = metadata_pb2.Unsaved(round=new_round)
+        for state in self._writer.held():
+            size_bytes = max(state.size_bytes, state.taking_bytes)  # a write may have taken only a part
+            report.files.add(inode=state.inode, size_bytes=size_bytes, mtime_ns=state.mtime_ns)
+        return report
 
     def connected(self, *, has_quotas: bool) -> None:
         """The session was opened or resumed."""
@@ -86,7 +92,7 @@ class Reservations:
     async def _answer(self, question: metadata_pb2.AskUnsaved) -> None:
         def answer() -> metadata_pb2.TellUnsavedRequest:
             self.are_needed |= question.recalls
-            dirty_data = self.give_up() if question.recalls else _report_of(self._writer.held())
+            dirty_data = self.give_up() if question.recalls else self._report()
             return metadata_pb2.TellUnsavedRequest(question=question.question, unsaved=dirty_data)
 
         if question.wants_closes:
@@ -100,12 +106,3 @@ class Reservations:
             log.info("the master does not know which bytes are dirty: %s", error.message)
         finally:
             self._reporting -= question.recalls
-
-
-def _report_of(states: Iterable[InodeState]) -> metadata_pb2.Unsaved:
-    report = metadata_pb2.Unsaved()
-    for state in states:
-        if state.has_dirty or state.taking_bytes:
-            size_bytes = max(state.size_bytes, state.taking_bytes)
-            report.files.add(inode=state.inode, size_bytes=size_bytes, mtime_ns=state.mtime_ns)
-    return report
