@@ -26,9 +26,6 @@ from wormfs.rpc.v1 import metadata_pb2, types_pb2
 REMEMBERED_MAX = 100_000
 
 
-REMEMBERED_CHANGES = 100_000
-
-
 class LeaseReturns:
     """A write lease that is granted before a recall of the earlier lease is answered ends with that recall.
 
@@ -135,7 +132,7 @@ class OpenInodes:
         self.unreported = Marks(JournalKind.LOST_BYTES)
         self.reports = OpenReports(session, self.let_go_if_unused)
         self.resizes = Resizes(self.states)
-        self.page_changes = LruDict[int, int](REMEMBERED_CHANGES)
+        self.page_changes = LruDict[int, int](REMEMBERED_MAX)
         """The `change` of closed files whose pages the kernel may still have."""
 
     def entry(self, attributes: types_pb2.Attributes, pushes_seen: int, *directories: int) -> Entry:
@@ -219,17 +216,13 @@ class OpenInodes:
         if unused and self.states.get(state.inode) is state:
             self._let_go(state)
 
-    def give_back_placements(self, inode: int) -> None:
-        """Drop unused placements: the file's policy may change before its next write."""
-        self._writer.stripes.done_with(inode)
-
     def _let_go(self, state: InodeState) -> None:
         inode = state.inode
         if self._maps.trusted(state):
             self.page_changes.put(inode, state.attributes.change)
         else:
             self.page_changes.pop(inode, None)
-        self.give_back_placements(inode)
+        self._writer.stripes.done_with(inode)  # the file's policy may change before its next write
         self._writer.let_go(state)
         self._cache.closed(inode)
         del self.states[inode]

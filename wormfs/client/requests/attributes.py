@@ -164,10 +164,8 @@ class AttributeChanges:
         return await self._set_attributes(request)
 
     async def _set_attributes(self, request: filesystem_pb2.SetAttrRequest) -> Entry:
-        resizing = (
-            self._inodes.resizes.changing(request.inode) if request.HasField("size_bytes") else nullcontext()
-        )
-        with resizing:
+        resizes = request.HasField("size_bytes")
+        with self._inodes.resizes.changing(request.inode) if resizes else nullcontext():
             try:
                 reply = await self._session.command(methods.METADATA_SET_ATTR, request)
             except BaseException:  # it may have been done

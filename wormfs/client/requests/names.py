@@ -302,10 +302,7 @@ class NameRequests:
         self, condition: Condition | None, change: Callable[[], Inode | None], *places: Place
     ) -> bool:
         """Try a delegated operation. A change with a condition is left to the master."""
-        if condition is not None:
-            return False
-        changed = await self._delegated.attempt(change, *places)
-        return changed is not None
+        return condition is None and await self._delegated.attempt(change, *places) is not None
 
     async def _change_names(
         self, method: methods.Method[Any, metadata_pb2.DirectoriesReply], request: Any
