@@ -11,6 +11,7 @@ import logging
 import math
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
 import trio
 
@@ -123,27 +124,17 @@ class AppendRest:
         self.end()
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class InodeGate:
     """The lock of one inode, and the reads and recalls that wait on it."""
 
-    __slots__ = (
-        "_map_recalls",
-        "_readers",
-        "_readers_gone",
-        "append_rest",
-        "lock",
-        "map_recall_over",
-        "returning",
-    )
-
-    def __init__(self) -> None:
-        self.lock = trio.Lock()
-        self.append_rest = AppendRest()
-        self.returning: trio.Event | None = None  # while the write lease is on its way back to the master
-        self._readers: defaultdict[int, int] = defaultdict(int)  # reads under way by map version
-        self._readers_gone: trio.Event | None = None  # made by the task that waits for it
-        self._map_recalls = 0  # recalls of the content, without an answer yet
-        self.map_recall_over: trio.Event | None = None  # None: no such recall is under way
+    lock: trio.Lock = field(default_factory=trio.Lock)
+    append_rest: AppendRest = field(default_factory=AppendRest)
+    returning: trio.Event | None = None  # while the write lease is on its way back to the master
+    _readers: dict[int, int] = field(default_factory=lambda: defaultdict(int))  # count by map version
+    _readers_gone: trio.Event | None = None  # made by the task that waits for it
+    _map_recalls: int = 0  # recalls of the content, without an answer yet
+    map_recall_over: trio.Event | None = None  # None: no such recall is under way
 
     # --- writing --------------------------------------------------------------------------------
 

@@ -20,6 +20,7 @@ Invariants:
 - In VOID the bytes are never committed: they must be dropped, and the loss reported.
 """
 
+from dataclasses import dataclass
 from enum import Enum, auto
 from math import inf
 
@@ -33,33 +34,20 @@ class WriteLease(Enum):
     VOID = auto()
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class InodeLeases:
     """The opens and leases of one inode. Times are in seconds of the caller's clock."""
 
-    __slots__ = (
-        "attributes_stale",
-        "base_change",
-        "marks",
-        "open_count",
-        "own_change",
-        "read",
-        "read_until_s",
-        "recalls",
-        "unreported_opens",
-        "write",
-    )
-
-    def __init__(self) -> None:
-        self.open_count = 0
-        self.unreported_opens = 0  # opens that the master does not know yet
-        self.read = False
-        self.read_until_s = inf
-        self.attributes_stale = False  # must be fetched again, although the read lease is valid
-        self.marks = 0  # counts how often the attributes became stale
-        self.write = WriteLease.NONE
-        self.base_change = 0  # in DOUBTFUL only, else 0
-        self.own_change = 0  # the file's `change` after this mount's last commit
-        self.recalls = 0  # of the write lease, without an answer yet
+    open_count: int = 0
+    unreported_opens: int = 0  # opens that the master does not know yet
+    read: bool = False
+    read_until_s: float = inf
+    attributes_stale: bool = False  # must be fetched again, although the read lease is valid
+    marks: int = 0  # counts how often the attributes became stale
+    write: WriteLease = WriteLease.NONE
+    base_change: int = 0  # in DOUBTFUL only, else 0
+    own_change: int = 0  # the file's `change` after this mount's last commit
+    recalls: int = 0  # of the write lease, without an answer yet
 
     # --- opens --------------------------------------------------------------------------------
 

@@ -91,78 +91,46 @@ def _within(indexes: Collection[int], first: int, end: int) -> list[int]:
     return [each for each in range(first, end) if each in indexes]
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class InodeState:
     """The map, the dirty data and the leases of one open inode. The module states its invariants."""
 
-    __slots__ = (
-        "attributes",
-        "buffers_saves",
-        "dirty",
-        "failed_s",
-        "failure",
-        "final_times",
-        "gate",
-        "has_refused_pages",
-        "inline",
-        "inode",
-        "kept_lease",
-        "kernel_attributes",
-        "kernel_pages",
-        "last_index",
-        "leases",
-        "lost",
-        "map_version",
-        "mtime_ns",
-        "pack_kind",
-        "pages",
-        "patch_pages",
-        "reserved_bytes",
-        "size_bytes",
-        "storing",
-        "stripes",
-        "synced_change",
-        "taking_bytes",
-        "turn",
-        "unanswered",
-        "upload_kind",
-        "version",
-        "wants_sync",
-    )
+    attributes: types_pb2.Attributes  # as the master sent them last
+    inode: int = field(init=False)
+    size_bytes: int = field(init=False)  # including dirty data
+    leases: InodeLeases = field(default_factory=InodeLeases)
+    kept_lease: KeptLease | None = None  # if a mount with a journal may write to the file
+    gate: InodeGate = field(default_factory=InodeGate)
+    kernel_attributes: KernelAttributes | None = None  # if a kernel has opened the file
+    kernel_pages: KernelPages | None = None  # if programs may have mapped the file
+    reserved_bytes: int = 0  # it may grow to this size: leases/reservations.py
+    taking_bytes: int = 0  # the end of the write that is being taken
+    mtime_ns: int = 0  # of the last local write; 0: nothing is dirty
+    stripes: dict[int, types_pb2.Stripe] = field(default_factory=dict)
+    inline: dict[int, list[Piece]] = field(default_factory=dict)
+    patch_pages: dict[int, PatchPage] = field(default_factory=dict)  # by page of the map
+    pages: dict[int, None] = field(default_factory=dict)  # of the map, oldest first
+    last_index: int = 0  # the first stripe of the page that came last
+    dirty: dict[int, DirtyStripe] = field(default_factory=dict)
+    storing: dict[int, StripeInFlight] = field(default_factory=dict)
+    # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
+    unanswered: dict[int, int] = field(default_factory=dict)
+    pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
+    upload_kind: PackKind | None = None  # the same for an upload: requests/flushing.py
+    final_times: metadata_pb2.FileTimes | None = None  # of a copy: each commit sets them
+    buffers_saves: bool = False  # the master's write buffer takes a synced save of the whole file
+    version: int = 0
+    map_version: int = 0
+    wants_sync: bool = False  # an fsync holds the lock, and waits for one small commit
+    synced_change: int = 0  # `change` of the last commit that the master made durable at once
+    turn: Turn = field(default_factory=Turn)
+    lost: WormError | None = None  # why bytes or changes are lost, until fsync or close reports it
+    has_refused_pages: bool = False  # mapped pages are lost, and the kernel may not have reported it yet
+    failure: WormError | None = None  # of the last flush
+    failed_s: float = 0.0
 
-    def __init__(self, attributes: types_pb2.Attributes) -> None:
-        self.inode = attributes.inode
-        self.leases = InodeLeases()
-        self.kept_lease: KeptLease | None = None  # if a mount with a journal may write to the file
-        self.gate = InodeGate()
-        self.kernel_attributes: KernelAttributes | None = None  # if a kernel has opened the file
-        self.kernel_pages: KernelPages | None = None  # if programs may have mapped the file
-        self.attributes = attributes  # as the master sent them last
-        self.size_bytes = attributes.size_bytes  # including dirty data
-        self.reserved_bytes = 0  # it may grow to this size: leases/reservations.py
-        self.taking_bytes = 0  # the end of the write that is being taken
-        self.mtime_ns = 0  # of the last local write; 0: nothing is dirty
-        self.stripes: dict[int, types_pb2.Stripe] = {}
-        self.inline: dict[int, list[Piece]] = {}
-        self.patch_pages: dict[int, PatchPage] = {}  # by page of the map
-        self.pages: dict[int, None] = {}  # of the map, oldest first; FILE_MAP_PAGE_DEFAULT stripes each
-        self.last_index = 0  # the first stripe of the page that came last
-        self.dirty: dict[int, DirtyStripe] = {}
-        self.storing: dict[int, StripeInFlight] = {}
-        # Commits that may have been done, and no later one: by operation, the mtime that each sets, or 0.
-        self.unanswered: dict[int, int] = {}
-        self.pack_kind: PackKind | None = None  # of a new file whose bytes may go into a pack
-        self.upload_kind: PackKind | None = None  # the same for an upload: requests/flushing.py
-        self.final_times: metadata_pb2.FileTimes | None = None  # of a copy: each commit sets them
-        self.buffers_saves = False  # the master's write buffer takes a synced save of the whole file
-        self.version = 0
-        self.map_version = 0
-        self.wants_sync = False  # an fsync holds the lock, and waits for one small commit
-        self.synced_change = 0  # `change` of the last commit that the master made durable at once
-        self.turn = Turn()
-        self.lost: WormError | None = None  # why bytes or changes are lost, until fsync or close reports it
-        self.has_refused_pages = False  # mapped pages are lost, and the kernel may not have reported it yet
-        self.failure: WormError | None = None  # of the last flush
-        self.failed_s = 0.0
+    def __post_init__(self) -> None:
+        self.inode, self.size_bytes = self.attributes.inode, self.attributes.size_bytes
 
     @property
     def stripe_size_bytes(self) -> int:

@@ -10,7 +10,7 @@ a written-back page is *late* exactly if the kernel has not got that page again 
 import mmap
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 from mmap import PAGESIZE
 from typing import Protocol
@@ -69,53 +69,31 @@ class _OpenFile(Protocol):
     open: bool
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class KernelPages:
     """The state of a mappable file's pages in the kernel.
 
     A file gets one at its first open for reading and writing.
     """
 
-    __slots__ = (
-        "_changed",
-        "_drops",
-        "_handles",
-        "_on_leftovers",
-        "_waiting",
-        "base_change",
-        "dropped",
-        "filled_s",
-        "fills",
-        "is_mapped",
-        "is_overdue",
-        "late",
-        "leftovers",
-        "refilled",
-        "returns",
-        "shared",
-        "stale",
-        "takeovers",
-    )
-
-    def __init__(self, on_leftovers: Callable[["KernelPages"], None]) -> None:
-        """`on_leftovers` starts a task that drops the pages, and sets `leftovers` to 0."""
-        self._on_leftovers = on_leftovers
-        self._handles: list[_OpenFile] = []
-        self._waiting: list[tuple[int, int]] = []  # start and end of reads that wait for the write lease
-        self._changed: trio.Event | None = None  # made by the task that waits for it
-        self.is_mapped = False  # a page fault or a written-back page has shown a mapping
-        self.takeovers = 0  # how often a read has taken the write lease
-        self.shared = False  # the kernel has pages that were read without the write lease
-        self.fills = 0  # reads under way that had to wait for the lease, or began during its recall
-        self.filled_s = -inf  # when the last of them ended
-        self.returns = 0  # recalls of the write lease that drop the pages now
-        self.dropped = False  # the kernel has dropped the pages for such a recall
-        self.is_overdue = False  # it had not handed all of them over when the last recall was answered
-        self.refilled = False  # it may have got new pages since it began to drop them
-        self.leftovers = 0  # leases that ended while the kernel had pages, until these are dropped
-        self.base_change = 0  # the file's `change` when the last of these leases ended
-        self.stale = False  # another mount has changed the file since: these pages must not be written
-        self.late: LatePages | None = None  # while copies of dropped pages may still arrive
-        self._drops: list[LatePages] = []  # one for each drop under way
+    on_leftovers: Callable[["KernelPages"], None]  # has the pages dropped, and `leftovers` set to 0
+    _handles: list[_OpenFile] = field(default_factory=list)
+    _waiting: list[tuple[int, int]] = field(default_factory=list)  # ranges of reads that wait for the lease
+    _changed: trio.Event | None = None  # made by the task that waits for it
+    is_mapped: bool = False  # a page fault or a written-back page has shown a mapping
+    takeovers: int = 0  # how often a read has taken the write lease
+    shared: bool = False  # the kernel has pages that were read without the write lease
+    fills: int = 0  # reads under way that had to wait for the lease, or began during its recall
+    filled_s: float = -inf  # when the last of them ended
+    returns: int = 0  # recalls of the write lease that drop the pages now
+    dropped: bool = False  # the kernel has dropped the pages for such a recall
+    is_overdue: bool = False  # it had not handed all of them over when the last recall was answered
+    refilled: bool = False  # it may have got new pages since it began to drop them
+    leftovers: int = 0  # leases that ended while the kernel had pages, until these are dropped
+    base_change: int = 0  # the file's `change` when the last of these leases ended
+    stale: bool = False  # another mount has changed the file since: these pages must not be written
+    late: LatePages | None = None  # while copies of dropped pages may still arrive
+    _drops: list[LatePages] = field(default_factory=list)  # one for each drop under way
 
     def add(self, handle: _OpenFile) -> None:
         """Programs can map the file through this handle. A mapping keeps its handle open."""
@@ -145,7 +123,7 @@ class KernelPages:
         self.leftovers += 1
         self.base_change = change
         if self.leftovers == 1:
-            self._on_leftovers(self)
+            self.on_leftovers(self)
 
     def lease_granted(self, change: int, own_change: int) -> None:
         """The write lease was granted at `change`. `own_change`: that of this mount's last commit."""
