@@ -5,18 +5,24 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from wormfs.core.errors import leaves
+
 
 @asynccontextmanager
-async def plain_nursery() -> AsyncIterator[trio.Nursery]:
+async def plain_nursery(*of_tasks: type[Exception]) -> AsyncIterator[trio.Nursery]:
     """An error of the block is raised as it is, not in an ExceptionGroup, once the tasks have ended.
 
-    It does not cancel them. An error of a task is still raised in a group.
+    It does not cancel them. An error of a task does. It is raised in a group, unless its type is one of
+    `of_tasks`: then the first error is raised as it is.
     """
-    failure: Exception | None = None
-    async with trio.open_nursery() as nursery:
-        try:
-            yield nursery
-        except Exception as error:
-            failure = error
-    if failure is not None:
-        raise failure
+    failures: list[BaseException] = []
+    try:
+        async with trio.open_nursery() as nursery:
+            try:
+                yield nursery
+            except Exception as error:
+                failures.append(error)
+    except* of_tasks as group:
+        failures += leaves(group)
+    if failures:
+        raise failures[0]

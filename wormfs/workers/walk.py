@@ -5,10 +5,11 @@ from typing import Generic, Self, TypeAlias, TypeVar
 
 import trio
 
-from wormfs.core.errors import NotMasterError, WormError
+from wormfs.core.errors import NotMasterError
 from wormfs.core.model.records import FileStripe
 from wormfs.core.placement.stripe_counts import CountedStripe, StripeCounts
 from wormfs.metadata.machine.machine import Machine
+from wormfs.system.nurseries import plain_nursery
 
 PAGE = 500
 """Stripes of one page: some milliseconds of work."""
@@ -120,27 +121,18 @@ async def work_through(walk: StripeWalk, tasks_of: Callable[[Page], Iterable[Tas
     other WormError.
     """
     slots = trio.Semaphore(at_once)
-    failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
 
     async def do(task: Task) -> None:
         try:
             await task()
-        except NotMasterError as error:
-            failures.append(error)
-            nursery.cancel_scope.cancel()
         finally:
             slots.release()
 
-    async with trio.open_nursery() as nursery:
-        try:
-            async for page in walk:
-                for task in tasks_of(page):
-                    await slots.acquire()
-                    nursery.start_soon(do, task)
-        except WormError as error:
-            failures.append(error)
-    if failures:
-        raise failures[0]
+    async with plain_nursery(NotMasterError) as nursery:
+        async for page in walk:
+            for task in tasks_of(page):
+                await slots.acquire()
+                nursery.start_soon(do, task)
 
 
 async def side_by_side(tasks: Iterable[Task]) -> None:
@@ -148,18 +140,7 @@ async def side_by_side(tasks: Iterable[Task]) -> None:
 
     Raises NotMasterError as soon as a task does. Tasks raise no other WormError.
     """
-    deposed: list[NotMasterError] = []  # raised behind the nursery, which would wrap them in a group
-
-    async def do(task: Task) -> None:
-        try:
-            await task()
-        except NotMasterError as error:
-            deposed.append(error)
-            nursery.cancel_scope.cancel()
-
-    async with trio.open_nursery() as nursery:
+    async with plain_nursery(NotMasterError) as nursery:
         for task in tasks:
-            nursery.start_soon(do, task)
+            nursery.start_soon(task)
             await trio.lowlevel.checkpoint()
-    if deposed:
-        raise deposed[0]

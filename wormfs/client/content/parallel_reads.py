@@ -3,9 +3,8 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-import trio
-
 from wormfs.core.errors import WormError
+from wormfs.system.nurseries import plain_nursery
 
 T = TypeVar("T")
 
@@ -19,18 +18,11 @@ async def read_each(read: Callable[[T], Awaitable[None]], parts: Sequence[T]) ->
             await read(parts[0])
         return
     queue = iter(parts)
-    failures: list[WormError] = []  # raised behind the nursery, which would wrap them in a group
 
     async def read_queue() -> None:
-        try:
-            for part in queue:
-                await read(part)
-        except WormError as error:
-            failures.append(error)
-            nursery.cancel_scope.cancel()
+        for part in queue:
+            await read(part)
 
-    async with trio.open_nursery() as nursery:
+    async with plain_nursery(WormError) as nursery:
         for _ in parts[:READS_AT_ONCE]:
             nursery.start_soon(read_queue)
-    if failures:
-        raise failures[0]

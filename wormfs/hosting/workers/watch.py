@@ -26,6 +26,7 @@ from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.settings.hosting import HostingConfig
+from wormfs.system.nurseries import plain_nursery
 from wormfs.system.worker import Worker
 from wormfs.workers.repair import Repair
 from wormfs.workers.walk import Page, StripeWalk, Task, work_through
@@ -148,24 +149,18 @@ class HostWatch:
         history, slots = self.history, trio.Semaphore(REQUESTS_AT_ONCE)
         after = history.progress[1:] if history.progress.inode else None
         seen = 0
-        failure: WormError | None = None
-        async with trio.open_nursery() as nursery:
-            try:
-                async for page in StripeWalk(self._machine, after, is_urgent=False):
-                    stripes = self._hosted(page)
-                    seen += len(stripes)
-                    for batch in batches(stripes, lambda _: 0, PROVED_TOGETHER):
-                        await slots.acquire()
-                        nursery.start_soon(self._prove, batch, slots)
-                        last = batch[-1]
-                        history.progress = history.progress._replace(
-                            inode=last.inode, stripe_index=last.stripe.index
-                        )
-                        await self._pause(len(batch) / max(self._stripe_count, seen))
-            except WormError as error:  # raised behind the nursery, which would wrap it in a group
-                failure = error
-        if failure is not None:
-            raise failure
+        async with plain_nursery() as nursery:
+            async for page in StripeWalk(self._machine, after, is_urgent=False):
+                stripes = self._hosted(page)
+                seen += len(stripes)
+                for batch in batches(stripes, lambda _: 0, PROVED_TOGETHER):
+                    await slots.acquire()
+                    nursery.start_soon(self._prove, batch, slots)
+                    last = batch[-1]
+                    history.progress = history.progress._replace(
+                        inode=last.inode, stripe_index=last.stripe.index
+                    )
+                    await self._pause(len(batch) / max(self._stripe_count, seen))
         history.progress = history.progress._replace(inode=0, stripe_index=0)
         if not seen and after is None:
             await self._pause(1)
