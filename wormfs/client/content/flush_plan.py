@@ -18,7 +18,7 @@ from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.patch_map import PatchPage
 from wormfs.client.content.pieces import PIECES_MAX, DirtyStripe, Piece, Runs, runs_bytes, total_bytes, union
 from wormfs.client.master.pack_files import PackKind
-from wormfs.core.content.packs import file_max_bytes, save_max_bytes
+from wormfs.core.content.packs import FILE_MIN_BYTES, file_max_bytes, save_max_bytes
 from wormfs.core.layout.file_map import inline_limit_bytes
 from wormfs.core.layout.holes import holes_between, is_dense
 from wormfs.core.limits import (
@@ -52,7 +52,7 @@ class Reason(Enum):
 
 
 class SmallForm(Enum):
-    """Where all bytes of a new, small file go."""
+    """Where the bytes of a new, small file go, or the tail of a longer one."""
 
     INLINE = auto()
     PACK = auto()
@@ -145,6 +145,13 @@ def plan_new_file(
         if is_small and dirty.buffer is None and len(dirty.pieces) <= NEW_PIECES_MAX
         else None
     )
+
+
+def plan_tail(length_bytes: int, kind: PackKind | None) -> SmallForm | None:
+    """The same for the bytes behind the full stripes of a new file. None: they become a stripe, too."""
+    if length_bytes < FILE_MIN_BYTES:
+        return SmallForm.INLINE
+    return SmallForm.PACK if kind and length_bytes <= file_max_bytes(kind.stripe_size_bytes) else None
 
 
 def is_kept(state: InodeState, ranges: Sequence[Range], reason: Reason) -> bool:

@@ -18,7 +18,7 @@ from wormfs.client.caches.caches import Caches
 from wormfs.client.caches.held_state import ALL_NAMES, HeldDirectory, NotHeldError
 from wormfs.client.content.commits import encrypted_ranges
 from wormfs.client.content.entries import Entry, Handle, held_entry, locked_for_writing
-from wormfs.client.content.flush_plan import Reason, SmallForm, plan_new_file
+from wormfs.client.content.flush_plan import Reason, SmallForm, plan_new_file, plan_tail
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Piece, pieces_of
 from wormfs.client.content.shared_packs import PackBatcher
@@ -30,7 +30,7 @@ from wormfs.client.master.pack_files import LongFile, PackFile, PackKind
 from wormfs.client.options import ClientOptions
 from wormfs.core.apply import apply
 from wormfs.core.auth.acls import under_umask
-from wormfs.core.content.packs import FILE_MIN_BYTES, file_max_bytes
+from wormfs.core.content.packs import file_max_bytes
 from wormfs.core.errors import WormError
 from wormfs.core.limits import (
     DELEGATED_PART_MAX_BYTES,
@@ -333,15 +333,14 @@ class DelegatedOperations:
 
         Does nothing unless such files come in numbers. Raises as `attempt`.
         """
-        kind = self._long_kind(state)
-        if kind is None or not self._commands.burst.takes(state.size_bytes, trio.current_time()):
+        now_s = trio.current_time()
+        if not self._long_kind(state) or not self._commands.burst.takes(state.size_bytes, now_s):
             return
         async with locked_for_writing(state):
             if self._long_kind(state) is None:
                 return
-            most_bytes = file_max_bytes(kind.stripe_size_bytes) if self._kind(state) else 0
-            for index in [index for index, tail in state.dirty.items() if tail.dirty_bytes > most_bytes]:
-                if state.dirty[index].dirty_bytes >= FILE_MIN_BYTES:
+            for index, tail in list(state.dirty.items()):
+                if plan_tail(tail.dirty_bytes, self._kind(state)) is None:
                     await self._writer.store_deferred(state, index)
             for storing in list(state.storing.values()):
                 if storing.deferral is not None:
@@ -358,16 +357,15 @@ class DelegatedOperations:
         tail_bytes = state.dirty[count].dirty_bytes if state.dirty else 0
         if len(stripes) < count or not all(map(self._commands.stripes.outlives_server, stripes)):
             return None
-        if tail_bytes > file_max_bytes(kind.stripe_size_bytes) or not self._commands.has_credit(
-            now_s, tail_bytes
-        ):
+        form = plan_tail(tail_bytes, kind)
+        if form is None or not self._commands.has_credit(now_s, tail_bytes):
             return None
         mtime_ns, file = state.local_mtime_ns, None
         head = {"inode": state.inode, "size_bytes": state.size_bytes - tail_bytes, "mtime_ns": mtime_ns}
         commands = [{"commit_write": head | {"stripes": stripes}}]
         if tail_bytes:
             data = state.dirty[count].joined()
-            if tail_bytes >= FILE_MIN_BYTES:
+            if form is SmallForm.PACK:
                 file = PackFile.closed(kind, state.inode, data, now_s, is_tail=True)
             commands += self._inline_commands(state, count, pieces_of(data), for_pack=file is not None)
         long_file = LongFile(state.inode, stripes, deferrals, now_s)
