@@ -296,10 +296,7 @@ class StripeWriter:
         out = self._pool.acquire(attempt.stripe_size_bytes + STRIPE_SLACK_BYTES)
         data = memoryview(buffer)[: stripe.length_bytes]
         stripe.compressed_bytes = await compress_stripe(data, memoryview(out))
-        if not stripe.compressed_bytes:
-            self._pool.release(out)
-            return await self._put_payload(attempt, buffer)
-        failures = await self._put_payload(attempt, out)
+        failures = await self._put_payload(attempt, out if stripe.compressed_bytes else buffer)
         self._pool.release(out)
         return failures
 
