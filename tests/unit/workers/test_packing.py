@@ -30,6 +30,7 @@ from wormfs.master.capabilities import Capabilities
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.metadata.operations.replies import map_reply
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2
+from wormfs.system.worker import Worker, listing_workers
 from wormfs.workers.compactor.candidates import CandidateKind
 
 pytestmark = pytest.mark.timeout(120)
@@ -230,6 +231,34 @@ async def test_a_new_share_gets_no_capability_until_it_has_its_own_pack(tmp_path
         await world.check()
 
 
+@pytest.mark.parametrize(("name", "waiting"), [("share", "directories"), ("file", "files")])
+async def test_a_separation_that_keeps_failing_raises_the_alert_until_it_succeeds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, waiting: str
+) -> None:
+    monkeypatch.setattr("wormfs.system.worker.ALERT_AFTER_S", 0.01)
+    monkeypatch.setattr("wormfs.workers.compactor.worker.RETRY_S", 0.01)
+    async with space_world(tmp_path) as world:
+        folder, workers = await world.directory(b"d"), dict[str, Worker]()
+        outside, inside = await world.make_many(6), await world.make_many(6, folder)
+        await world.pack()
+        await world.share(folder)
+        set_online(world, 4, free_bytes=0)
+        getattr(world.node.master.foreign_packs, waiting).add(folder if name == "share" else inside[0])
+
+        def alerts() -> list[str]:
+            return [each.name for each in workers.values() if each.alert]
+
+        with listing_workers(workers):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(world.compactor.run, lambda: dict.fromkeys(CandidateKind, 3600.0))
+                await until(lambda: alerts() == [f"{name}-separation"], "the alert is raised")
+                set_online(world, 4)
+                await until(lambda: not alerts(), "the alert ends")
+                nursery.cancel_scope.cancel()
+        assert world.stripe_ids(*inside).isdisjoint(world.stripe_ids(*outside))
+        await world.check()
+
+
 async def test_the_mover_switches_all_files_in_one_entry_and_folding_leaves_packs(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         inodes = await world.make_many(20)
@@ -335,11 +364,11 @@ async def test_usage_divides_a_pack_by_the_lengths_of_its_files(tmp_path: Path) 
         assert (a.packing_bytes, a.copies_bytes, a.metadata_bytes) == (2 * 8 * 2048 - disk_bytes / 4, 0, 0)
 
 
-def set_online(world: World, count: int) -> None:
+def set_online(world: World, count: int, free_bytes: int = 1 << 40) -> None:
     beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
     for number in range(1, len(world.node.disks) + 1):
         state = cluster_pb2.DISK_STATE_ONLINE if number <= count else cluster_pb2.DISK_STATE_OFFLINE
-        beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=1 << 40)
+        beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=free_bytes)
     world.node.nodes.heartbeat(beat)
 
 

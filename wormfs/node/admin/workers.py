@@ -14,10 +14,7 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
 _ASK_S = 3.0
-_FORMER_NAMES = {
-    "compaction": ("packing", "repacking", "share-separation"),
-    "inline-packing": ("file-separation",),
-}
+_FORMER_NAMES = {"compaction": ("packing", "repacking")}
 """Workers of earlier releases, by the one that does their work now. Programs may look for their status."""
 
 

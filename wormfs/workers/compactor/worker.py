@@ -1,7 +1,7 @@
 """The compactor: takes candidates from the queue, lets the rule decide, and has batches of moves carried out.
 
-The same round runs in two tasks. One takes the candidates for which clients wait: inline data, and packs that
-a share must not read. The other takes the rest, so that no long move and no recall holds up the write buffer.
+The same round runs in two tasks. One takes inline data and the other the rest, so that no long move holds up
+the write buffer. Packs that a share must not read have tasks of their own, whose failures raise an alert.
 """
 
 import logging
@@ -20,6 +20,7 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job
 from wormfs.core.placement.new_stripes import new_k
 from wormfs.core.shares.share_keys import newest_key
+from wormfs.master.capabilities import WorkQueue
 from wormfs.master.placing import may_stay
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Worker
@@ -36,7 +37,7 @@ LOOK_S = 30.0
 """The longest pause between rounds, and the longest round. A pack is cold after this time."""
 SCAN_S = 86400.0
 WATCH_S = 1.0
-"""How often the compactor checks that the state is still the one that reports to it."""
+"""How often to check that the state still reports its changes, and whether a new share's files are marked."""
 RETRY_S = 10.0
 URGENT_S = 5.0
 Ages = Mapping[CandidateKind, float]
@@ -49,12 +50,11 @@ class Compactor:
     def __init__(self, space: SpaceWork) -> None:
         self._space = space
         self._machine, self._buffer = space.machine, space.master.inline
-        self._foreign = space.master.foreign_packs
         self._queue = CandidateQueue(space.machine, self._buffer)
         self._watched: object = None
         self._urgent_until_s = -inf
         self._worker = Worker("compaction", "rewrites what wastes space or lies in many pieces", log)
-        self._drain = Worker("inline-packing", "does the compaction for which clients wait", log)
+        self._drain = Worker("inline-packing", "moves inline data out of the metadata", log)
 
     def hurry(self) -> None:
         """Space is short: merge worn packs now, and do not rest for a while."""
@@ -80,13 +80,14 @@ class Compactor:
         def drain_pause_s() -> float:
             return min(LOOK_S, settings()[CandidateKind.INLINE] or inf)
 
-        self._buffer.on_pressure = self._foreign.files.on_added = self._drain.wake
-        self._foreign.directories.on_added = self._worker.wake
+        self._buffer.on_pressure, foreign = self._drain.wake, self._space.master.foreign_packs
         watcher = Worker("inline-watch", "lets the metadata report its changes", log, level=logging.DEBUG)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(partial(watcher.run, at_once=True), self.watch, WATCH_S)
                 nursery.start_soon(partial(self._drain.run, at_once=True), drain, drain_pause_s, RETRY_S)
+                nursery.start_soon(self._separate, "file-separation", foreign.files)
+                nursery.start_soon(self._separate, "share-separation", foreign.directories)
                 await self._worker.run(compact, pause_s)
                 nursery.cancel_scope.cancel()
         finally:
@@ -101,12 +102,29 @@ class Compactor:
         if self._watched != (machine.keeper.state, kinds, features):
             self._watched = machine.keeper.state, kinds, features
             self._queue.watch(kinds)
-        if self._may_separate():
-            self._worker.wake()
 
-    def _may_separate(self) -> bool:
-        """Whether a new share waits for packs of its own, and all its files are marked."""
-        return bool(self._foreign.directories) and not self._machine.read(lambda s: bool(s.shares.unmarked))
+    async def _separate(self, name: str, waiting: WorkQueue) -> None:
+        """Move these files, or those below these directories, out of the packs of other shares."""
+        read, is_new_share = self._machine.read, waiting is self._space.master.foreign_packs.directories
+
+        async def separate() -> None:
+            async with self._space.shift() as work:
+                while waiting and not (is_new_share and read(lambda state: bool(state.shares.unmarked))):
+                    top, one = waiting.pop(), _Pass(self._queue, work, {}, can_wait=False)
+                    try:
+                        async for inodes in FilesBelow(self._machine, top):
+                            if not read(lambda state: state.stripe_notes.pack_count):
+                                break
+                            await one.take(read(partial(_foreign_packs, inodes=inodes)))
+                            await work.rest_if_due()
+                        await one.finish()
+                    except (UnavailableError, NoSpaceError):
+                        waiting.add(top)
+                        raise
+
+        worker = Worker(name, "moves files out of the packs of other shares", log, level=logging.WARNING)
+        waiting.on_added = worker.wake
+        await worker.run(separate, WATCH_S, RETRY_S)
 
     async def look(self, ages: Ages, worker: Worker | None = None) -> None:
         """One round. That of a `worker` ends early when more urgent work may wait, and another one follows.
@@ -130,26 +148,16 @@ class Compactor:
         except Exception:
             if drains:
                 buffer.note_drain(works=False)
-                if worker and (buffer.is_pressed or self._foreign.files):
+                if worker and buffer.is_pressed:
                     worker.wake()
             raise
 
     async def _pass(self, ages: Ages, worker: Worker | None, work: Shift, *, can_wait: bool) -> None:
-        """Unless it `can_wait`, it takes only what relieves the write buffer, and what a share waits for."""
-        queue, buffer, drains = self._queue, self._buffer, CandidateKind.INLINE in ages
-        one = _Pass(queue, work, ages, can_wait=can_wait)
-        if drains:
-            while self._foreign.files:
-                await one.take(
-                    self._machine.read(partial(_foreign_packs, inodes=[self._foreign.files.pop()]))
-                )
-            listed = buffer.due(one.cold_s(CandidateKind.INLINE))
+        """Unless it `can_wait`, it takes only what relieves the write buffer."""
+        queue, one = self._queue, _Pass(self._queue, work, ages, can_wait=can_wait)
+        if CandidateKind.INLINE in ages:
+            listed = self._buffer.due(one.cold_s(CandidateKind.INLINE))
             await one.take([MoveCandidate(CandidateKind.INLINE, inode) for inode in listed])
-        while worker is not self._drain and self._may_separate():
-            async for inodes in FilesBelow(self._machine, self._foreign.directories.pop()):
-                if not self._machine.read(lambda state: state.stripe_notes.pack_count):
-                    break
-                await one.take(self._machine.read(partial(_foreign_packs, inodes=inodes)))
         end_s = trio.current_time() + LOOK_S
         for each in self._queued(ages, scans=worker is not self._drain) if can_wait else ():
             await work.rest_if_due()
@@ -291,6 +299,8 @@ class _Pass:
         drains = any(each.kind is CandidateKind.INLINE for each in batch.candidates)
         if isinstance(first, MoveOfPack) and first.kind.replaces:
             has_place = may_stay(work.nodes, first.stripe)
+        elif batch.gain.forced_bytes and not self._can_wait:
+            has_place = True  # or the error says why not
         else:
             is_urgent = bool(batch.gain.forced_bytes) or (drains and not self._can_wait)
             has_place = self._has_disks(first.kind, may_be_weak=is_urgent)
@@ -314,13 +324,11 @@ class _Pass:
 
     def _settle(self, batch: MoveBatch, settle: Callable[[MoveCandidate, float], None]) -> None:
         """What is lost waits for the next scan. A file whose inline data is gone needs no other look."""
+
+        def listed_bytes(inode: int) -> int:
+            return self._work.machine.read(lambda state: state.content.listed_bytes(inode))
+
         for each, inode in batch.candidates.items():
-            is_drained = each.kind is CandidateKind.INLINE and not self._work.machine.read(
-                partial(_listed_bytes, inode=each.number)
-            )
+            is_drained = each.kind is CandidateKind.INLINE and not listed_bytes(each.number)
             is_done = is_drained or inode in self._work.skipped
             (self._queue.done if is_done else settle)(each, self.cold_s(each.kind))
-
-
-def _listed_bytes(state: SqliteState, inode: int) -> int:
-    return state.content.listed_bytes(inode)
