@@ -139,6 +139,31 @@ async def test_a_packed_file_that_changes_is_packed_anew(tmp_path: Path) -> None
         await world.check()
 
 
+@pytest.mark.parametrize(
+    ("edited_bytes", "is_shown", "is_repacked"),
+    [(3000, False, False), (9000, False, True), (9000, True, False)],
+)
+async def test_an_edit_must_pay_for_packing_its_file_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, edited_bytes: int, is_shown: bool, is_repacked: bool
+) -> None:
+    monkeypatch.setattr(compaction, "INLINE_WEIGHT", 2)
+    async with space_world(tmp_path) as world:
+        inodes, snapshots = (
+            [await world.make(world.random.randbytes(60_000)) for _ in range(2)],
+            Snapshots(world),
+        )
+        await world.pack()
+        first = world.stripe_ids()
+        if is_shown:
+            await snapshots.take("s")
+        for inode in inodes:
+            await world.write(inode, 100, world.random.randbytes(edited_bytes))
+        await world.closed()
+        await world.drain()
+        assert (len(first), inline_bytes(world), world.stripe_ids().isdisjoint(first)) == (1, 0, is_repacked)
+        await snapshots.check()
+
+
 async def test_a_pack_on_a_later_page_counts_in_usage(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         folders = [await world.directory(b"a"), await world.directory(b"b")]

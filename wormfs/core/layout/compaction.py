@@ -62,6 +62,15 @@ def headers_bytes(k: int) -> int:
     return k * CHUNK_HEADER_BYTES
 
 
+def may_repack(inline_bytes: int, length_bytes: int, k: int, *, frees_rest: bool) -> bool:
+    """Whether a small file's inline data pays for writing all of the file. `frees_rest`: nothing shares it.
+
+    The inline data weighs no more than it would with the headers of an overlay of its own.
+    """
+    weight_bytes = min(PRESSED_INLINE_WEIGHT * inline_bytes, INLINE_WEIGHT * inline_bytes + headers_bytes(k))
+    return Gain(weight_bytes + frees_rest * (length_bytes - inline_bytes), length_bytes).is_worth
+
+
 def inline_gain(inline_bytes: int, length_bytes: int, *, can_wait: bool) -> Gain:
     """The gain of moving `length_bytes`, of which some are inline data."""
     weight = INLINE_WEIGHT if can_wait else PRESSED_INLINE_WEIGHT

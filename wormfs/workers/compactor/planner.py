@@ -204,8 +204,10 @@ class MovePlanner:
     def _whole(self, state: SqliteState, row: Inode) -> list[ContentMove]:
         """The move of a file that fits into a pack, unless only a few inline bytes would gain."""
         inline_bytes = state.content.inline_bytes(row.inode, 0, row.size_bytes)
-        own = state.content.stripe(row.inode, 0) if packs.gains(state, row) else None
-        if own is None and not compaction.inline_gain(inline_bytes, row.size_bytes, can_wait=False).is_worth:
+        stripe, pack = [state.content.stripe(row.inode, index) for index in (0, packs.PACK_INDEX)]
+        own, k = stripe if packs.gains(state, row) else None, state.policies.all[row.policy].k
+        frees_rest = not (stripe or (pack and snapshot_shows(state, row.inode, pack)))
+        if own is None and not compaction.may_repack(inline_bytes, row.size_bytes, k, frees_rest=frees_rest):
             return []
         gain = compaction.inline_gain(inline_bytes, row.size_bytes, can_wait=self._can_wait)
         # Its new rows count as written, so a lone file does not trade its stripe for a pack.
