@@ -251,7 +251,9 @@ async def test_sparse_ranges_move_as_soon_as_the_upgrade_is_final(tmp_path: Path
     async with space_world(tmp_path) as world:
         await punched(world, 2)
         await world.truncate(await world.make(world.random.randbytes(STRIPE_BYTES)), 5000)
+        assert await settled(world) == 3 * STRIPE_BYTES  # release 0.3.0 could still take over
+        world.node.machine.change(lambda _: Decision((NewFormatUsed(),)))
         assert await settled(world) == 2 * STRIPE_BYTES + 5000
-        world.node.machine.change(lambda _: Decision((NewFormatUsed(), FeaturesEnabled(tuple(Feature)))))
+        world.node.machine.change(lambda _: Decision((FeaturesEnabled(tuple(Feature)),)))
         assert await settled(world) == 2 * QUARTER_BYTES + 5000
         await world.check()

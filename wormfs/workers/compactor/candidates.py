@@ -63,7 +63,7 @@ class CandidateQueue:
         self._watched: SqliteState | None = None
         self._watched_s = self._scanned_s = -inf
         self._scan: list[tuple[_ScanStep, Any]] = []  # the tables that are left, each with its position
-        self.kinds: Collection[CandidateKind] = ()
+        self._kinds: Collection[CandidateKind] = ()
         # When each has changed; for a page, by the index of the range.
         self._noted = {kind: dict[MoveCandidate, dict[int, float]]() for kind in CandidateKind}
         # Pages that would gain if nothing were shared, by the inode that names the shared chunks.
@@ -75,7 +75,7 @@ class CandidateQueue:
         if (state := self._watched) is not None and state.content.on_change == self._note_change:
             state.content.on_change = state.content.on_inline = state.stripe_notes.on_released = None
         if kinds:
-            if state is not self._machine.keeper.state:
+            if not self._kinds or state is not self._machine.keeper.state:
                 state, self._watched_s = self._machine.keeper.state, trio.current_time()
             state.content.on_change, state.stripe_notes.on_released = self._note_change, self._note_released
             state.content.on_inline = self._buffer.note if CandidateKind.INLINE in kinds else None
@@ -83,7 +83,7 @@ class CandidateQueue:
             self._noted[kind].clear()
         if CandidateKind.INLINE not in kinds:
             self._buffer.clear()
-        self._watched, self.kinds, self._scanned_s = state, kinds, -inf
+        self._watched, self._kinds, self._scanned_s = state, kinds, -inf
 
     def _note_released(self, stripe_id: int) -> None:
         if threading.get_ident() == self._thread:
@@ -113,7 +113,7 @@ class CandidateQueue:
         noted = self._noted[candidate.kind]
         if candidate not in noted and self._count >= NOTED_MAX:
             self._scanned_s = -inf
-        elif candidate.kind in self.kinds:
+        elif candidate.kind in self._kinds:
             times = noted.setdefault(candidate, {})
             times[index] = max(time_s, times.get(index, -inf))
 

@@ -42,9 +42,9 @@ def would_decrypt(state: SqliteState, row: Inode) -> bool:
 
 
 def may_pack(machine: Machine, master: MasterService) -> bool:
-    """Whether the master may write packs by itself: that must not be what prevents a downgrade.
+    """Whether the master may move bytes by itself: that must not be what prevents a downgrade.
 
-    Not while old inline data gets its checksums: a pack would make this replica's damage permanent.
+    Not while old inline data gets its checksums: a move would make this replica's damage permanent.
     """
     if machine.keeper.identity.old_inline.are_left:
         return False
@@ -135,7 +135,6 @@ class MovePlanner:
         if (found := self._machine.read(read)) is None:
             return []
         (row, page), hot = found, self._queue.hot_ranges(candidate, cold_s)
-        page = page._replace(takes_overlays=page.takes_overlays and CandidateKind.PACK in self._queue.kinds)
         moves = await moves_of_page(self._machine, row, page, hot)
         if not moves and page.shared and await _worthy(page._replace(shared=frozenset()), hot):
             self._queue.hold(candidate, page)

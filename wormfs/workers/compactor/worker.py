@@ -95,7 +95,7 @@ class Compactor:
 
     def watch(self) -> None:
         """Let the queue follow the present state. What could not move so far needs a scan."""
-        machine, kinds = self._machine, {CandidateKind.PAGE}
+        machine, kinds = self._machine, set[CandidateKind]()
         if may_pack(machine, self._space.master):
             kinds = set(CandidateKind) - (set() if self._buffer.bound_bytes else {CandidateKind.INLINE})
         features = list(map(machine.cluster.has, (Feature.RELOCATION, Feature.DENSE_OVERLAYS)))
