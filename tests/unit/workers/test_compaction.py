@@ -226,6 +226,18 @@ async def test_a_round_looks_only_at_what_has_changed(
         assert [call.args[1].inode for call in reads.call_args_list] == [inodes[1]]
 
 
+async def test_an_interrupted_scan_goes_on_although_small_files_are_never_packed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(candidates, "NOTED_MAX", 8)
+    async with space_world(tmp_path) as world:
+        world.node.master.inline.bound_bytes = 0
+        await world.make_many(6)
+        await punched(world)
+        await world.compactor.look({candidates.CandidateKind.PAGE: 0.0}, Mock(is_woken=True))
+        assert await settled(world) == 8 * QUARTER_BYTES
+
+
 async def test_nothing_moves_into_a_weaker_stripe(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await punched(world)

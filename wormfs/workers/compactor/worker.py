@@ -175,8 +175,8 @@ class Compactor:
         """What is in the queue, and then what the scan finds, with None between its steps."""
         queue = self._queue
         self._machine.read(queue.note_snapshots)
-        for kind in filter(ages.__contains__, CandidateKind):
-            yield from queue.of_kind(kind)
+        for kind in CandidateKind:  # the files of an interrupted scan must leave the queue in any case
+            yield from queue.of_kind(kind) if kind in ages or (scans and kind is CandidateKind.FILE) else ()
         if scans:  # only the scan finds that a small file has become cold
             queue.begin_scan(min(SCAN_S, ages.get(CandidateKind.FILE, inf)))
             while (found := queue.scan()) is not None:
