@@ -29,6 +29,7 @@ from wormfs.core.content.dedup import (
     packed_tail,
     twins_of,
 )
+from wormfs.core.content.packs import is_weakened
 from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError, NotFoundError, StaleError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import MoveTarget, Page
@@ -45,7 +46,7 @@ from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
 from wormfs.system.worker import Seconds, Worker, item, seconds_of
-from wormfs.workers.compactor.moves import read_pack
+from wormfs.workers.compactor.moves import ContentMove, read_pack
 from wormfs.workers.compactor.planner import forced_moves, moves_of_page, would_decrypt
 from wormfs.workers.compactor.rewriter import carry_out
 from wormfs.workers.space_work import FILES_AT_ONCE, EndedError, FilesBelow, Shift, SpaceWork
@@ -161,9 +162,13 @@ class Dedup:
             for move in await moves_of_page(self._machine, row, page._replace(dedups=True)):
                 if move.target is MoveTarget.STRIPE:
                     with suppress(NoSpaceError):  # merging the other stripes needs no space
-                        await carry_out([move], work)
+                        await self._carry_out(move, work)
                     await work.rest()
             number += 1
+
+    async def _carry_out(self, move: ContentMove, work: Shift) -> None:
+        if not is_weakened(self._nodes.views(), self._machine.cluster.policies[move.kind.policy]):
+            await carry_out([move], work)
 
     async def run(self, after_s: Seconds) -> None:
         """Look at files with `dedup: on` that have not changed for `after_s`, until no longer master."""
@@ -195,7 +200,7 @@ class Dedup:
                         for each in found:
                             await do(each, work)
                         if not first:
-                            if do_tail and (tail := self._machine.read(partial(packed_tail, inode=inode))):
+                            if do_tail and (tail := self._tail(inode)):
                                 await do_tail(tail, work)
                             break
                         await work.rest()
@@ -217,7 +222,8 @@ class Dedup:
         try:
             row = self._machine.read(lambda state: existing_inode(state, tail.inode))
             if not self._machine.read(lambda state: would_decrypt(state, row)):
-                for data in await self._read_tail(row, tail, work):
+                spans, now = [Span(tail.offset_bytes, tail.length_bytes)], partial(self._tail, tail.inode)
+                for data in await read_pack(work, row, tail.pack, spans, lambda: now() == tail):
                     digest = await _digest(fs, FileStripe(tail.inode, tail.pack), data)
                     for each in self._with_twin(tail, row, digest):
                         await self._unpack(each, work)
@@ -228,14 +234,8 @@ class Dedup:
         work.advance(tail.length_bytes)
         await work.rest()
 
-    async def _read_tail(self, row: Inode, tail: PackedTail, work: Shift) -> list[bytes]:
-        return await read_pack(
-            work,
-            row,
-            tail.pack,
-            [Span(tail.offset_bytes, tail.length_bytes)],
-            lambda: self._machine.read(partial(packed_tail, inode=tail.inode)) == tail,
-        )
+    def _tail(self, inode: int) -> PackedTail | None:
+        return self._machine.read(lambda state: packed_tail(state, inode))
 
     def _with_twin(self, tail: PackedTail, row: Inode, digest: bytes) -> list[PackedTail]:
         """The tails that should get stripes now."""
@@ -243,7 +243,7 @@ class Dedup:
         if self._machine.read(lambda state: has_twin(state, row, digest)):
             return [tail]
         seen = self._tails.get(key)
-        now = seen and self._machine.read(partial(packed_tail, inode=seen.inode))
+        now = seen and self._tail(seen.inode)
         if seen and now and now.change == seen.change and now.place != tail.place:  # copies share their place
             return [now, tail]
         self._tails.put(key, tail)
@@ -252,7 +252,7 @@ class Dedup:
     async def _unpack(self, tail: PackedTail, work: Shift) -> None:
         row = self._machine.read(lambda state: existing_inode(state, tail.inode))
         for move in self._machine.read(lambda s: forced_moves(s, row, [tail.range_index], as_stripes=True)):
-            await carry_out([move], work)
+            await self._carry_out(move, work)
         if stripe := self._machine.read(lambda state: state.content.stripe(tail.inode, tail.range_index)):
             await self._share(FileStripe(tail.inode, stripe), work)
 

@@ -8,6 +8,7 @@ import pytest
 
 from tests.unit.client.test_deferred_flushes import STRIPE, mounted
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
+from tests.unit.workers.test_packing import set_online
 from wormfs.core.content import dedup
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.patches import is_pack
@@ -244,6 +245,9 @@ async def test_a_job_finds_equal_files_that_were_written_in_synced_pieces(tmp_pa
             await fs.fsync(handle)
             await fs.release(handle)
         world.files[pieced] = data
+        set_online(world, 2)  # a new stripe would be narrow
+        await world.merge()
+        set_online(world, 4)
         assert world.node.machine.read(lambda state: state.content.patches(pieced, 0, 1))
         await world.merge()
         assert world.stripe_ids(pieced) == world.stripe_ids(whole)
