@@ -135,7 +135,7 @@ class RangeContent(NamedTuple):
     @property
     def length_bytes(self) -> int:
         """What it takes of a new stripe or overlay."""
-        return self.spans[-1].end_bytes if self.needs_stripe else _length(self.spans)
+        return self.spans[-1].end_bytes if self.needs_stripe else length_of(self.spans)
 
 
 class RangeMove(NamedTuple):
@@ -152,7 +152,8 @@ class RangeMove(NamedTuple):
         return sum([each.length_bytes for each in self.contents])
 
 
-def _length(spans: Iterable[Span]) -> int:
+def length_of(spans: Iterable[Span]) -> int:
+    """The bytes in all of these spans."""
     return sum([span.length_bytes for span in spans])
 
 
@@ -204,15 +205,15 @@ def content_of(page: Page, layers: Layers, *, keeps_stripe: bool = False) -> Ran
     moved = layers._replace(stripe=None, inline=()) if keeps_stripe else layers
     exact, blocks, sources = _visible(moved, page.size_bytes)
     spans, end = exact if keeps_stripe else blocks, exact[-1].end_bytes
-    fills = is_dense(_length(spans), end) and not page.is_small(end)
+    fills = is_dense(length_of(spans), end) and not page.is_small(end)
     needs_stripe = not keeps_stripe and (
         fills or not page.takes_overlays or len(spans) > RANGE_PATCHES_MAX // 2
     )
-    written = end if needs_stripe else _length(spans)
+    written = end if needs_stripe else length_of(spans)
     if page.compresses:
         written -= sum([_compressed_away_bytes(each, count) for each, count in sources.items() if each])
 
-    freed = 0 if layers.in_snapshot else _length(moved.inline)
+    freed = 0 if layers.in_snapshot else length_of(moved.inline)
     if moved.stripe is not None and moved.stripe.stripe_id not in page.shared:
         freed += _stored_bytes(moved.stripe) + page.headers_bytes
     used = {}
@@ -238,7 +239,7 @@ def contents_of(page: Page, hot: Collection[int], *, keeps_stripes: bool) -> Ite
             continue
         content = content_of(page, layers, keeps_stripe=keeps_stripes)
         if content.needs_stripe:
-            if page.takes_overlays or is_dense(_length(content.spans), content.length_bytes):
+            if page.takes_overlays or is_dense(length_of(content.spans), content.length_bytes):
                 yield content
         elif len(content.spans) <= RANGE_PATCHES_MAX // 2:  # the other half is for the file's writer
             yield content

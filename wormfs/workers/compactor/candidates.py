@@ -92,7 +92,7 @@ class CandidateQueue:
     def _note_change(self, change: ContentChange) -> None:
         if threading.get_ident() != self._thread:  # a helper applies entries again, which were noted
             return
-        row, pages = change.inode, self._noted[CandidateKind.PAGE]
+        row, pages, now_s = change.inode, self._noted[CandidateKind.PAGE], trio.current_time()
         for stripe in change.freed if self._held else ():
             self._find(self._held.pop(stripe.file or -1, ()))
         is_packed = row.allocated_bytes <= row.size_bytes and any(is_pack(s.index) for s in change.stripes)
@@ -101,13 +101,11 @@ class CandidateQueue:
         indexes = [each.index for each in change.patches]
         indexes += [s.index for s in change.stripes if s.index < OVERLAY_FIRST_INDEX and needs_a_look(s, b"")]
         for index in indexes:
-            self._note(
-                MoveCandidate(CandidateKind.PAGE, row.inode, page_of(index)), trio.current_time(), index
-            )
+            self._note(MoveCandidate(CandidateKind.PAGE, row.inode, page_of(index)), now_s, index)
         for each in change.inline if pages else ():  # it brings no work, but keeps a range hot
             index = each.offset_bytes // row.stripe_size_bytes
             if times := pages.get(MoveCandidate(CandidateKind.PAGE, row.inode, page_of(index))):
-                times[index] = trio.current_time()
+                times[index] = now_s
 
     def _note(self, candidate: MoveCandidate, time_s: float, index: int = _ALL_RANGES) -> None:
         noted = self._noted[candidate.kind]

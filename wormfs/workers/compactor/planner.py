@@ -12,7 +12,7 @@ from wormfs.core.content.compaction import layers_of, read_page
 from wormfs.core.content.relocation import is_free, needed_runs, takes_overlay, takes_patches
 from wormfs.core.features import Feature
 from wormfs.core.layout import compaction
-from wormfs.core.layout.compaction import MOVED_PIECES_MAX, Gain, MoveTarget, Page, RangeMove
+from wormfs.core.layout.compaction import MOVED_PIECES_MAX, Gain, MoveTarget, Page, RangeMove, length_of
 from wormfs.core.layout.owners import is_in_snapshot, snapshot_shows
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT
 from wormfs.core.model.patches import PACK_NUMBER, overlay_index, overlays_in, page_of
@@ -92,9 +92,8 @@ def forced_moves(
     page = page._replace(takes_overlays=page.takes_overlays and not as_stripes)
     ranges = [each for each in layers_of(state, row, indexes) if each.stripe or each.patches or each.inline]
     moves = compaction.into_moves(page, [compaction.content_of(page, each) for each in ranges])
-    return _of_ranges(
-        state, row, [each._replace(gain=Gain(forced_bytes=each.length_bytes)) for each in moves]
-    )
+    forced = [each._replace(gain=Gain(forced_bytes=each.length_bytes)) for each in moves]
+    return _of_ranges(state, row, forced)
 
 
 class MovePlanner:
@@ -154,7 +153,7 @@ class MovePlanner:
             self._is_blocked = uses is None and bool(state.snapshots.deleted)
             return []
         runs, k = needed_runs(uses), state.policies.all[stripe.policy].k
-        gain = Gain(stripe.length_bytes + compaction.headers_bytes(k), _length(runs))
+        gain = Gain(stripe.length_bytes + compaction.headers_bytes(k), length_of(runs))
         if not gain.is_worth:
             return []
         if not state.features.has(Feature.RELOCATION):  # no merges yet, but its files can leave
@@ -216,18 +215,15 @@ class MovePlanner:
     # --- inline data ----------------------------------------------------------------------------
 
     async def _of_inline(self, inode: int) -> list[ContentMove]:
-        moves, next_bytes = self._machine.read(partial(self._of_inline_page, inode=inode, offset_bytes=0))
+        plan, buffer = partial(self._of_inline_page, inode=inode), self._work.master.inline
+        moves, next_bytes = self._machine.read(partial(plan, offset_bytes=0))
         while next_bytes is not None:
-            self._is_blocked |= await self._changes_in_a_rest(inode)  # perhaps on a page that is planned
-            plan = partial(self._of_inline_page, inode=inode, offset_bytes=next_bytes)
-            more, next_bytes = self._machine.read(plan)
+            listed_bytes = buffer.bytes_of(inode)
+            await self._work.rest()
+            self._is_blocked |= buffer.bytes_of(inode) != listed_bytes  # perhaps on a page that is planned
+            more, next_bytes = self._machine.read(partial(plan, offset_bytes=next_bytes))
             moves += more
         return moves
-
-    async def _changes_in_a_rest(self, inode: int) -> bool:
-        listed_bytes = self._work.master.inline.bytes_of(inode)
-        await self._work.rest()
-        return self._work.master.inline.bytes_of(inode) != listed_bytes
 
     def _of_inline_page(
         self, state: SqliteState, inode: int, offset_bytes: int
@@ -254,7 +250,7 @@ class MovePlanner:
         self, state: SqliteState, row: Inode, spans: list[Span], relocates: bool
     ) -> Iterator[ContentMove]:
         """The moves of inline ranges on one page."""
-        if _length(spans) < packs.FILE_MIN_BYTES or not self._may_leave(state, row):
+        if length_of(spans) < packs.FILE_MIN_BYTES or not self._may_leave(state, row):
             return
         is_written, size = row.inode in self._writers, row.stripe_size_bytes
         page = page_of(spans[0].offset_bytes // size)
@@ -276,8 +272,8 @@ class MovePlanner:
         spans, kind = [span for each in ranges for span in each], _kind(state, row)
         # Many scattered writes will be compacted some day, and would then leave a pack worn.
         most_bytes = min(packs.file_max_bytes(size), size if len(ranges) == 1 else packs.FILE_MAX_BYTES)
-        if takes_pack and _length(spans) <= most_bytes and len(spans) <= MOVED_PIECES_MAX:
-            if _length(spans) >= packs.FILE_MIN_BYTES:
+        if takes_pack and length_of(spans) <= most_bytes and len(spans) <= MOVED_PIECES_MAX:
+            if length_of(spans) >= packs.FILE_MIN_BYTES:
                 yield _of_inline(row, kind, MoveTarget.PACK, spans, can_wait=self._can_wait)
             return
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
@@ -289,10 +285,6 @@ class MovePlanner:
                 yield move
 
 
-def _length(spans: Sequence[Span]) -> int:
-    return sum([span.length_bytes for span in spans])
-
-
 def _of_file(state: SqliteState, row: Inode, gain: Gain) -> ContentMove:
     return MoveOfFile(row, _kind(state, row), MoveTarget.PACK, PackLoad(row.size_bytes), gain)
 
@@ -300,7 +292,7 @@ def _of_file(state: SqliteState, row: Inode, gain: Gain) -> ContentMove:
 def _of_inline(
     row: Inode, kind: PackKind, target: MoveTarget, spans: list[Span], *, can_wait: bool
 ) -> ContentMove:
-    load = PackLoad(_length(spans), len(spans))
+    load = PackLoad(length_of(spans), len(spans))
     gain = compaction.inline_gain(load.length_bytes, load.length_bytes, can_wait=can_wait)
     return MoveOfInline(row, kind, target, load, gain, spans)
 
@@ -309,7 +301,7 @@ def _into_overlays(ranges: Sequence[list[Span]], size_bytes: int) -> Iterator[li
     taken: list[Span] = []
     for each in ranges:
         if taken and (
-            len(taken) + len(each) > MOVED_PIECES_MAX or _length(taken) + _length(each) > size_bytes
+            len(taken) + len(each) > MOVED_PIECES_MAX or length_of(taken) + length_of(each) > size_bytes
         ):
             yield taken
             taken = []

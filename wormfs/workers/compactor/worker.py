@@ -324,11 +324,9 @@ class _Pass:
 
     def _settle(self, batch: MoveBatch, settle: Callable[[MoveCandidate, float], None]) -> None:
         """What is lost waits for the next scan. A file whose inline data is gone needs no other look."""
-
-        def listed_bytes(inode: int) -> int:
-            return self._work.machine.read(lambda state: state.content.listed_bytes(inode))
-
+        inodes = [each.number for each in batch.candidates if each.kind is CandidateKind.INLINE]
+        left = self._work.machine.read(lambda state: set(filter(state.content.listed_bytes, inodes)))
         for each, inode in batch.candidates.items():
-            is_drained = each.kind is CandidateKind.INLINE and not listed_bytes(each.number)
+            is_drained = each.kind is CandidateKind.INLINE and each.number not in left
             is_done = is_drained or inode in self._work.skipped
             (self._queue.done if is_done else settle)(each, self.cold_s(each.kind))
