@@ -211,6 +211,30 @@ async def test_holes_count_and_an_open_file_without_a_name_keeps_its_room(tmp_pa
         assert site.saved() == Amount(LIMIT, 1)
 
 
+@pytest.mark.parametrize("close_is", ["reported", "lost"])
+@pytest.mark.parametrize("way", ["lower quota", "rename"])
+async def test_a_file_that_is_opened_again_has_no_reservation_from_before(
+    tmp_path: Path, way: str, close_is: str
+) -> None:
+    async with limited(tmp_path) as site:
+        fs, roomy = site.one, await mkdir(site.one, ROOT_INODE, b"roomy")
+        await site.limit(roomy, 100 * LIMIT)
+        await write(fs, site.limited, b"has the space counted", b"x")
+        handle = await begin(fs, roomy, b"file", 1)
+        await close(fs, handle)
+        if close_is == "lost":
+            fs.session.link.give_up_connection()
+            await fs.sync()
+        await fs.inodes.reports.wait_closes_told()
+        if way == "rename":
+            await fs.rename(roomy, b"file", site.limited, b"file", 0)
+        else:
+            await site.limit(roomy, LIMIT)
+        handle = await fs.open(handle.inode, os.O_RDWR)
+        with pytest.raises(QuotaError):
+            await fs.write(handle, LIMIT, b"x")
+
+
 async def test_a_held_file_that_is_opened_and_removed_stays_under_its_quota(tmp_path: Path) -> None:
     roomy_bytes = 4 * DELEGATED_AMOUNT.bytes
     async with limited(tmp_path, roomy_bytes) as site:

@@ -26,7 +26,7 @@ message is newer.
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
@@ -125,6 +125,8 @@ class LeaseTable:
         self._grace: dict[int, float] = {}  # session from before a restart -> when its caches end
         self._unheard: dict[int, float] = {}  # resumed session without a message since -> when its caches end
         self._next_recall = first_recall
+        self.on_closed: Callable[[int, int], None] = lambda _session, _inode: None
+        """Called when a session that goes on has ended its last open of an inode."""
 
     # Sessions
 
@@ -213,6 +215,7 @@ class LeaseTable:
         for inode in before:
             if inode not in session.opens:
                 session.reads.closed(inode)
+                self.on_closed(number, inode)
         return tuple(sorted(session.writes))
 
     def heard(self, number: int, now_s: float) -> bool:
@@ -353,6 +356,7 @@ class LeaseTable:
                 del session.opens[inode]
                 self.openers.discard(number, (inode,))
                 session.reads.closed(inode)
+                self.on_closed(number, inode)
                 self._drop_write(session, inode)
 
     def is_open(self, inode: int) -> bool:

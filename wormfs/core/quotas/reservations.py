@@ -74,6 +74,7 @@ class ReservationTable:
         """By quota: the promised files that weigh on it, or once did, apart from `_unsorted`."""
         self._unsorted: set[int] = set()  # their promise is new, or they may have come under another quota
         self._prune_at = _PRUNED_FROM
+        leases.on_closed = self._end
 
     def growth(self, view: StateView) -> Growth:
         """An empty sum."""
@@ -198,10 +199,14 @@ class ReservationTable:
     def replace(self, session: int, sizes: Mapping[int, int]) -> None:
         """A session has given up its reservations, but for these sizes, by inode."""
         for inode in self._leases.sessions[session].opens:
-            self.reservations.get(inode, {}).pop(session, None)
+            self._end(session, inode)
         for inode, size_bytes in sizes.items():
             self.give(session, inode, size_bytes)
         self._spaces.clear()
+
+    def _end(self, session: int, inode: int) -> None:
+        """End a reservation at once. The next open would revive it, perhaps under a quota without space."""
+        self.reservations.get(inode, {}).pop(session, None)
 
     def note_nameless(self, view: StateView, events: Iterable[ev.Event]) -> None:
         """Before events are applied: remember the quotas of open files that will have no name."""
