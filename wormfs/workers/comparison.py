@@ -56,12 +56,11 @@ class Comparison:
         self._must_count = True
         self._has_passed = False
         self._adopted = 0
-        self._changed = trio.Event()
+        self._changed = trio.lowlevel.ParkingLot()
         nodes.listen(self._wake)
 
     def _wake(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
+        self._changed.unpark_all()
 
     def holds(self, disk: int) -> bool:
         """Whether no chunk may be deleted on this disk yet."""
@@ -104,7 +103,7 @@ class Comparison:
     async def settled(self, *, with_hosts: bool = False) -> None:
         """Return when `is_settled`."""
         while not self.is_settled(with_hosts=with_hosts):
-            await self._changed.wait()
+            await self._changed.park()
 
     def _disks(self) -> set[int]:
         return {disk.number for disk in self._machine.cluster.disks()}

@@ -89,7 +89,7 @@ class Repair:
         self._changed_s = trio.current_time()
         self._rounds = 0  # that began
         self._rounds_ended = 0
-        self._round_over = trio.Event()
+        self._round_over = trio.lowlevel.ParkingLot()
         self._damage = Damage()
         self.damaged = self._damage.chunks
         """Chunks that are known to be missing or damaged: their indexes, by stripe id."""
@@ -217,7 +217,7 @@ class Repair:
             stripes.add(key.stripe_id)
         begun = self._rounds
         while not stripes.isdisjoint(self.damaged) and self._rounds_ended <= begun:
-            await self._round_over.wait()
+            await self._round_over.park()
 
     def awaited_disks(self) -> set[int]:
         """The disks that are offline, and not marked out yet."""
@@ -244,8 +244,7 @@ class Repair:
             left = await self._round()
         finally:
             self._rounds_ended = self._rounds
-            self._round_over.set()
-            self._round_over = trio.Event()
+            self._round_over.unpark_all()
             self._retry_s = min(2 * self._retry_s, RETRY_MAX_S) if left else RETRY_MIN_S
             # Look again even when nothing is left: a late write may use a disk that was forgotten meanwhile.
             self._pause_s = min(self._next_look_s(began_s), self._retry_s if left else AGAIN_S)

@@ -27,7 +27,7 @@ class RepairTurns:
         self._mover = mover
         self.doubted = doubted
         self._rate_bytes = 0
-        self._rate_changed = trio.Event()
+        self._rate_changed = trio.lowlevel.ParkingLot()
         self._next_start_s = 0.0
         self._rested = trio.Event()  # not set before repair has begun
         self._rebuilt = trio.Event()  # the same, but set while stripes are only widened
@@ -36,8 +36,7 @@ class RepairTurns:
         """Bytes a second from now on. 0, as at first: no limit."""
         if rate_bytes != self._rate_bytes:
             self._rate_bytes, self._next_start_s = rate_bytes, 0.0
-            self._rate_changed.set()
-            self._rate_changed = trio.Event()
+            self._rate_changed.unpark_all()
 
     def repair_works(self, need: Need) -> None:
         """A pass of repair begins."""
@@ -94,7 +93,7 @@ class RepairTurns:
             start_s = max(self._next_start_s, trio.current_time())
             self._next_start_s = start_s + length_bytes / self._rate_bytes
             with trio.move_on_at(start_s):
-                await self._rate_changed.wait()
+                await self._rate_changed.park()
 
 
 def is_there(machine: Machine, each: FileStripe) -> bool:

@@ -252,7 +252,7 @@ class ClusterSavings:
             "savings", "counts the space that shared stripes save", log, level=logging.DEBUG
         )
         self._next_count_s = -inf
-        self._ended = trio.Event()  # set by the next count
+        self._ended = trio.lowlevel.ParkingLot()  # tasks that wait for the next count
 
     async def recent(self) -> space_pb2.ClusterSavings:
         """The newest figures. Those of large clusters may be minutes old."""
@@ -265,7 +265,7 @@ class ClusterSavings:
             self._next_count_s = inf
             self._worker.wake()
             with trio.move_on_after(PATIENCE_S):
-                await self._ended.wait()
+                await self._ended.park()
         saved, numbers = savings_message(self._shared), machine.keeper.identity.head.numbers
         saved.compression_bytes = numbers["compression_saved_bytes"]
         saved.compressed_from_bytes = numbers["compressed_from_bytes"]
@@ -286,5 +286,4 @@ class ClusterSavings:
         finally:
             took_s = trio.current_time() - began_s
             self._next_count_s = trio.current_time() + (PAUSE * took_s if took_s > QUICK_S else 0.0)
-            self._ended.set()
-            self._ended = trio.Event()
+            self._ended.unpark_all()

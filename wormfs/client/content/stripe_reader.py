@@ -52,7 +52,7 @@ class _Gather:
     running: set[int] = field(default_factory=set)
     slow: set[int] = field(default_factory=set)  # no read relies on these
     scratch: list[bytearray] = field(default_factory=list)  # for chunks that were not wanted
-    changed: trio.Event = field(default_factory=trio.Event)
+    changed: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
 
 
 class StripeReader:
@@ -178,7 +178,7 @@ class StripeReader:
             if impaired or not queue:
                 hedge_at_s = max(hedge_at_s, trio.current_time() + self._options.hedge_s)
             with trio.move_on_at(hedge_at_s) as scope:
-                await gather.changed.wait()
+                await gather.changed.park()
             if scope.cancelled_caught:  # slow, not failed: fetch other chunks, too
                 gather.slow |= running
                 while queue and len(have) + len(running - gather.slow) < stripe.k:
@@ -198,8 +198,7 @@ class StripeReader:
             log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, error.message)
         finally:
             gather.running.discard(chunk)
-            gather.changed.set()
-            gather.changed = trio.Event()
+            gather.changed.unpark_all()
 
     def _kind_of_failure(self, stripe: types_pb2.Stripe, gather: _Gather) -> type[TooFewChunksError]:
         if any(isinstance(error, RefusedError) for error in gather.problems.values()):

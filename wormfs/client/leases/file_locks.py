@@ -88,7 +88,7 @@ class FileLocks:
         self._lost: dict[int, InodeLocks] = {}
         self._reports = LockReports(link, nursery, self._held)
         self._asking: dict[int, list[_LockRequest]] = {}  # those without a reply, by inode
-        self._answered = trio.Event()  # set when one of them was answered
+        self._answered = trio.lowlevel.ParkingLot()  # tasks that wait for an answer to one of them
         self._tickets = 0
         self._kept: KeptLocks | None = None
         self.damaged = DamagedFiles()
@@ -164,7 +164,7 @@ class FileLocks:
                     return False
                 self._have_right(inode)
             if inode in self._asking:
-                await self._answered.wait()
+                await self._answered.park()
             elif self._link.lease_left_s() <= 0:
                 await self._link.have_leases()
             elif not any(held.in_the_way(lock)):
@@ -261,8 +261,7 @@ class FileLocks:
             self._asking[wanted.inode].remove(wanted)
             if not self._asking[wanted.inode]:
                 del self._asking[wanted.inode]
-            self._answered.set()
-            self._answered = trio.Event()
+            self._answered.unpark_all()
 
     async def _ask_until_decided(self, wanted: _LockRequest, wait: bool) -> None:
         inode, lock = wanted.inode, wanted.lock
@@ -358,7 +357,7 @@ class FileLocks:
     async def _give_right_back(self, inode: int) -> None:
         """Give up a lock right, once all requests that may have granted locks have their replies."""
         while inode in self._rights and inode in self._asking:
-            await self._answered.wait()
+            await self._answered.park()
         if inode in self._rights:
             del self._rights[inode]
             self._reports.right_returned(inode)

@@ -63,7 +63,7 @@ class WriteBack:
         self._ready = leases.ready_to_flush
         self._sync = session.sync
         self._wanted = trio.Event()  # too much is dirty
-        self._turn_ended = trio.Event()
+        self._turn_ended = trio.lowlevel.ParkingLot()
         self._flushed = False  # bytes were flushed since the last sync of the log
 
     async def run(self) -> None:
@@ -105,7 +105,7 @@ class WriteBack:
             if error is not None and not self._hides(error):
                 raise error.copy() from error
             with trio.move_on_after(LOOK_AGAIN_S):
-                await self._turn_ended.wait()
+                await self._turn_ended.park()
 
     @property
     def dirty_bytes(self) -> int:
@@ -178,8 +178,7 @@ class WriteBack:
             turn.ended(ended_s + REST_FACTOR * (ended_s - started_s))
         finally:
             turn.busy = False
-            self._turn_ended.set()
-            self._turn_ended = trio.Event()
+            self._turn_ended.unpark_all()
 
     async def _sync_log(self) -> None:
         try:
