@@ -7,8 +7,9 @@ import pytest
 import trio
 
 from tests.unit.node.test_policies import ADMIN, twelve_disks
+from wormfs.core.placement.survival import ANY
 from wormfs.metadata.log.replica_table import LAG_S, ReplicaTable
-from wormfs.node.admin.status import get_status
+from wormfs.node.admin.status import _metadata_parts, get_status
 from wormfs.node.replica.status import ReplicationStatus
 from wormfs.rpc.v1 import cluster_pb2 as pb
 
@@ -29,3 +30,10 @@ async def test_a_server_may_fail_only_if_another_has_the_metadata(tmp_path, age_
         nursery.cancel_scope.cancel()
     assert reply.survival.servers == servers
     assert servers or "metadata" in reply.survival.servers_reason
+
+
+@pytest.mark.parametrize("others", [1, ANY])
+def test_no_more_servers_may_fail_than_there_are(others):
+    reply = pb.StatusReply(master="a", map=pb.ClusterMap(nodes=[{}, {}, {}]))
+    parts = _metadata_parts(SimpleNamespace(replication=None), reply, others, SimpleNamespace(of_master=1))
+    assert all(f"any {min(others, 2)} of the others" in each.next_loss for each in parts)

@@ -287,7 +287,8 @@ def _metadata_parts(
     """How many failures the metadata survives. `others`: how many servers without metadata may fail."""
     copies = drives.of_master
     if cluster.replication is None:
-        rest = f"; any {others} of the others may fail" if others and len(reply.map.nodes) > 1 else ""
+        others = min(others, len(reply.map.nodes) - 1)  # without any stripe there is no other limit
+        rest = f"; any {others} of the others may fail" if others > 0 else ""
         return [
             SurvivalPart(max(0, copies - 1), ANY, f"{reply.master} has the only copy of the metadata{rest}"),
             SurvivalPart(ANY, 0, f"the metadata lies on {reply.master} alone{rest}", zones=0),
