@@ -81,7 +81,7 @@ GROUPS = (
             "loss": ("loss", "name the files that have lost too many chunks, and accept their loss"),
             "rebalance": ("jobs", "spread chunks over all servers and fill disks evenly"),
             "scrub": ("jobs", "find and rebuild damaged chunks before they are needed"),
-            "pack": ("jobs", "move small files out of the metadata, into stripes that they share"),
+            "pack": ("jobs", "move small files into stripes that they share"),
             "dedup": ("jobs", "store equal stripes only once"),
             "disk": ("disk", "list disks and their health; add, drain, move and remove disks"),
             "node": ("node_actions", "list and drain nodes; stop one safely, and wait until it is ready"),
