@@ -52,7 +52,7 @@ class SpaceWaits:
         self._until_s: dict[tuple[int, int], float] = {}  # by session and operation
         self.hurry: Callable[[], bool] = lambda: False
         """Has the trash give way at once. True if space is on its way."""
-        self.is_collecting: Callable[[Collection[int]], bool] = lambda _: False
+        self.is_collecting: Callable[[], bool] = lambda: False
         """See Collector.is_collecting."""
         self._narrow_until_s = -math.inf
         self.expects_old_data_freed: Callable[[], bool] = lambda: False
@@ -61,18 +61,17 @@ class SpaceWaits:
         """Only then can garbage or old data be what leaves the metadata no space."""
 
     def _expects_chunks_freed(self) -> bool:
-        return self.expects_old_data_freed() or self.is_collecting(())
+        return self.expects_old_data_freed() or self.is_collecting()
 
     async def for_disks(
         self,
         attempt: Callable[[], Awaitable[T]],
         caller: Caller,
-        lacking: Callable[[T], Collection[int]] = lambda _: (),
+        is_wasteful: Callable[[T], bool] = lambda _: False,
     ) -> T:
         """Repeat an attempt after NoSpaceError, while space is on its way.
 
-        `lacking`: the full disks that make the stripes of a result narrow. Those take more space for good, so
-        it is worth waiting for the garbage on these disks, too.
+        `is_wasteful`: a result takes more of the last space than it would after the garbage is gone.
         """
         until_s = 0.0
         while True:
@@ -83,8 +82,8 @@ class SpaceWaits:
                 if self._is_over(caller, until_s) or not (self.hurry() or self._expects_chunks_freed()):
                     raise
             else:
-                disks = lacking(placed)
-                if not (disks and trio.current_time() >= self._narrow_until_s and self.is_collecting(disks)):
+                may_wait = is_wasteful(placed) and trio.current_time() >= self._narrow_until_s
+                if not (may_wait and self.is_collecting()):
                     return placed
                 until_s = until_s or self._deadline_s(caller)
                 if self._is_over(caller, until_s):

@@ -88,20 +88,19 @@ def may_stay(nodes: Nodes, stripe: Stripe, suspects: Iterable[int] = ()) -> bool
     return sound.difference(suspects).issuperset(stripe.disks)
 
 
-def narrowing_disks(
-    nodes: Nodes, policy: Policy, k: int, suspects: Iterable[int], *, hosted: bool
-) -> list[int]:
-    """The nearly full disks, if stripes would have more than `k` data chunks with space on them.
+def wastes_last_space(
+    nodes: Nodes, policy: Policy, stripe: types_pb2.Stripe, suspects: Iterable[int], *, hosted: bool
+) -> bool:
+    """Whether a stripe is narrow for lack of space, and its extra parity would fill a nearly full disk.
 
     A writer suspects a disk that has refused a chunk before the master learns that it is full.
     """
-    views = nodes.views(hosted=hosted) if k < policy.k else []
-    short = [disk.number for disk in views if disk.online and disk.free_bytes < NEARLY_FULL_BYTES]
-    if not short:
-        return []
+    views = nodes.views(hosted=hosted) if stripe.k < policy.k else []
+    short = {disk.number for disk in views if disk.online and disk.free_bytes < NEARLY_FULL_BYTES}
+    if short.isdisjoint(stripe.disks):
+        return False
     views = nodes.views([disk for disk in suspects if disk not in short], hosted=hosted)
-    roomy = [replace(disk, free_bytes=NUMBER_MAX) for disk in views]
-    return short if new_k(roomy, policy) > k else []
+    return new_k([replace(disk, free_bytes=NUMBER_MAX) for disk in views], policy) > stripe.k
 
 
 def place_over(
@@ -234,14 +233,13 @@ class StripeAllocator:
                 abandon()
                 raise
 
-        def lacking(placed: list[types_pb2.Stripe]) -> list[int]:
-            if disks := narrowing_disks(
-                self._nodes, policy, placed[0].k, request.suspect_disks, hosted=hosted
-            ):
+        def is_wasteful(placed: list[types_pb2.Stripe]) -> bool:
+            wastes = wastes_last_space(self._nodes, policy, placed[0], request.suspect_disks, hosted=hosted)
+            if wastes:
                 abandon()
-            return disks
+            return wastes
 
-        return await self._admission.space_waits.for_disks(attempt, request.caller, lacking)
+        return await self._admission.space_waits.for_disks(attempt, request.caller, is_wasteful)
 
     def _placed_as(self, request: metadata_pb2.AllocateStripesRequest) -> tuple[int, Policy, int]:
         """The number and the policy of new stripes, and an inode of their share."""

@@ -369,7 +369,7 @@ class MasterService:
         )
         if request.without_quotas:  # fallocate asks, and must not fail for space that the trash gives up
             reply.free_bytes += totals(self._machine.keeper.identity).size_bytes
-            reply.is_freeing = request.wanted_bytes > reply.free_bytes and self.space_waits.is_collecting(())
+            reply.is_freeing = request.wanted_bytes > reply.free_bytes and self.space_waits.is_collecting()
         else:
             await self.figures.narrow(request.inode or ROOT_INODE, reply)
         return reply

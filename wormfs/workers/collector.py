@@ -9,7 +9,7 @@ changed. Only a disk that is short of space gives up waiting for the catalog.
 """
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from functools import partial
 from math import inf
 
@@ -48,7 +48,6 @@ ORPHANS = 4096
 FREED_TOGETHER = 64
 """How many small orphans one entry frees. All requests wait for that."""
 DELETE_TIMEOUT_S = 20.0
-MUCH_CHUNKS = 8
 REPORTED_S = 5.0
 """Within this time, a disk has measured the space of deleted chunks, and its node has reported that."""
 
@@ -139,21 +138,16 @@ class Collector:
         self._master = master
         self._busy: set[int] = set()  # disks
         self._waiting: set[int] = set()  # those of them that wait for the catalog
-        self._deleted: dict[int, tuple[float, int]] = {}  # by disk: the last time, and the recent chunks
+        self._deleted_s = -inf  # when chunks were last deleted
         self._orphaned_s: dict[int, float] = {}  # since when a waiting writer has known of each closed orphan
         master.space_waits.is_collecting = self.is_collecting
 
-    def is_collecting(self, disks: Collection[int] = ()) -> bool:
-        """Whether space is about to be freed, or not reported yet. Garbage that cannot go now does not count.
-
-        With `disks`: whether much space is, on one of these.
-        """
+    def is_collecting(self) -> bool:
+        """Whether space is about to be freed, or not reported yet. Garbage that cannot go does not count."""
         machine, leases, now_s = self._machine, self._master.leases, trio.current_time()
-        least = MUCH_CHUNKS if disks else 1
-        for disk in filter(self._may_delete, disks or {*machine.garbage.disks(), *self._deleted}):
-            deleted_s, count = self._deleted.get(disk, (-inf, 0))
-            if count * (now_s < deleted_s + REPORTED_S) + len(self._deletable(disk, 0)) >= least:
-                return True
+        disks = filter(self._may_delete, machine.garbage.disks())
+        if now_s < self._deleted_s + REPORTED_S or any(self._deletable(disk, 0) for disk in disks):
+            return True
         removed = machine.garbage.orphans(0, BATCH) if opens_are_known(leases) else []
         # An orphan that stays is still used by a kernel, for a mapping perhaps.
         self._orphaned_s = {
@@ -161,7 +155,7 @@ class Collector:
         }
         fresh = [inode for inode, since_s in self._orphaned_s.items() if now_s < since_s + REPORTED_S]
         rows = machine.read(lambda state: list(filter(None, map(state.inodes.get, fresh))))
-        return sum([-(-row.allocated_bytes // row.stripe_size_bytes) for row in rows if row.is_file]) >= least
+        return any(row.is_file and row.allocated_bytes for row in rows)
 
     def _may_delete(self, disk: int) -> bool:
         return self._nodes.is_online(disk) and not self._is_held(disk)
@@ -272,6 +266,5 @@ class Collector:
         if retention:
             retention.deleted(disk, done)
         if done:
-            now_s, (before_s, count) = trio.current_time(), self._deleted.get(disk, (-inf, 0))
-            self._deleted[disk] = now_s, len(done) + count * (now_s < before_s + INTERVAL_S)
+            self._deleted_s = trio.current_time()
             self._machine.garbage.collected(disk, done)

@@ -10,8 +10,11 @@ from wormfs.client.master.link import TRY_S
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import RECALL_LIMIT_S
+from wormfs.core.placement.new_stripes import DiskView
+from wormfs.core.types import Policy
 from wormfs.master.admission import WAIT_S, SpaceWaits
-from wormfs.rpc.v1.types_pb2 import Caller
+from wormfs.master.placing import NEARLY_FULL_BYTES, wastes_last_space
+from wormfs.rpc.v1.types_pb2 import Caller, Stripe
 
 
 def space_waits(keeper, leases=None):
@@ -89,18 +92,31 @@ async def test_the_requests_of_a_recalled_flush_fail_before_their_mount_is_fence
 
 async def test_a_writer_waits_once_for_the_space_of_wide_stripes(autojump_clock):
     waits = space_waits(SimpleNamespace(short_of_space=False))
-    waits.is_collecting = lambda disks: disks == [3]
 
-    async def waited_s(*widths, disk=3):
+    async def waited_s(*widths, has_garbage=True):
+        waits.is_collecting = lambda: has_garbage
         found, began_s = iter(widths), trio.current_time()
 
         async def attempt():
             return next(found, widths[-1])
 
-        assert await waits.for_disks(attempt, Caller(), lambda k: [disk] * (k < 2)) == widths[-1]
+        assert await waits.for_disks(attempt, Caller(), lambda k: k < 2) == widths[-1]
         return trio.current_time() - began_s
 
-    assert await waited_s(1, disk=4) == 0
+    assert await waited_s(1, has_garbage=False) == 0
     assert 0 < await waited_s(1, 1, 2) < 1
     assert await waited_s(1) == pytest.approx(WAIT_S, abs=0.5)
     assert await waited_s(1) == 0
+
+
+@pytest.mark.parametrize(
+    ("free_bytes", "is_online", "wastes"),
+    [(NEARLY_FULL_BYTES - 1, True, True), (NEARLY_FULL_BYTES, True, False), (100 << 20, False, False)],
+)
+def test_a_narrow_stripe_is_wasteful_if_a_full_disk_is_the_cause_and_space_is_short(
+    free_bytes, is_online, wastes
+):
+    disks = [DiskView(number, number, free_bytes) for number in range(1, 6)]
+    nodes = SimpleNamespace(views=lambda *_, hosted: [*disks, DiskView(6, 6, 0, online=is_online)])
+    stripe = Stripe(k=3, m=2, disks=range(1, 6))
+    assert wastes_last_space(nodes, Policy(4, 2, 1 << 20), stripe, (), hosted=False) == wastes

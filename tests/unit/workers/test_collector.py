@@ -1,6 +1,5 @@
 """When orphans are freed: over a real machine, sessions and restarts of the master."""
 
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -164,7 +163,7 @@ async def test_writers_wait_only_for_garbage_that_can_go(tmp_path, monkeypatch):
     async with one_node(tmp_path) as world, trio.open_nursery() as nursery:
         repair = world.repair()
         deleting = collector.Collector(world.machine, world.nodes, world.links, world.master, repair)
-        is_collecting = partial(world.master.space_waits.is_collecting, ())
+        is_collecting = world.master.space_waits.is_collecting
         inode = await world.write_file(bytes(2 * CHUNK_BYTES), [1, 2, 3], b"a")
         assert not is_collecting()
         world.machine.execute(filesystem_pb2.UnlinkRequest(parent=1, name=b"a"))
@@ -172,9 +171,7 @@ async def test_writers_wait_only_for_garbage_that_can_go(tmp_path, monkeypatch):
         monkeypatch.setattr(collector, "REPORTED_S", 0)
         assert not is_collecting()  # a kernel seems to use the file
         world.machine.garbage.free_orphan(inode)
-        assert (is_collecting(), deleting.is_collecting([1])) == (True, False)
-        monkeypatch.setattr(collector, "MUCH_CHUNKS", 1)
-        assert (deleting.is_collecting([1]), deleting.is_collecting([4])) == (True, False)
+        assert is_collecting()
         with monkeypatch.context() as held:
             held.setattr(deleting, "_is_held", lambda _: True)
             assert not is_collecting()
