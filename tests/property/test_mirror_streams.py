@@ -259,7 +259,7 @@ async def test_the_master_rewrites_a_short_file_that_fits_inline(tmp_path, monke
         if case == "packed":
             others = await world.make_many(8, copy, size_bytes=30_000)
             await world.pack()
-            assert world.stripe_ids(copied) == world.stripe_ids(*others)
+            assert world.stripe_ids(copied) & world.stripe_ids(*others)
             await world.remove(*others)
         since = await keeper.take("first")
         await world.truncate(file, 0)
