@@ -51,7 +51,7 @@ class FileSizes:
         if state is not None:
             is_first = state.kernel_attributes is None  # then the open itself drops old pages
             self.opened(inode)
-            await self._extend(state, drop_pages=not is_first)
+            await self.extend(state, drop_pages=not is_first)
 
     def attributes_set(self, inode: int) -> None:
         """The kernel gets a reply to SETATTR, which it never discards."""
@@ -75,13 +75,14 @@ class FileSizes:
             if entry.cache_s > 0:  # no recall has overtaken the reply
                 known.shrank = known.permissions_changed = False
             return entry
-        await self._extend(state, drop_pages=True)
+        await self.extend(state, drop_pages=True)
         known.shrank &= state.size_bytes < entry.attributes.size_bytes
         return replace(entry, cache_s=0.0)
 
-    async def _extend(self, state: InodeState, *, drop_pages: bool) -> None:
-        """`drop_pages`: the kernel may have the old last page, whose zeros must not become part of the file.
+    async def extend(self, state: InodeState, *, drop_pages: bool) -> None:
+        """Raise the kernel's size of a file that has grown. The current request must not lock its pages.
 
+        `drop_pages`: the kernel may have the old last page, whose zeros must not become part of the file.
         The kernel would wait for the same pages if it took a reply with a new size.
         """
         known = state.kernel_attributes

@@ -174,6 +174,7 @@ class HoleHandlers:
         self._filesystem = filesystem
         self._tables = tables
         self._kernel = kernel
+        self._sizes = FileSizes(filesystem, tables, kernel)
 
     @answers(Opcode.FALLOCATE)
     async def allocate(self, request: RawRequest) -> bytes:
@@ -208,6 +209,8 @@ class HoleHandlers:
         with self._tables.pages.hold(target.inode), self._tables.changing(target.inode):
             length = min(length, _COPY_MAX_BYTES)
             copied = await self._filesystem.copy_range(source, offset, target, target_offset, length)
+        # The kernel has cut the length at its own size without asking, and would do so again.
+        await self._sizes.extend(source.state, drop_pages=True)
         return _COPY_OUT.pack(copied)
 
     def _may_be_mapped(self, handle: "Handle") -> bool:

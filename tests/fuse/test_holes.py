@@ -153,6 +153,23 @@ def test_copy_file_range_keeps_holes_and_clears_what_was_there(mounts: tuple[Pat
     assert (mounts[1] / "to").read_bytes() == content
 
 
+@pytest.mark.parametrize("is_read", [False, True])
+def test_a_copy_reaches_the_end_that_another_mount_has_written_since_the_open(
+    mounts: tuple[Path, Path], is_read: bool
+) -> None:
+    old, new, name = os.urandom(1000), os.urandom(5000), f"growing-{is_read}"
+    (mounts[0] / name).write_bytes(old)
+    with (mounts[1] / name).open("rb", 0) as source, (mounts[1] / f"{name}.copy").open("wb", 0) as target:
+        if is_read:
+            assert os.pread(source.fileno(), MIB, 0) == old
+        with (mounts[0] / name).open("ab") as appended:
+            appended.write(new)
+        while os.copy_file_range(source.fileno(), target.fileno(), MIB):
+            pass
+        assert os.pread(source.fileno(), MIB, 0) == old + new
+    assert (mounts[0] / f"{name}.copy").read_bytes() == old + new
+
+
 TOOLS = {
     "cp": ["cp", "--sparse=always", "source", "copy"],
     "cp-auto": ["cp", "source", "copy"],
