@@ -108,9 +108,10 @@ class SpeculativeReplies:
         keeper = self._keepers.get(session)
         if keeper is None or self._connections.get(session) is not context.connection:
             return False
-        # The request counts twice, because its bytes come back in the session's own entry.
-        earned_bytes = EARNED_BYTES + 2 * request.ByteSize() + (reply.ByteSize() if reply else 0)
-        keeper.credit_bytes = min(keeper.credit_bytes + earned_bytes, CREDIT_MAX_BYTES)
+        if keeper.credit_bytes < CREDIT_MAX_BYTES:  # ByteSize encodes the whole message
+            # The request counts twice, because its bytes come back in the session's own entry.
+            earned_bytes = EARNED_BYTES + 2 * request.ByteSize() + (reply.ByteSize() if reply else 0)
+            keeper.credit_bytes = min(keeper.credit_bytes + earned_bytes, CREDIT_MAX_BYTES)
         return self.shows(session)
 
     def shows(self, session: int) -> bool:
