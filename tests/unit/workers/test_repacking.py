@@ -82,6 +82,23 @@ async def test_snapshots_follow_and_keep_only_what_they_show(tmp_path: Path) -> 
         await world.check()
 
 
+async def test_a_pack_of_truncated_files_shrinks_when_their_snapshot_goes(tmp_path: Path) -> None:
+    async with space_world(tmp_path) as world:
+        machine = world.node.machine
+        snapshots, inodes = SnapshotKeeper(machine, world.node.master), await pack_of(world, 40)
+        await snapshots.take("s")
+        for inode in inodes:
+            await world.truncate(inode, 512)
+        await world.closed()
+        assert [await settle(world) for _ in range(2)] == [40 * 2048] * 2
+
+        await snapshots.delete("s")
+        while machine.change(lambda state: decide_purge(state, 100)).events:
+            pass
+        assert await settle(world) == 40 * 512
+        await world.check()
+
+
 async def test_files_may_change_while_their_pack_is_merged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

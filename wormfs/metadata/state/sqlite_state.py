@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.metadata.database import BackgroundWrite, StateConnection, connect, connect_first
 from wormfs.metadata.page_checksums import FRAME_HEADER_BYTES, PAGE_BYTES, WAL_HEADER_BYTES, wal_path
 from wormfs.metadata.state.access import SqliteAccess, SqliteAccounts, SqliteEnrollment
@@ -127,6 +128,7 @@ class SqliteState:
             self.stripe_index,
             lambda inode: self.inodes.get(inode),  # noqa: PLW0108  # made below
             lambda inode, index: self.content.take_stripe(inode, index),  # noqa: PLW0108
+            self._patches_purged,
         )
         self.inodes: SqliteInodes = SqliteInodes(connection, self.head, self.kept)
         self.names = SqliteNames(connection, self.inodes, self.kept)
@@ -159,6 +161,13 @@ class SqliteState:
         self._open = False
         self._size: StateSize | None = None  # as measured last
         self._load()
+
+    def _patches_purged(self, inode: int, index: int) -> None:
+        """The file may still own the same pack as its snapshot did, and need less of it."""
+        if self.stripe_notes.on_released and (
+            pack := self.content.stripe(inode, overlay_index(page_of(index)))
+        ):
+            self.stripe_notes.note_released(pack.stripe_id)
 
     def _load(self) -> None:
         """Read again what is kept in Python; changes that were not flushed are lost."""

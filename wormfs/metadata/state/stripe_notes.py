@@ -15,7 +15,7 @@ class StripeNoteRows:
         self._numbers = head.numbers
         self._count = head.count
         self.on_released: Callable[[int], None] | None = None
-        """Gets the id of each pack that loses an owner, and has others."""
+        """Gets the id of each pack that still has owners, but of which they may need less now."""
 
     @property
     def pack_count(self) -> int:

@@ -157,8 +157,12 @@ class SqliteUndoRecords:
         index: StripeIndex,
         real_row: Callable[[int], Inode | None],
         take_stripe: Callable[[int, int], Stripe],
+        patches_purged: Callable[[int, int], None] = lambda _inode, _index: None,
     ) -> None:
-        """`take_stripe`: removes the row of an inode and an index from `stripes`, and returns it."""
+        """`take_stripe`: removes the row of an inode and an index from `stripes`, and returns it.
+
+        `patches_purged`: hears of each range whose old patches no snapshot shows any more.
+        """
         self._execute = connection.execute
         self._head = head
         self.snapshots = snapshots
@@ -166,6 +170,7 @@ class SqliteUndoRecords:
         self._index = index
         self._real_row = real_row
         self._take_stripe = take_stripe
+        self._patches_purged = patches_purged
         self._cached_for = 0  # the version of `snapshots` that the next three are true for
         self._showing: dict[int, int] = {}
         self._kept_inodes: dict[int, int] = {}  # the snapshot that has the inode's row
@@ -400,7 +405,9 @@ class SqliteUndoRecords:
             self._execute(f"UPDATE kept_{table.name} SET snapshot = ?1 {this_row}", (heir, *key))
             return []
         remove = f"DELETE FROM kept_{table.name} {this_row} RETURNING {table.values[0]}"
-        ((kept_index,),) = self._execute(remove, (0, *key)).fetchall()
-        if table is not STRIPES or kept_index is None:
+        ((value,),) = self._execute(remove, (0, *key)).fetchall()
+        if table is PATCHES and value is not None:
+            self._patches_purged(*key)
+        if table is not STRIPES or value is None:
             return []
-        return [FileStripe(inode + MADE_UP, self._take_stripe(inode + MADE_UP, kept_index))]
+        return [FileStripe(inode + MADE_UP, self._take_stripe(inode + MADE_UP, value))]
