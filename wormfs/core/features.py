@@ -78,7 +78,7 @@ class Feature(StrEnum):
     MAINTENANCE = "maintenance", (0, 6), Needs.FINALIZE, "nodes in maintenance"
     MEMBERSHIP = "membership", (0, 6), Needs.FINALIZE, "automatic etcd members, and the removal of nodes"
     FAST_DISKS = "fast-disks", (0, 6), Needs.FINALIZE, "metadata on fast disks"
-    RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging worn packs"
+    RELOCATION = "relocation", (0, 6), Needs.FINALIZE, "draining long and open files, and merging packs"
     STRIPE_FOLDERS = "stripe-folders", (0, 6), Needs.FINALIZE, "chunk folders by stripe instead of by file"
     TRASH = "trash", (0, 6), Needs.FINALIZE, "the trash"
     LONG_DELEGATED = "long-delegated", (0, 6), Needs.FINALIZE, "long files that share flushes and packs"

@@ -32,6 +32,7 @@ from wormfs.master.nodes import Nodes
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.operations import content
 from wormfs.metadata.state.convert import stripe_message
+from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.system.retry import retry
@@ -103,17 +104,23 @@ def wastes_last_space(
     return new_k([replace(disk, free_bytes=NUMBER_MAX) for disk in views], policy) > stripe.k
 
 
+def _replaced(state: SqliteState, request: metadata_pb2.AllocateStripesRequest) -> Stripe | None:
+    inode, stripe_id = min(request.inode, NUMBER_MAX), min(request.pack.replaces, NUMBER_MAX)
+    owners = state.content.owners(stripe_id, 1)
+    return owners[0].stripe if owners else state.content.stripe_by_id(inode, stripe_id)
+
+
 def place_over(
-    nodes: Nodes, worn: Stripe | None, request: metadata_pb2.AllocateStripesRequest
+    nodes: Nodes, old: Stripe | None, request: metadata_pb2.AllocateStripesRequest
 ) -> list[types_pb2.Stripe]:
-    """As `place`, for a pack that replaces a worn one. Only the nodes know whether their reserves take it.
+    """As `place`, on the disks of a stripe that a move frees. Only the nodes know if their reserves take it.
 
     Raises NoSpaceError.
     """
-    if worn is None or not may_stay(nodes, worn, request.suspect_disks):
-        raise NoSpaceError(f"the disks of pack {request.pack.replaces} cannot take a shorter pack now")
-    codec = stripe_message(worn).codec
-    return [types_pb2.Stripe(codec=codec, k=worn.k, m=worn.m, disks=worn.disks) for _ in range(request.count)]
+    if old is None or not may_stay(nodes, old, request.suspect_disks):
+        raise NoSpaceError(f"the disks of stripe {request.pack.replaces} cannot take its live bytes now")
+    codec = stripe_message(old).codec
+    return [types_pb2.Stripe(codec=codec, k=old.k, m=old.m, disks=old.disks) for _ in range(request.count)]
 
 
 async def place(
@@ -190,7 +197,7 @@ class StripeAllocator:
         if Permission.SERVE not in context.principal.permissions:  # maintenance goes on in read-only shares
             self._unpaid.check(content.ALLOCATE_STRIPES, request)
             if request.pack.replaces:
-                raise NotPermittedError("only the cluster's nodes replace worn packs")
+                raise NotPermittedError("only the cluster's nodes may use the reserve of a disk")
         outcome = self._machine.remembered(request)
         if outcome is None:
             self._check_allocated(request.caller.session_id, request.count)
@@ -198,9 +205,9 @@ class StripeAllocator:
                 request.abandoned.extend(notes.left_stripes)
                 notes.left_stripes = []
             number, policy, inode = self._placed_as(request)
-            if worn_id := min(request.pack.replaces, NUMBER_MAX):
-                owners = self._machine.read(lambda state: state.content.owners(worn_id, 1))
-                placed = place_over(self._nodes, owners[0].stripe if owners else None, request)
+            if request.pack.replaces:
+                old = self._machine.read(partial(_replaced, request=request))
+                placed = place_over(self._nodes, old, request)
             else:
                 placed = await self._place(policy, request, hosted=self.is_hosted(inode))
             for stripe in placed:

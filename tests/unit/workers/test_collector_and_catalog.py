@@ -49,8 +49,8 @@ async def started(node, every_s=3600):
 
 
 @asynccontextmanager
-async def worn(tmp_path, every_s=3600):
-    """Two files that nobody changes lie in a worn pack, and the catalog is current."""
+async def partly_dead(tmp_path, every_s=3600):
+    """Two files that nobody changes lie in a partly dead pack, and the catalog is current."""
     async with space_world(tmp_path) as world:
         await world.remove(*(await pack_of(world, 4))[:2])
         world.collect()
@@ -76,7 +76,7 @@ async def check_rescue(world, tmp_path):
 async def test_a_rescue_right_after_a_merge_finds_the_files_that_nobody_changed(
     tmp_path, writes, monkeypatch, trouble
 ):
-    async with worn(tmp_path) as (world, first):
+    async with partly_dead(tmp_path) as (world, first):
         node = world.node
         if trouble == "failing":
             writes.is_failing = True
@@ -97,7 +97,7 @@ async def test_a_rescue_right_after_a_merge_finds_the_files_that_nobody_changed(
 
 @pytest.mark.parametrize("is_new_master", [False, True])
 async def test_the_collector_does_not_wait_for_the_interval_of_the_catalog(tmp_path, writes, is_new_master):
-    async with worn(tmp_path) as (world, catalog):
+    async with partly_dead(tmp_path) as (world, catalog):
         await world.repack()
         start_collector(world.node, await started(world.node) if is_new_master else catalog)
         await until(lambda: not world.node.machine.garbage.disks(), "the old pack is deleted")
@@ -106,7 +106,7 @@ async def test_the_collector_does_not_wait_for_the_interval_of_the_catalog(tmp_p
 
 async def test_garbage_on_spinning_disks_waits_for_the_regular_write(tmp_path, writes, monkeypatch):
     monkeypatch.setattr(collector, "SPINNING_PATIENCE_S", 3600)
-    async with worn(tmp_path) as (world, catalog):
+    async with partly_dead(tmp_path) as (world, catalog):
         await world.repack()
         node, hurries = world.node, []
         spinning = node.nodes.map()
@@ -124,7 +124,7 @@ async def test_garbage_on_spinning_disks_waits_for_the_regular_write(tmp_path, w
 @pytest.mark.parametrize("trouble", ["failing", "no first copy", "hanging", "off"])
 async def test_full_disks_get_their_space_back_without_a_catalog(tmp_path, writes, monkeypatch, trouble):
     monkeypatch.setattr(collector, "CATALOG_WAIT_S", 0 if trouble == "hanging" else 3600)
-    async with worn(tmp_path, 0 if trouble == "off" else 3600) as (world, first):
+    async with partly_dead(tmp_path, 0 if trouble == "off" else 3600) as (world, first):
         node, writes.is_failing = world.node, True
         if trouble == "hanging":
             writes.may_go = trio.Event()

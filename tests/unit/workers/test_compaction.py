@@ -10,11 +10,14 @@ import trio
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_inline_drain import Snapshots, _inline_only, before_commit  # noqa: F401
 from tests.unit.workers.test_packing import set_online
+from tests.unit.workers.test_repacking import fill_disks
 from wormfs.core.events import FeaturesEnabled, NewFormatUsed
 from wormfs.core.features import Feature
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.state import Decision
+from wormfs.master.snapshots.keeper import SnapshotKeeper
+from wormfs.system.worker import Worker, listing_workers
 from wormfs.workers.compactor import candidates, planner, worker
 
 pytestmark = pytest.mark.timeout(120)
@@ -269,3 +272,52 @@ async def test_sparse_ranges_move_as_soon_as_the_upgrade_is_final(tmp_path: Path
         world.node.machine.change(lambda _: Decision((FeaturesEnabled(tuple(Feature)),)))
         assert await settled(world) == 2 * QUARTER_BYTES + 5000
         await world.check()
+
+
+@pytest.mark.parametrize("full", [(1, 2), (1, 2, 3, 4)])
+@pytest.mark.parametrize(("encrypted", "is_in_snapshot"), [(False, False), (True, False), (False, True)])
+async def test_files_shrink_on_full_disks(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    full: tuple[int, ...],
+    encrypted: bool,
+    is_in_snapshot: bool,
+) -> None:
+    """Into an overlay, a stripe and a pack."""
+    async with space_world(tmp_path) as world:
+        folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
+        inodes = [await punched(world, folder=folder)]
+        for left_bytes in (STRIPE_BYTES + 3 * QUARTER_BYTES, 3072):
+            inodes.append(await world.make(world.random.randbytes(2 * STRIPE_BYTES), folder))
+            await world.truncate(inodes[-1], left_bytes)
+        if is_in_snapshot:
+            await SnapshotKeeper(world.node.machine, world.node.master).take("s")
+        before = [{each.disks for each in world.node.stripes(inode)} for inode in inodes]
+        fill_disks(world, monkeypatch, dict.fromkeys(full, 0))
+
+        assert await settled(world) == 8 * QUARTER_BYTES + STRIPE_BYTES + 3 * QUARTER_BYTES + 3072
+
+        for inode, disks in zip(inodes, before, strict=True):
+            assert {each.disks for each in world.node.stripes(inode)} <= disks
+        assert [each.index for each in world.node.stripes(inodes[1])] == [0, 1]
+        await world.check()
+
+
+async def test_a_move_that_frees_nothing_leaves_the_reserve_and_says_that_it_waits(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workers: dict[str, Worker] = {}
+    with listing_workers(workers):
+        async with space_world(tmp_path) as world:
+            await world.make_many(20)
+            await world.closed()
+            before = world.stripe_ids()
+            fill_disks(world, monkeypatch, dict.fromkeys(range(1, 5), 0))
+            await world.drain()
+            assert world.stripe_ids() == before
+            assert workers["compaction"].progress().startswith("waits for space")
+
+            fill_disks(world, monkeypatch, {})
+            await world.drain()
+            assert (world.stripe_ids() > before, workers["compaction"].progress()) == (True, "")
+            await world.check()

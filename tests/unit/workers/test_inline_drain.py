@@ -176,7 +176,7 @@ async def test_a_pack_on_a_later_page_counts_in_usage(tmp_path: Path) -> None:
         assert world.stripe(handle.inode).index == overlay_index(1)
         a, b = [await world.usage(folder) for folder in folders]
         assert (b.disk_bytes, b.copies_bytes, b.metadata_bytes) == (3 * a.disk_bytes, 0, 0)
-        await world.repack()  # it is not worn
+        await world.repack()  # too little of it is dead
         assert world.stripe_ids(handle.inode) == world.stripe_ids()
 
 

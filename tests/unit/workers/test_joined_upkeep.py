@@ -84,7 +84,7 @@ async def test_packed_parts_stay_known_as_packs(tmp_path: Path) -> None:
         await world.check()
         before = world.stripe_ids()
         await world.pack()
-        assert (world.packs, len(before - world.stripe_ids())) == ((1, 1), 1)  # the worn pack is merged
+        assert (world.packs, len(before - world.stripe_ids())) == ((1, 1), 1)  # the pack is merged
         await world.check()
 
 

@@ -145,7 +145,7 @@ async def test_files_that_change_meanwhile_keep_their_new_bytes(
 
 
 @pytest.mark.usefixtures("formed_by_older_release")
-async def test_a_worn_pack_is_packed_anew_before_the_upgrade_is_final(tmp_path: Path) -> None:
+async def test_a_partly_dead_pack_is_packed_anew_before_the_upgrade_is_final(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         inodes = await world.make_many(30)
         await world.pack()

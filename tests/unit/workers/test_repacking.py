@@ -1,4 +1,4 @@
-"""Worn packs are found by what changed, and merged under their files and snapshots."""
+"""Partly dead packs are found by what changed, and merged under their files and snapshots."""
 
 from pathlib import Path
 
@@ -34,7 +34,7 @@ async def settle(world: World) -> int:
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-async def test_worn_packs_become_one_and_tails_stay_in_it(tmp_path: Path, encrypted: bool) -> None:
+async def test_partly_dead_packs_become_one_and_tails_stay_in_it(tmp_path: Path, encrypted: bool) -> None:
     async with space_world(tmp_path) as world:
         folder = await world.share(await world.directory(b"d"), encrypted=encrypted)
         long = await world.make(world.random.randbytes(STRIPE_BYTES), folder)
@@ -117,7 +117,7 @@ async def test_files_may_change_while_their_pack_is_merged(
         await world.check()
 
 
-async def test_the_master_serves_others_while_worn_packs_wait_for_disks(tmp_path: Path) -> None:
+async def test_the_master_serves_others_while_partly_dead_packs_wait_for_disks(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await world.remove(*(await pack_of(world, 4))[:2])
         set_online(world, 2)

@@ -1,4 +1,4 @@
-"""Rules for moving bytes of files to a new stripe: out of the metadata, and out of worn packs.
+"""Rules for moving bytes of files to a new stripe: out of the metadata, and out of partly dead packs.
 
 Neither move depends on a file's `change`, only on the bytes that move. So both succeed while programs write
 to the file. No row of an inode changes: a patch counts in `allocated_bytes` as the inline range did.
@@ -191,7 +191,7 @@ def apply_inline_moved(state: State, event: InlineMoved) -> None:
         state.stripe_notes.put_pack(Pack(stripe.stripe_id, event.share, content_bytes))
 
 
-# --- worn packs -----------------------------------------------------------------------------------
+# --- merging packs --------------------------------------------------------------------------------
 
 
 def needed_runs(uses: Iterable[PatchRow]) -> list[Span]:

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from wormfs.core.layout.holes import holes_between, is_dense
 from wormfs.core.layout.segments import resolve_range
 from wormfs.core.limits import MOUNT_PACKED_MAX_BYTES, RANGE_PATCHES_MAX
-from wormfs.core.model.patches import PACK_NUMBER, overlay_number, overlays_in, unpack
+from wormfs.core.model.patches import PACK_NUMBER, is_pack, overlay_number, overlays_in, unpack
 from wormfs.core.model.records import Span, Stripe
 
 WASTE_SHARE = 4
@@ -310,6 +310,20 @@ def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -
         elif is_worth:
             return moves
     return []
+
+
+def replaced_by(page: Page, move: RangeMove, policy: int) -> Stripe | None:
+    """The widest and longest stripe of this policy that a move drops; None unless it drops more than it writes.
+
+    Inline data frees nothing on the disks, and a pack frees nothing until it is merged.
+    """
+    named = [overlay for each in move.contents for overlay in each.layers.overlays]
+    named += [each.layers.stripe for each in move.contents if each.layers.stripe and not move.keeps_stripes]
+    dropped = {each for each in named if each.stripe_id not in page.shared and not is_pack(each.index)}
+    if sum([each.length_bytes for each in dropped]) <= move.length_bytes:
+        return None
+    alike = [each for each in dropped if each.policy == policy]
+    return max(alike, key=lambda each: (each.k, each.length_bytes, each.stripe_id), default=None)
 
 
 def needs_a_look(stripe: Stripe | None, patches: bytes) -> bool:

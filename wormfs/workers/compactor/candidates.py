@@ -69,6 +69,8 @@ class CandidateQueue:
         # Pages that would gain if nothing were shared, by the inode that names the shared chunks.
         self._held = defaultdict[int, set[MoveCandidate]](set)
         self._snapshots: set[int] = set()
+        self.without_disks: set[MoveCandidate] = set()
+        """Those whose last move found no disks."""
 
     def watch(self, kinds: Collection[CandidateKind]) -> None:
         """Have the state report changes. What it has had before needs a scan. No `kinds`: end the reports."""
@@ -80,6 +82,7 @@ class CandidateQueue:
             state.content.on_change, state.stripe_notes.on_released = self._note_change, self._note_released
             state.content.on_inline = self._buffer.note if CandidateKind.INLINE in kinds else None
         for kind in self._noted.keys() - kinds:
+            self.without_disks.difference_update(self._noted[kind])
             self._noted[kind].clear()
         if CandidateKind.INLINE not in kinds:
             self._buffer.clear()
@@ -182,6 +185,7 @@ class CandidateQueue:
         """A look has seen all changes up to `cold_s`. Inline data that stays does not count any more."""
         hot, noted = self.hot_ranges(candidate, cold_s), self._noted[candidate.kind]
         noted.pop(candidate, None)
+        self.without_disks.discard(candidate)
         if hot:
             noted[candidate] = hot
         if candidate.kind is CandidateKind.INLINE:
@@ -192,6 +196,12 @@ class CandidateQueue:
         self.done(candidate, cold_s)
         if candidate.kind is not CandidateKind.FILE:
             self._note(candidate, trio.current_time())
+
+    def wait_for_disks(self, candidate: MoveCandidate, cold_s: float) -> None:
+        """As `postpone`, with the reason."""
+        self.postpone(candidate, cold_s)
+        if candidate in self._noted[candidate.kind]:
+            self.without_disks.add(candidate)
 
 
 def _packs_after(state: SqliteState, after: int) -> tuple[list[MoveCandidate], int | None]:

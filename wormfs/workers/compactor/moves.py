@@ -5,7 +5,7 @@ A move reads as a client does, because the bytes may be encrypted, and it takes 
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import ClassVar, NamedTuple, Self, cast
 
@@ -53,6 +53,8 @@ class ContentMove(ABC):
     target: MoveTarget
     load: PackLoad
     gain: Gain  # without the headers of the new stripe
+    replaced: Stripe | None = field(default=None, kw_only=True)
+    """If the move frees more of the disks than it writes: a stripe that it frees, whose disks may take it."""
     stores_equal_once: ClassVar[bool] = False
 
     @abstractmethod

@@ -57,11 +57,12 @@ def _kind(state: SqliteState, row: Inode) -> PackKind:
     return PackKind(row.policy, row.share, k, row.stripe_size_bytes, compresses)
 
 
-def _of_ranges(state: SqliteState, row: Inode, moves: Sequence[RangeMove]) -> list[ContentMove]:
+def _of_ranges(state: SqliteState, row: Inode, page: Page, moves: Sequence[RangeMove]) -> list[ContentMove]:
     kind, found = _kind(state, row), list[ContentMove]()
     for move in moves:
         load = PackLoad(move.length_bytes, sum([len(each.spans) for each in move.contents]))
-        found.append(MoveOfRanges(row, kind, move.target, load, move.gain, move))
+        replaced = compaction.replaced_by(page, move, row.policy)
+        found.append(MoveOfRanges(row, kind, move.target, load, move.gain, move, replaced=replaced))
     return found
 
 
@@ -81,7 +82,7 @@ async def moves_of_page(
     machine: Machine, row: Inode, page: Page, hot: Collection[int] = ()
 ) -> list[ContentMove]:
     """The moves that the rule wants for the ranges of a page that are not `hot`."""
-    return machine.read(partial(_of_ranges, row=row, moves=await _worthy(page, hot)))
+    return machine.read(partial(_of_ranges, row=row, page=page, moves=await _worthy(page, hot)))
 
 
 def forced_moves(
@@ -93,7 +94,7 @@ def forced_moves(
     ranges = [each for each in layers_of(state, row, indexes) if each.stripe or each.patches or each.inline]
     moves = compaction.into_moves(page, [compaction.content_of(page, each) for each in ranges])
     forced = [each._replace(gain=Gain(forced_bytes=each.length_bytes)) for each in moves]
-    return _of_ranges(state, row, forced)
+    return _of_ranges(state, row, page, forced)
 
 
 class MovePlanner:
@@ -166,7 +167,7 @@ class MovePlanner:
             return []
         kind = PackKind(stripe.policy, note.share, k, row.stripe_size_bytes, bool(stripe.compressed_bytes))
         load = PackLoad(gain.written_bytes, len(runs), len(uses))
-        return [MoveOfPack(row, kind, MoveTarget.PACK, load, gain, stripe, runs)]
+        return [MoveOfPack(row, kind, MoveTarget.PACK, load, gain, stripe, runs, replaced=stripe)]
 
     def _leaving(self, state: SqliteState, pack: Stripe, *, only_foreign: bool = False) -> list[ContentMove]:
         """Moves that take files out of a pack. `only_foreign`: those whose share must not read it."""
@@ -270,7 +271,7 @@ class MovePlanner:
             if takes_patches(state, maps, index, gaps + 1):  # else the file's writer will compact the range
                 ranges.append(of_range)
         spans, kind = [span for each in ranges for span in each], _kind(state, row)
-        # Many scattered writes will be compacted some day, and would then leave a pack worn.
+        # Many scattered writes will be compacted some day, and would then leave dead bytes in a pack.
         most_bytes = min(packs.file_max_bytes(size), size if len(ranges) == 1 else packs.FILE_MAX_BYTES)
         if takes_pack and length_of(spans) <= most_bytes and len(spans) <= MOVED_PIECES_MAX:
             if length_of(spans) >= packs.FILE_MIN_BYTES:

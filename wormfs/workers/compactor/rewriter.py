@@ -95,13 +95,17 @@ async def carry_out(moves: Sequence[ContentMove], work: Shift) -> None:
 async def _store_stripe(move: MoveOfRanges, data: bytes, work: Shift) -> types_pb2.Stripe:
     fs, row, (content,) = await work.client(), move.row, move.ranges.contents
     key, size = await fs.keys.for_writing(row.share), row.stripe_size_bytes
+    writer, index = fs.stripe_writer, content.layers.range_index
     buffer = bytearray(size + STRIPE_SLACK_BYTES)
     buffer[: len(data)] = data
     try:
-        index = content.layers.range_index
-        stripe = await fs.stripe_writer.store(row.inode, index, size, buffer, len(data), key)
+        if move.kind.replaces:  # only a pack's placement can name the disks
+            stripe = await writer.store_pack(move.kind, row.inode, buffer, len(data), key)
+        else:
+            stripe = await writer.store(row.inode, index, size, buffer, len(data), key)
     finally:
-        fs.stripe_writer.done_with(row.inode)
+        writer.done_with(row.inode)
+    stripe.index = index
     held = [(span.offset_bytes, span.end_bytes) for span in content.spans]
     for start, length in holes_between(held, len(data)):
         stripe.holes.add(offset_bytes=start, length_bytes=length)

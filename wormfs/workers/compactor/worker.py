@@ -20,12 +20,13 @@ from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job
 from wormfs.core.placement.new_stripes import new_k
 from wormfs.core.shares.share_keys import newest_key
+from wormfs.core.wording import counted
 from wormfs.master.capabilities import WorkQueue
 from wormfs.master.placing import may_stay
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Worker
 from wormfs.workers.compactor.candidates import CandidateKind, CandidateQueue, MoveCandidate
-from wormfs.workers.compactor.moves import ContentMove, MoveOfPack
+from wormfs.workers.compactor.moves import ContentMove
 from wormfs.workers.compactor.planner import MovePlanner, may_pack
 from wormfs.workers.compactor.rewriter import MoveBatch, carry_out
 from wormfs.workers.space_work import FilesBelow, Shift, SpaceWork
@@ -53,11 +54,16 @@ class Compactor:
         self._queue = CandidateQueue(space.machine, self._buffer)
         self._watched: object = None
         self._urgent_until_s = -inf
-        self._worker = Worker("compaction", "rewrites what wastes space or lies in many pieces", log)
+        purpose = "rewrites what wastes space or lies in many pieces"
+        self._worker = Worker("compaction", purpose, log, progress=self._waiting_text)
         self._drain = Worker("inline-packing", "moves inline data out of the metadata", log)
 
+    def _waiting_text(self) -> str:
+        count = len(self._queue.without_disks)
+        return f"waits for space, or for offline disks, to move {counted(count, 'item')}" if count else ""
+
     def hurry(self) -> None:
-        """Space is short: merge worn packs now, and do not rest for a while."""
+        """Space is short: merge packs now, and do not rest for a while."""
         self._urgent_until_s = trio.current_time() + URGENT_S
         self._worker.wake()
 
@@ -66,7 +72,7 @@ class Compactor:
 
         def pause_s() -> float:
             ages = settings()
-            return min(LOOK_S, ages[CandidateKind.PAGE] / 2, ages[CandidateKind.FILE] or inf)
+            return min(LOOK_S, ages[CandidateKind.PAGE] / 2 or inf, ages[CandidateKind.FILE] or inf)
 
         async def compact() -> None:
             ages = {kind: age_s for kind, age_s in settings().items() if age_s}
@@ -183,7 +189,7 @@ class Compactor:
                 yield from (*found, None)
 
     async def work(self, job: Job, tally: JobTally, goes_on: Callable[[], bool]) -> None:
-        """Do a job: pack the small files below its path that nobody writes, and merge their worn packs."""
+        """Do a job: pack the small files below its path that nobody writes, and merge their packs."""
 
         def candidates(state: SqliteState, inodes: list[int]) -> list[MoveCandidate]:
             owned = [each.stripe_id for inode in inodes for each in packs.packs_of(state, inode)]
@@ -192,8 +198,8 @@ class Compactor:
 
         async with self._space.shift(tally, goes_on) as work:
             tally.left_bytes = 0
-            for counted in (tally, None):
-                one = _Pass(self._queue, work, {}, can_wait=False, only_counts=counted)
+            for only_counts in (tally, None):
+                one = _Pass(self._queue, work, {}, can_wait=False, only_counts=only_counts)
                 async for inodes in FilesBelow(self._machine, job.inode or ROOT_INODE):
                     await one.take(self._machine.read(partial(candidates, inodes=inodes)))
                     await work.rest()
@@ -257,11 +263,9 @@ class _Pass:
             self._counted.left_bytes += move.load.length_bytes
             return
         key: object = type(move), move.kind, bool(move.gain.forced_bytes)
-        if isinstance(move, MoveOfPack) and not self._has_disks(move.kind):
-            # Then packs on the same disks are merged onto these. The new one is as safe as they were, and
-            # each of the disks gains space, so the nodes let it use their reserves.
-            key = key, frozenset(move.stripe.disks)
-            move.kind = move.kind._replace(replaces=move.stripe.stripe_id)
+        if (old := move.replaced) and not self._has_disks(move.kind) and may_stay(self._work.nodes, old):
+            # The bytes stay on these disks, and so are as safe as they were. The nodes lend their reserves.
+            key, move.kind = (key, frozenset(old.disks)), move.kind._replace(replaces=old.stripe_id)
         if move.target is not MoveTarget.PACK:  # the planner has asked the rule
             await self._write(key, MoveBatch.of(candidate, move))
         elif (batch := self._filling.get(key)) is None or not batch.add(candidate, move):
@@ -286,40 +290,36 @@ class _Pass:
         machine = self._work.machine
         views = self._work.nodes.views(hosted=bool(machine.read(partial(newest_key, share=kind.share))))
         policy = machine.cluster.policies[kind.policy]
-        is_weak = packs.is_weakened(views, policy) and not may_be_weak
-        if is_weak and self._work.is_job:
-            raise UnavailableError(
-                f"disks are offline or full, so packs would be weaker than policy {policy}: "
-                "bring disks back, or add some"
-            )
-        return not is_weak and (new_k(views, policy) > 0 or self._work.is_job)  # a job says why it fails
+        return new_k(views, policy) > 0 and (may_be_weak or not packs.is_weakened(views, policy))
 
     async def _write(self, key: object, batch: MoveBatch) -> None:
-        work, first, buffer = self._work, batch.moves[0], self._work.master.inline
+        work, kind, buffer = self._work, batch.moves[0].kind, self._work.master.inline
         drains = any(each.kind is CandidateKind.INLINE for each in batch.candidates)
-        if isinstance(first, MoveOfPack) and first.kind.replaces:
-            has_place = may_stay(work.nodes, first.stripe)
-        elif batch.gain.forced_bytes and not self._can_wait:
-            has_place = True  # or the error says why not
-        else:
-            is_urgent = bool(batch.gain.forced_bytes) or (drains and not self._can_wait)
-            has_place = self._has_disks(first.kind, may_be_weak=is_urgent)
-        if drains and not has_place and self._has_disks(first.kind, may_be_weak=True):
-            for each in batch.candidates:  # what counts stays: under pressure, it gets a weaker pack
-                if not buffer.bytes_of(each.number):
-                    self._queue.postpone(each, self.cold_s(each.kind))
-            return
+        is_forced = bool(batch.gain.forced_bytes)
+        may_be_weak = is_forced or (drains and not self._can_wait)
+        has_place = bool(kind.replaces) or self._has_disks(kind, may_be_weak=may_be_weak)
+        if not has_place and self._has_disks(kind, may_be_weak=True):
+            if work.is_job:
+                raise UnavailableError(
+                    "disks are offline or full, so packs would be weaker than policy "
+                    f"{work.machine.cluster.policies[kind.policy]}: bring disks back, or add some"
+                )
+            for each in [each for each in batch.candidates if drains and buffer.bytes_of(each.number)]:
+                del batch.candidates[each]  # what counts stays: under pressure, it gets a weaker pack
+        must_try = work.is_job or (is_forced and not self._can_wait)  # somebody waits for the error
+        settle = self._queue.wait_for_disks
         try:
-            if has_place and key not in self._refused:
+            if (has_place or must_try) and key not in self._refused:
+                settle = self._queue.postpone
                 with work.item(f"the move of {next(iter(batch.candidates))}"):
                     await carry_out(batch.moves, work)
                     if drains:
                         buffer.note_drain(works=True)
                 work.advance(batch.load.length_bytes)
         except NoSpaceError as error:  # other disks may have space
-            self._refused[key] = error
+            self._refused[key], settle = error, self._queue.wait_for_disks
         finally:
-            self._settle(batch, self._queue.postpone)
+            self._settle(batch, settle)
         await work.rest()
 
     def _settle(self, batch: MoveBatch, settle: Callable[[MoveCandidate, float], None]) -> None:
