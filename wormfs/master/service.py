@@ -85,7 +85,7 @@ class MasterService:
         `capability_keys`: those that all nodes know.
         """
         self._machine = machine
-        self._nodes = nodes
+        self.nodes = nodes
         self._admission = admission = SessionAdmission(machine, lease_s)
         self.leases, self.space_waits = admission.leases, admission.space_waits
         self.recalls = recalls = Recalls(admission)
@@ -330,7 +330,7 @@ class MasterService:
     async def _commit(
         self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None
     ) -> filesystem_pb2.AttrReply:
-        if request.stripes and any(is_outdated(self._nodes, each) for each in request.stripes):
+        if request.stripes and any(is_outdated(self.nodes, each) for each in request.stripes):
             await self._admission.admit(request.caller.session_id, context.connection)
             if self._machine.remembered(request) is None:
                 raise StaleError(f"inode {request.inode}: disks of a new stripe have left: store it again")
@@ -355,7 +355,7 @@ class MasterService:
         self, _: RequestContext, request: filesystem_pb2.StatFsRequest, __: DataBuffer | None
     ) -> filesystem_pb2.StatFsReply:
         hosted = self._allocator.is_hosted(request.inode)
-        total, free = self._nodes.space_bytes(hosted=hosted)
+        total, free = self.nodes.space_bytes(hosted=hosted)
         policy = self._machine.read(lambda state: policy_for(state, request.inode or ROOT_INODE))
         width = policy.k + policy.m
         reply = filesystem_pb2.StatFsReply(
@@ -365,7 +365,7 @@ class MasterService:
             free_inodes=1 << 40,
             room_bytes=0
             if self._machine.keeper.short_of_space
-            else self._nodes.available_bytes(policy, hosted=hosted),
+            else self.nodes.available_bytes(policy, hosted=hosted),
         )
         if request.without_quotas:  # fallocate asks, and must not fail for space that the trash gives up
             reply.free_bytes += totals(self._machine.keeper.identity).size_bytes

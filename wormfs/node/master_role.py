@@ -368,9 +368,9 @@ class MasterRole:
     def _start_saving(self, cluster: Cluster, nursery: trio.Nursery) -> None:
         """Start compaction and dedup, and let them do their jobs."""
         connect = space_work.connector(self._parts.seeds)
-        space = space_work.SpaceWork(self._machine, self.nodes, cluster.master, connect)
-        compactor = Compactor(space)
-        dedup = Dedup(space, StripeCopier(cluster.links, self._machine.cluster.id))
+        parts = self._machine, self.nodes, cluster.master
+        compactor = Compactor(space_work.SpaceWork(*parts, connect))
+        dedup = Dedup(*parts, StripeCopier(cluster.links, self._machine.cluster.id), connect)
         cluster.jobs.savers |= {JobKind.PACK: compactor.work, JobKind.DEDUP: dedup.work}
         assert cluster.trash is not None
         cluster.trash.hurry_compactor = compactor.hurry

@@ -41,6 +41,8 @@ from wormfs.core.model.jobs import Job
 from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import FileStripe, Inode, Span
 from wormfs.core.namespace.changes import existing_inode
+from wormfs.master.nodes import Nodes
+from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -49,7 +51,7 @@ from wormfs.system.worker import Seconds, Worker, item, seconds_of
 from wormfs.workers.compactor.moves import ContentMove, read_pack
 from wormfs.workers.compactor.planner import forced_moves, moves_of_page, would_decrypt
 from wormfs.workers.compactor.rewriter import carry_out
-from wormfs.workers.space_work import FILES_AT_ONCE, EndedError, FilesBelow, Shift, SpaceWork
+from wormfs.workers.space_work import FILES_AT_ONCE, Connect, EndedError, FilesBelow, Shift, SpaceWork
 from wormfs.workers.stripe_copier import StripeCopier
 from wormfs.workers.tally import JobTally
 
@@ -123,9 +125,11 @@ async def _digest(fs: FileSystem, each: FileStripe, data: bytes | bytearray) -> 
 class Dedup:
     """The worker that stores equal stripes once."""
 
-    def __init__(self, space: SpaceWork, copier: StripeCopier) -> None:
-        self._space = space
-        self._machine, self._nodes, self._master, _ = space
+    def __init__(
+        self, machine: Machine, nodes: Nodes, master: MasterService, copier: StripeCopier, connect: Connect
+    ) -> None:
+        self._space = SpaceWork(machine, nodes, master, connect)
+        self._machine, self._nodes, self._master = machine, nodes, master
         self._copier = copier
         self._tails = LruDict[tuple[bytes, int, int], PackedTail](TAILS_MAX)  # by digest, share and policy
 

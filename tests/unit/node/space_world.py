@@ -223,4 +223,5 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
             open_filesystem(addresses, label="one", options=OPTIONS) as one,
             open_filesystem(addresses, label="other", options=OPTIONS) as other,
         ):
-            yield World(node, addresses, one, other, space, Dedup(space, node.copier), Compactor(space))
+            dedup = Dedup(node.machine, node.nodes, node.master, node.copier, space.connect)
+            yield World(node, addresses, one, other, space, dedup, Compactor(space))

@@ -51,14 +51,14 @@ def may_pack(machine: Machine, master: MasterService) -> bool:
     return machine.cluster.has(Feature.PACKS) and master.formats.allows(Feature.PACKS)
 
 
-def _kind(state: SqliteState, row: Inode) -> PackKind:
+def pack_kind(state: SqliteState, row: Inode) -> PackKind:
     """The kind of pack that takes bytes of a file."""
     k, compresses = state.policies.all[row.policy].k, settings_for(state, row).compression != OFF
     return PackKind(row.policy, row.share, k, row.stripe_size_bytes, compresses)
 
 
 def _of_ranges(state: SqliteState, row: Inode, page: Page, moves: Sequence[RangeMove]) -> list[ContentMove]:
-    kind, found = _kind(state, row), list[ContentMove]()
+    kind, found = pack_kind(state, row), list[ContentMove]()
     for move in moves:
         load = PackLoad(move.length_bytes, sum([len(each.spans) for each in move.contents]))
         replaced = compaction.replaced_by(page, move, row.policy)
@@ -270,7 +270,7 @@ class MovePlanner:
             gaps = sum([one.end_bytes < other.offset_bytes for one, other in pairwise(of_range)])
             if takes_patches(state, maps, index, gaps + 1):  # else the file's writer will compact the range
                 ranges.append(of_range)
-        spans, kind = [span for each in ranges for span in each], _kind(state, row)
+        spans, kind = [span for each in ranges for span in each], pack_kind(state, row)
         # Many scattered writes will be compacted some day, and would then leave dead bytes in a pack.
         most_bytes = min(packs.file_max_bytes(size), size if len(ranges) == 1 else packs.FILE_MAX_BYTES)
         if takes_pack and length_of(spans) <= most_bytes and len(spans) <= MOVED_PIECES_MAX:
@@ -287,7 +287,7 @@ class MovePlanner:
 
 
 def _of_file(state: SqliteState, row: Inode, gain: Gain) -> ContentMove:
-    return MoveOfFile(row, _kind(state, row), MoveTarget.PACK, PackLoad(row.size_bytes), gain)
+    return MoveOfFile(row, pack_kind(state, row), MoveTarget.PACK, PackLoad(row.size_bytes), gain)
 
 
 def _of_inline(
