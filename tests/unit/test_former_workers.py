@@ -15,7 +15,12 @@ pytestmark = pytest.mark.timeout(120)
 
 def workers_of(world: World) -> list:
     node, old = world.node, lambda name: import_module(f"wormfs.workers.{name}")
-    parts = {"machine": node.machine, "nodes": node.nodes, "master": node.master, "connect": world.space.connect}
+    parts = {
+        "machine": node.machine,
+        "nodes": node.nodes,
+        "master": node.master,
+        "connect": world.space.connect,
+    }
     return [
         old("inline_drain").InlineDrain(**parts),
         old("packing").Packer(**parts),

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import replace
+from enum import Enum, auto
 from functools import partial
 from math import inf
 from random import Random
@@ -11,6 +12,7 @@ import trio
 
 from wormfs.codec.erasure import codec_for
 from wormfs.core.auth.access import Permission
+from wormfs.core.content.packs import is_weakened
 from wormfs.core.content.writing import decide_abandon
 from wormfs.core.errors import (
     InvalidError,
@@ -24,12 +26,13 @@ from wormfs.core.limits import ALLOCATE_MAX, NUMBER_MAX, ROOT_INODE
 from wormfs.core.lru import LruDict
 from wormfs.core.model.records import Stripe
 from wormfs.core.placement.new_stripes import Placement, PlacementRun, in_runs, new_k, place_stripes
-from wormfs.core.shares.share_keys import is_encrypted
+from wormfs.core.shares.share_keys import is_encrypted, newest_key
 from wormfs.core.types import Policy
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.format_gate import FormatGate
 from wormfs.master.nodes import Nodes
 from wormfs.master.unpaid import UnpaidShares
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.operations import content
 from wormfs.metadata.state.convert import stripe_message
 from wormfs.metadata.state.sqlite_state import SqliteState
@@ -80,6 +83,22 @@ def is_outdated(nodes: Nodes, stripe: types_pb2.Stripe) -> bool:
     except NotFoundError:
         return True
     return len(absent & nodes.offline(GONE_S).keys()) > stripe.m
+
+
+class DiskSupply(Enum):
+    """What the disks with space offer a new stripe."""
+
+    NONE = auto()
+    WEAK = auto()  # it would be narrower or less safe than on a healthy cluster
+    SOUND = auto()
+
+
+def disk_supply(machine: Machine, nodes: Nodes, policy: int, share: int) -> DiskSupply:
+    """For a stripe of the policy and the share with these numbers."""
+    views = nodes.views(hosted=bool(machine.read(partial(newest_key, share=share))))
+    if new_k(views, wanted := machine.cluster.policies[policy]) < 1:
+        return DiskSupply.NONE
+    return DiskSupply.WEAK if is_weakened(views, wanted) else DiskSupply.SOUND
 
 
 def may_stay(nodes: Nodes, stripe: Stripe, suspects: Iterable[int] = ()) -> bool:

@@ -29,7 +29,6 @@ from wormfs.core.content.dedup import (
     packed_tail,
     twins_of,
 )
-from wormfs.core.content.packs import is_weakened
 from wormfs.core.errors import DataLossError, NoKeyError, NoSpaceError, NotFoundError, StaleError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import MoveTarget, Page
@@ -42,6 +41,7 @@ from wormfs.core.model.patches import overlay_index, page_of
 from wormfs.core.model.records import FileStripe, Inode, Span
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.master.nodes import Nodes
+from wormfs.master.placing import DiskSupply, disk_supply
 from wormfs.master.service import MasterService
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.convert import stripe_message
@@ -171,7 +171,7 @@ class Dedup:
             number += 1
 
     async def _carry_out(self, move: ContentMove, work: Shift) -> None:
-        if not is_weakened(self._nodes.views(), self._machine.cluster.policies[move.kind.policy]):
+        if disk_supply(self._machine, self._nodes, move.kind.policy, move.kind.share) is not DiskSupply.WEAK:
             await carry_out([move], work)
 
     async def run(self, after_s: Seconds) -> None:

@@ -313,7 +313,7 @@ def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -
 
 
 def replaced_by(page: Page, move: RangeMove, policy: int) -> Stripe | None:
-    """The widest and longest stripe of this policy that a move drops; None unless it drops more than it writes.
+    """The widest and longest stripe of this policy that a move drops, if it drops more than it writes.
 
     Inline data frees nothing on the disks, and a pack frees nothing until it is merged.
     """

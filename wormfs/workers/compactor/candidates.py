@@ -69,8 +69,7 @@ class CandidateQueue:
         # Pages that would gain if nothing were shared, by the inode that names the shared chunks.
         self._held = defaultdict[int, set[MoveCandidate]](set)
         self._snapshots: set[int] = set()
-        self.without_disks: set[MoveCandidate] = set()
-        """Those whose last move found no disks."""
+        self.without_disks: set[MoveCandidate] = set()  # those whose last move found none
 
     def watch(self, kinds: Collection[CandidateKind]) -> None:
         """Have the state report changes. What it has had before needs a scan. No `kinds`: end the reports."""
@@ -191,16 +190,12 @@ class CandidateQueue:
         if candidate.kind is CandidateKind.INLINE:
             self._buffer.forget(candidate.number)
 
-    def postpone(self, candidate: MoveCandidate, cold_s: float) -> None:
+    def postpone(self, candidate: MoveCandidate, cold_s: float, *, lacks_disks: bool = False) -> None:
         """As `done`, but it gets another look, as if it had changed now. A file waits for the next scan."""
         self.done(candidate, cold_s)
         if candidate.kind is not CandidateKind.FILE:
             self._note(candidate, trio.current_time())
-
-    def wait_for_disks(self, candidate: MoveCandidate, cold_s: float) -> None:
-        """As `postpone`, with the reason."""
-        self.postpone(candidate, cold_s)
-        if candidate in self._noted[candidate.kind]:
+        if lacks_disks and candidate in self._noted[candidate.kind]:
             self.without_disks.add(candidate)
 
 

@@ -19,6 +19,7 @@ from wormfs.core.layout.compaction import MOVED_PIECES_MAX, Gain, MoveTarget, to
 from wormfs.core.layout.holes import holes_between
 from wormfs.core.model.snapshot_inodes import real_inode
 from wormfs.master.placing import is_outdated
+from wormfs.metadata.state.convert import hole_messages
 from wormfs.rpc.v1 import types_pb2
 from wormfs.workers.compactor.candidates import MoveCandidate
 from wormfs.workers.compactor.moves import ContentMove, MoveOfRanges, NewStripe, PackLoad
@@ -107,6 +108,5 @@ async def _store_stripe(move: MoveOfRanges, data: bytes, work: Shift) -> types_p
         writer.done_with(row.inode)
     stripe.index = index
     held = [(span.offset_bytes, span.end_bytes) for span in content.spans]
-    for start, length in holes_between(held, len(data)):
-        stripe.holes.add(offset_bytes=start, length_bytes=length)
+    stripe.holes.extend(hole_messages(holes_between(held, len(data))))
     return stripe

@@ -11,18 +11,15 @@ from math import inf
 
 import trio
 
-from wormfs.client.master.pack_files import PackKind
 from wormfs.core.content import packs
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.features import Feature
 from wormfs.core.layout.compaction import MoveTarget
 from wormfs.core.limits import ROOT_INODE
 from wormfs.core.model.jobs import Job
-from wormfs.core.placement.new_stripes import new_k
-from wormfs.core.shares.share_keys import newest_key
 from wormfs.core.wording import counted
 from wormfs.master.capabilities import WorkQueue
-from wormfs.master.placing import may_stay
+from wormfs.master.placing import DiskSupply, disk_supply, may_stay
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.system.worker import Worker
 from wormfs.workers.compactor.candidates import CandidateKind, CandidateQueue, MoveCandidate
@@ -233,6 +230,7 @@ class _Pass:
         self._cold_s = {kind: trio.current_time() - age_s for kind, age_s in ages.items()}
         self._can_wait = can_wait
         self._counted = only_counts
+        self._supply = partial(disk_supply, work.machine, work.nodes)
         self._planner = MovePlanner(queue, work, can_wait=can_wait)
         self._seen: set[MoveCandidate] = set()  # a commit must not name the same ranges twice
         self._filling: dict[object, MoveBatch] = {}
@@ -263,9 +261,10 @@ class _Pass:
             self._counted.left_bytes += move.load.length_bytes
             return
         key: object = type(move), move.kind, bool(move.gain.forced_bytes)
-        if (old := move.replaced) and not self._has_disks(move.kind) and may_stay(self._work.nodes, old):
+        old, kind, nodes = move.replaced, move.kind, self._work.nodes
+        if old and self._supply(kind.policy, kind.share) is not DiskSupply.SOUND and may_stay(nodes, old):
             # The bytes stay on these disks, and so are as safe as they were. The nodes lend their reserves.
-            key, move.kind = (key, frozenset(old.disks)), move.kind._replace(replaces=old.stripe_id)
+            key, move.kind = (key, frozenset(old.disks)), kind._replace(replaces=old.stripe_id)
         if move.target is not MoveTarget.PACK:  # the planner has asked the rule
             await self._write(key, MoveBatch.of(candidate, move))
         elif (batch := self._filling.get(key)) is None or not batch.add(candidate, move):
@@ -285,41 +284,32 @@ class _Pass:
         if self._refused:
             raise next(iter(self._refused.values()))
 
-    def _has_disks(self, kind: PackKind, *, may_be_weak: bool = False) -> bool:
-        """Whether a new stripe gets disks with space, and is as strong as on a healthy cluster."""
-        machine = self._work.machine
-        views = self._work.nodes.views(hosted=bool(machine.read(partial(newest_key, share=kind.share))))
-        policy = machine.cluster.policies[kind.policy]
-        return new_k(views, policy) > 0 and (may_be_weak or not packs.is_weakened(views, policy))
-
     async def _write(self, key: object, batch: MoveBatch) -> None:
         work, kind, buffer = self._work, batch.moves[0].kind, self._work.master.inline
         drains = any(each.kind is CandidateKind.INLINE for each in batch.candidates)
         is_forced = bool(batch.gain.forced_bytes)
-        may_be_weak = is_forced or (drains and not self._can_wait)
-        has_place = bool(kind.replaces) or self._has_disks(kind, may_be_weak=may_be_weak)
-        if not has_place and self._has_disks(kind, may_be_weak=True):
-            if work.is_job:
-                raise UnavailableError(
-                    "disks are offline or full, so packs would be weaker than policy "
-                    f"{work.machine.cluster.policies[kind.policy]}: bring disks back, or add some"
-                )
-            for each in [each for each in batch.candidates if drains and buffer.bytes_of(each.number)]:
-                del batch.candidates[each]  # what counts stays: under pressure, it gets a weaker pack
+        supply = DiskSupply.SOUND if kind.replaces else self._supply(kind.policy, kind.share)
+        is_too_weak = supply is DiskSupply.WEAK and not (is_forced or (drains and not self._can_wait))
+        if is_too_weak and work.is_job:
+            raise UnavailableError(
+                "disks are offline or full, so packs would be weaker than policy "
+                f"{work.machine.cluster.policies[kind.policy]}: bring disks back, or add some"
+            )
+        if is_too_weak and drains:  # what counts stays: under pressure, it gets a weaker pack
+            batch.candidates = {each: 0 for each in batch.candidates if not buffer.bytes_of(each.number)}
         must_try = work.is_job or (is_forced and not self._can_wait)  # somebody waits for the error
-        settle = self._queue.wait_for_disks
+        waits = is_too_weak or (supply is DiskSupply.NONE and not must_try) or key in self._refused
         try:
-            if (has_place or must_try) and key not in self._refused:
-                settle = self._queue.postpone
+            if not waits:
                 with work.item(f"the move of {next(iter(batch.candidates))}"):
                     await carry_out(batch.moves, work)
                     if drains:
                         buffer.note_drain(works=True)
                 work.advance(batch.load.length_bytes)
         except NoSpaceError as error:  # other disks may have space
-            self._refused[key], settle = error, self._queue.wait_for_disks
+            self._refused[key], waits = error, True
         finally:
-            self._settle(batch, settle)
+            self._settle(batch, partial(self._queue.postpone, lacks_disks=waits))
         await work.rest()
 
     def _settle(self, batch: MoveBatch, settle: Callable[[MoveCandidate, float], None]) -> None:
