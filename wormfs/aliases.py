@@ -572,7 +572,8 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.discovery.search": {"Wanted": "WantedCluster"},
     "wormfs.etcd.member.begin": {"Beginning": "MemberStart"},
     "wormfs.former_workers": {
-        "Folding": "Compactor",
+        "Compactor": "PatchCompactor",
+        "Folding": "PatchCompactor",
         "Packing": "Packer",
         "may_pack": "wormfs.workers.compactor.planner:may_pack",
         "pack_kind": "wormfs.workers.compactor.planner:pack_kind",

@@ -97,7 +97,7 @@ class InlineDrain(_FormerWorker):
         await self._compactor.look({self._kind: after_s})
 
 
-class Compactor(_FormerWorker):
+class PatchCompactor(_FormerWorker):
     """Merges patches into their stripes."""
 
     _kind = CandidateKind.PAGE
