@@ -49,7 +49,7 @@ class AppendRest:
         self._until_s = 0.0
         self._is_writing: Callable[[], bool] = bool
         self._unleased_offset_bytes = 0
-        self._changed = trio.Event()
+        self._changed = trio.lowlevel.ParkingLot()
 
     @property
     def expected(self) -> bool:
@@ -67,7 +67,7 @@ class AppendRest:
         """After `inherit`: the kernel's requests are read from now on."""
         self._unleased_offset_bytes = unleased_offset_bytes
         self._until_s = trio.current_time() + TAKEOVER_WAIT_S
-        self._wake()
+        self._changed.unpark_all()
 
     @property
     def unleased_offset_bytes(self) -> int:
@@ -106,19 +106,15 @@ class AppendRest:
         if handle is not None and self._handle is not handle:
             return False
         self._handle = None
-        self._wake()
+        self._changed.unpark_all()
         return True
-
-    def _wake(self) -> None:
-        self._changed.set()
-        self._changed = trio.Event()
 
     async def wait_ended(self) -> None:
         """Wait until no piece is expected, REST_WAIT_MAX_S at most. A later append does not count as one."""
         with trio.move_on_after(REST_WAIT_MAX_S):
             while self.expected:
                 with trio.move_on_at(max(self._until_s, trio.current_time() + _LOOK_S)):
-                    await self._changed.wait()
+                    await self._changed.park()
         if self._handle is not None:
             log.info("the wait for the rest of an append timed out")
         self.end()

@@ -119,7 +119,7 @@ class DelegatedCommands:
         self.packs: PackWriter
         """Set it before a command has a file."""
         self._acknowledged = 0
-        self._due, self._wake, self._round_ended = trio.Event(), trio.Event(), trio.Event()
+        self._due, self._wake, self._round_ended = trio.Event(), trio.Event(), trio.lowlevel.ParkingLot()
         self._has_pack = False  # one was written since the last round
         self._is_hurried = self._lacks_credit = False  # then packs that are not full are written, too
         self.count = 0
@@ -269,14 +269,14 @@ class DelegatedCommands:
         """Wait until the next attempt to confirm commands has ended. There must be unconfirmed ones."""
         self._is_hurried = True
         self._wake.set()
-        await self._round_ended.wait()
+        await self._round_ended.park()
 
     async def wait_credit(self, file_bytes: int) -> None:
         """Wait until `has_credit`. Packs are cut short only if no round is under way that may give credit."""
         while not self.has_credit(trio.current_time(), file_bytes):
             self._lacks_credit = True
             self._wake.set()
-            await self._round_ended.wait()
+            await self._round_ended.park()
 
     async def wait_sent(self) -> None:
         """Wait until all commands so far have left this process, are confirmed, or are lost."""
@@ -344,8 +344,7 @@ class DelegatedCommands:
             except WormError as error:
                 self._lose(error.message)
             self._lacks_credit = False
-            self._round_ended.set()
-            self._round_ended = trio.Event()
+            self._round_ended.unpark_all()
 
     def _pack_tried(self, _files: Sequence[PackFile]) -> None:
         self._has_pack = True
