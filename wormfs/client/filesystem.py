@@ -147,7 +147,7 @@ class FileSystem:
     ) -> None:
         """Operations on the content of open files."""
         quick = QuickReader(files, options)
-        reading = ReadRequests(files, quick)
+        reading = ReadRequests(files)
         writing = WriteRequests(files, options)
         flushing = FlushRequests(files, self.delegated, uploads, options)
         sparse = SparseFiles(files, writing, options)

@@ -11,7 +11,6 @@ from wormfs.client.content.file_reader import LOCKED_TRIES, OPTIMISTIC_TRIES
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.leases.open_files import OpenFiles
-from wormfs.client.requests.quick_reading import QuickReader
 from wormfs.core.errors import (
     BadHandleError,
     ChunksRefusedError,
@@ -38,13 +37,12 @@ def check_open_for_reading(handle: Handle) -> None:
 class ReadRequests:
     """Reads ranges of files, again if others change or replace them meanwhile."""
 
-    def __init__(self, files: OpenFiles, quick: QuickReader) -> None:
+    def __init__(self, files: OpenFiles) -> None:
         self._session = files.session
         self._peers = files.session.peers
         self._maps = files.maps
         self._reader = files.maps.reader
         self._locks = files.locks
-        self._quick = quick
 
     async def read(self, handle: Handle, offset_bytes: int, length_bytes: int) -> Buffer:
         """Return up to `length_bytes`; fewer only at the end of the file.
@@ -52,9 +50,6 @@ class ReadRequests:
         The answer may be a view that is valid only until the caller's next await: copy it to keep
         it. Raises DataLossError (EIO) when the bytes cannot be rebuilt.
         """
-        known = self._quick.read_now(handle, offset_bytes, length_bytes, None)
-        if known is not None:
-            return known
         check_open_for_reading(handle)
         state = handle.state
         if state.kernel_pages is None or not state.leases.can_write:  # else a recall waits for this read
