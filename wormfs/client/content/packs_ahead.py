@@ -12,8 +12,8 @@ FETCH_SCORE = 16
 NEXT_SCORE = 8
 """A file that begins where the last one of its pack ended counts so much."""
 SHORT_SCORE = 4
-"""So much counts a file that is shorter than REQUEST_BYTES. One of up to so many times that length counts 1.
-A longer one counts nothing: by the time its pack were due, most of it would have been read."""
+"""Any other file counts so much, divided by the number of REQUEST_BYTES that it reaches into. So a long one
+counts nothing: by the time its pack were due, most of it would have been read."""
 REQUEST_BYTES = 2 * CHECKSUM_BLOCK_BYTES
 """What a saved request is worth. Each file earns this and its own length."""
 CREDIT_MAX_BYTES = 12 << 20
@@ -61,10 +61,7 @@ class PacksAhead:
         if file_bytes >= LONG_READ_BYTES or pack_bytes > self.limit_bytes:
             return False
         _, score, end_bytes = self._packs.pop(stripe_id) or (0, 0, -1)
-        if start_bytes == end_bytes:
-            score += NEXT_SCORE
-        elif file_bytes < SHORT_SCORE * REQUEST_BYTES:
-            score += SHORT_SCORE if file_bytes < REQUEST_BYTES else 1
+        score += NEXT_SCORE if start_bytes == end_bytes else SHORT_SCORE // (1 + file_bytes // REQUEST_BYTES)
         if score < FETCH_SCORE:
             self._packs.put(stripe_id, (pack_bytes, score, start_bytes + file_bytes))
         return score >= FETCH_SCORE
