@@ -324,8 +324,13 @@ NAMES: dict[str, dict[str, str]] = {
         "without_master": "wormfs.client.status:without_master",
     },
     "wormfs.cli.undelete": {"Copy": "wormfs.fs.versions:SnapshotVersion"},
-    "wormfs.client.caches.fetched_ahead": {"Tree": "FetchedTree", "Page": "FetchedPage"},
+    "wormfs.client.caches.fetched_ahead": {
+        "Tree": "FetchedTree",
+        "Page": "FetchedPage",
+        "FetchedAhead.drop_inode": "changed",
+    },
     "wormfs.client.caches.held_state": {"Directory": "HeldDirectory"},
+    "wormfs.client.caches.known_directories": {"KnownDirectories.drop_attributes": "changed"},
     "wormfs.client.caches.scans": {"Plan": "FetchPlan"},
     "wormfs.client.content.buffers": {"BytesPool.acquire_room": "acquire_at_least"},
     "wormfs.client.content.commits": {
@@ -347,8 +352,10 @@ NAMES: dict[str, dict[str, str]] = {
         "ExtentRoom": "InlineSpace",
     },
     "wormfs.client.content.segment_reader": {
-        "READS_AT_ONCE": "wormfs.client.content.parallel_reads:READS_AT_ONCE"
+        "READS_AT_ONCE": "wormfs.client.content.parallel_reads:READS_AT_ONCE",
+        "SegmentReader.expect_pack": "expect",
     },
+    "wormfs.client.content.stripe_cache": {"StripeCache.drop_inode": "closed"},
     "wormfs.client.content.stripe_merger": {"StripeMerger.have_map": "_maps.have_map"},
     "wormfs.client.delegated.grants": {
         "ASK_AT": "wormfs.client.caches.misses:ASK_AT",
