@@ -38,6 +38,7 @@ async def test_files_are_read_and_closed_while_their_stripes_are_being_fetched_a
                 assert found == world.files[inode][at : at + step]
             assert mount.stripe_content.cache.streams.used_bytes >= 4 * MIB
             await mount.release(handle)
+            mount.forget([inode])
             await until(lambda: not mount.stripe_content.cache.streams.used_bytes, "the memory is free")
 
 

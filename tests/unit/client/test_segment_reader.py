@@ -10,6 +10,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.read_ahead import ReadPattern
+from wormfs.client.content.stripe_cache import IDLE_S
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import ChunksOfflineError
@@ -210,6 +211,23 @@ async def test_remembered_pieces_are_merged_without_a_read_after_a_close_and_a_s
     await disks.reader.fill_base(InodeState.of_map(reply, ()), 0, merged := bytearray(SIZE))
     assert (merged, disks.requests) == (content, [])
     assert disks.cache.streams.used_bytes <= 16 * SIZE
+
+
+async def test_a_file_that_is_opened_again_is_not_fetched_again_until_the_cache_is_idle(
+    nursery, autojump_clock
+):
+    disks, reply = Disks(nursery), empty_map(1, 8 * SIZE)
+    nursery.start_soon(disks.cache.run)
+    stripes = [disks.stripe(index) for index in range(8)]
+    reply.stripes.extend(stripe for stripe, _ in stripes)
+    content = b"".join(data for _, data in stripes)
+    for _ in range(5):
+        assert await disks.read(InodeState.of_map(reply, ()), ReadPattern(), 0, 8 * SIZE) == content
+        disks.cache.closed(1)
+        await trio.sleep(0.7 * IDLE_S)
+    assert disks.read_bytes == len(content)
+    await trio.sleep(2 * IDLE_S)
+    assert disks.cache.streams.used_bytes == 0
 
 
 async def test_a_read_outlives_the_cancelled_read_whose_fetch_it_shared(nursery, autojump_clock):

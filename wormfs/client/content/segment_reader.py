@@ -27,7 +27,7 @@ from wormfs.core.model.stripes import split_range
 from wormfs.rpc.v1 import types_pb2
 
 SHORT_RANGE_BYTES = 8 * CHECKSUM_BLOCK_BYTES
-"""Up to this length a part of a stripe counts as blocks, and stays cached when its file is closed."""
+"""Up to this length a part of a stripe counts as blocks, which long reads do not evict."""
 
 _Fetch = tuple[types_pb2.Stripe, Cached]
 _Needed = dict[int, tuple[types_pb2.Stripe, list[Range]]]

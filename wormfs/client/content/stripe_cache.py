@@ -16,7 +16,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.options import ClientOptions
 
 IDLE_S = 30.0
-"""The memory of packs is freed after a period of this length in which none was read."""
+"""Packs, and spent entries, are freed after a period of this length in which none of their limit was read."""
 _ENTRY_BYTES = 512
 """The least memory that an entry takes."""
 _SPENT_SHARE = 4
@@ -46,7 +46,7 @@ class Cached:
     end_bytes: int
     buffer: bytearray | memoryview
     fetching: trio.Event | None = None  # until its fetch has ended
-    inode: int = 0  # it is dropped when this file is closed; 0: it stays
+    inode: int = 0  # it is spent when this file is closed, or has been read to here; 0: never
     is_pooled: bool = False
     users: int = 0  # tasks that need the buffer after an await
     has_failed: bool = False
@@ -95,10 +95,12 @@ class StripeCache:
     def used(self, entry: Cached, end_bytes: int) -> None:
         """An entry was read up to this position."""
         limit = entry.limit
-        if limit is None or entry in limit.spent:
+        if limit is None:
             return
         limit.was_read = True
-        if entry.inode and end_bytes >= entry.end_bytes:
+        if entry in limit.spent:
+            limit.spent.move_to_end(entry)
+        elif entry.inode and end_bytes >= entry.end_bytes:
             limit.spent[entry] = limit.entries.pop(entry)
             limit.spent_bytes += _size_bytes(entry)
         else:
@@ -152,7 +154,12 @@ class StripeCache:
             self._pool.release(entry.buffer)
 
     def closed(self, inode: int) -> None:
-        """Free the long ranges that a file's readers have fetched: the kernel has them, or the program."""
+        """A file's long ranges are spent. They stay: its next change drops all its pages from the kernel."""
+        for entry in list(self._of_inode.get(inode, ())):
+            self.used(entry, entry.end_bytes)
+
+    def forget(self, inode: int) -> None:
+        """Free a file's long ranges: it is deleted, or the kernel is short of memory."""
         for entry in list(self._of_inode.get(inode, ())):
             self.drop(entry)
 
@@ -162,12 +169,12 @@ class StripeCache:
             self.drop(entry)
 
     async def run(self) -> NoReturn:
-        """Free the memory of packs whenever they are idle, until cancelled."""
+        """Free idle memory, until cancelled."""
         while True:
-            self.packs.was_read = False
+            self.packs.was_read = self.streams.was_read = False
             await trio.sleep(IDLE_S)
-            if not self.packs.was_read:
-                for entry in list(self.packs.entries):
+            for limit, entries in (self.packs, self.packs.entries), (self.streams, self.streams.spent):
+                for entry in [] if limit.was_read else list(entries):
                     self.drop(entry)
 
 

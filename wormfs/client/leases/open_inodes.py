@@ -233,3 +233,4 @@ class OpenInodes:
         """The kernel dropped these inodes. Their read leases expire by themselves."""
         for inode in inodes:
             self.page_changes.pop(inode, None)
+            self._cache.forget(inode)
