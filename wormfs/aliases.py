@@ -355,7 +355,7 @@ NAMES: dict[str, dict[str, str]] = {
         "READS_AT_ONCE": "wormfs.client.content.parallel_reads:READS_AT_ONCE",
         "SegmentReader.expect_pack": "expect",
     },
-    "wormfs.client.content.stripe_cache": {"StripeCache.drop_inode": "closed"},
+    "wormfs.client.content.stripe_cache": {"StripeCache.drop_inode": "forget"},
     "wormfs.client.content.stripe_merger": {"StripeMerger.have_map": "_maps.have_map"},
     "wormfs.client.delegated.grants": {
         "ASK_AT": "wormfs.client.caches.misses:ASK_AT",
