@@ -11,11 +11,13 @@ from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_inline_drain import Snapshots, _inline_only, before_commit  # noqa: F401
 from tests.unit.workers.test_packing import set_online
 from tests.unit.workers.test_repacking import fill_disks
+from wormfs.codec.chunk_format import parse_header
 from wormfs.core.events import FeaturesEnabled, NewFormatUsed
 from wormfs.core.features import Feature
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, ROOT_INODE
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.state import Decision
+from wormfs.core.types import ChunkKey
 from wormfs.master.snapshots.keeper import SnapshotKeeper
 from wormfs.system.worker import Worker, listing_workers
 from wormfs.workers.compactor import candidates, planner, worker
@@ -300,6 +302,9 @@ async def test_files_shrink_on_full_disks(
         for inode, disks in zip(inodes, before, strict=True):
             assert {each.disks for each in world.node.stripes(inode)} <= disks
         assert [each.index for each in world.node.stripes(inodes[1])] == [0, 1]
+        moved = world.node.stripes(inodes[1])[1]
+        chunk = world.node.store.chunk_path(moved.disks[0], ChunkKey(inodes[1], moved.stripe_id, 0))
+        assert parse_header(chunk.read_bytes()).header.stripe_index == 1  # a rescue may have only this
         await world.check()
 
 

@@ -94,7 +94,7 @@ class _Attempt:
     stripe_size_bytes: int
     key: ShareKey | None
     is_retry: bool  # its bytes have failed on other disks
-    frees_space: bool  # it replaces worn packs on its disks
+    frees_space: bool  # it replaces a longer stripe on its disks
     defers_flush: bool
 
 
@@ -165,10 +165,16 @@ class StripeWriter:
         )
 
     async def store_pack(
-        self, kind: PackKind, inode: int, buffer: bytearray, length_bytes: int, key: ShareKey | None
+        self,
+        kind: PackKind,
+        inode: int,
+        buffer: bytearray,
+        length_bytes: int,
+        key: ShareKey | None,
+        index: int = PACK_INDEX,
     ) -> types_pb2.Stripe:
-        """As `store`, for a pack of this mount. `inode`: one of its files, which the master need not know."""
-        return await self._store(kind, inode, PACK_INDEX, kind.stripe_size_bytes, buffer, length_bytes, key)
+        """As `store`, placed as a pack. `inode`: one of its files, which the master need not know."""
+        return await self._store(kind, inode, index, kind.stripe_size_bytes, buffer, length_bytes, key)
 
     async def _store(
         self,

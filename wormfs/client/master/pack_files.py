@@ -55,7 +55,7 @@ class PackKind(NamedTuple):
     compress: bool
     has_parity: bool = True
     for_objects: bool = False  # the master makes their files later
-    replaces: int = 0  # the stripe id of a worn pack, whose disks it takes although they are full
+    replaces: int = 0  # the id of a stripe that it frees, and whose disks it takes although they are full
 
 
 @dataclass(slots=True, eq=False)

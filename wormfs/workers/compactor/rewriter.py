@@ -101,12 +101,11 @@ async def _store_stripe(move: MoveOfRanges, data: bytes, work: Shift) -> types_p
     buffer[: len(data)] = data
     try:
         if move.kind.replaces:  # only a pack's placement can name the disks
-            stripe = await writer.store_pack(move.kind, row.inode, buffer, len(data), key)
+            stripe = await writer.store_pack(move.kind, row.inode, buffer, len(data), key, index)
         else:
             stripe = await writer.store(row.inode, index, size, buffer, len(data), key)
     finally:
         writer.done_with(row.inode)
-    stripe.index = index
     held = [(span.offset_bytes, span.end_bytes) for span in content.spans]
     stripe.holes.extend(hole_messages(holes_between(held, len(data))))
     return stripe
