@@ -239,6 +239,7 @@ ONE_WRITER = replace(NAMES, names=1, operations=40, reads=200)
 """Only one mount changes anything. While it is away, a master serves the reader."""
 SCRIPTED = replace(CONTENT, changes=150, length_s=3000.0)
 """Its programs pause for so long that they act only when the script says so."""
+ONE_SCRIPTED_WRITER = replace(ONE_WRITER, length_s=SCRIPTED.length_s)
 OVERLAYS = replace(SCRIPTED, overlays=True)
 
 
@@ -289,7 +290,7 @@ PLANTED: dict[str, Bug] = {
     ),
     "a lost state stays lost": Bug(StateKeeper, "_make_again", _forget, NAMES, faults.MASTERS_DISK_FULL),
     "entries adopted behind a gap": Bug(
-        sessions, "may_follow", _follows_always, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER
+        sessions, "may_follow", _follows_always, ONE_SCRIPTED_WRITER, faults.MOUNT_MISSES_A_MASTER
     ),
     "speculative replies over others' entries": Bug(
         SpeculativeReplies, "_entries", _push_only_new, NAMES, faults.MASTER_DIES_WITH_ANSWERS
@@ -308,7 +309,7 @@ PLANTED: dict[str, Bug] = {
         ev,
         "Independent",
         (ev.Independent, ev.NumbersSkipped, ev.StripesAllocated, ev.StripesAbandoned),
-        ONE_WRITER,
+        ONE_SCRIPTED_WRITER,
         faults.MOUNT_MISSES_A_MASTER,
     ),
     "numbers told are given out again": Bug(
@@ -429,7 +430,9 @@ PLANTED: dict[str, Bug] = {
     "a mount forgets its own patches": Bug(
         InodeState, "committed_overlay", _forget, OVERLAYS, faults.PATCHED_AND_READ
     ),
-    "lost changes are not told": Bug(OpenFiles, "on_lost", _forget, ONE_WRITER, faults.MOUNT_MISSES_A_MASTER),
+    "lost changes are not told": Bug(
+        OpenFiles, "on_lost", _forget, ONE_SCRIPTED_WRITER, faults.MOUNT_MISSES_A_MASTER
+    ),
     "bytes that could not be saved are dropped": Bug(
         FileWriter, "_take_back_failed", _drop_failed, SCRIPTED, faults.WRITTEN_WITHOUT_ENOUGH_DISKS
     ),

@@ -51,7 +51,13 @@ ETCD_REPLIES_LOST = repeated(6, step(0, "cut_etcd_one_way", 1.0), busy(0.05))
 MASTER_DEPOSED = repeated(9, step(0, "cut_etcd", 5.0), busy(0.05), busy(3.5))
 MASTER_DIES_WITH_ANSWERS = repeated(9, step(0, "die_with_answers", 1.0))
 MOUNT_DIES_WITH_THE_MASTER = repeated(9, step(0, "die_with_answers", 1.0, amount=MOUNT_DIES), mounts=3)
-MOUNT_MISSES_A_MASTER = repeated(14, does(-0.1, 0, "create", 0), step(0, "miss_a_master", 1.0))
+MOUNT_MISSES_A_MASTER = repeated(
+    26,
+    step(0, "cut_client", 9.5, mount=1),  # else the reader holds the changes up, or replays them in time
+    does(7.9, 0, "create", 0),
+    step(8, "miss_a_master", 1.0),
+    length_s=52,
+)
 MASTERS_DISK_FULL = repeated(9, step(0, "full_disk", 3.0), busy(0.1))
 DELEGATED_COMMANDS_LOST = repeated(9, step(0, "lose_delegated_commands", 1.0))
 MASTER_FROZEN = repeated(8, step(0, "freeze", 5.0), busy(0.5))

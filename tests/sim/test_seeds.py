@@ -32,6 +32,7 @@ QUICKLY_FOUND = (
     "no epoch in the append's compares",
     "fsync saves nothing",
     "lock rights are not recalled",
+    "a file gets another's place in its pack",
 )
 LONG = pytest.mark.unsampled
 pytestmark = pytest.mark.timeout(300)

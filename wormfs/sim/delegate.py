@@ -6,11 +6,14 @@ See docs/design/delegated-operations.md.
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
+from typing import Any
 
 import trio
 
 from wormfs.client.caches import misses
 from wormfs.client.content.entries import KernelCache, NoKernelCache
+from wormfs.client.content.flush_plan import SmallForm, plan_new_file
+from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated import operations
 from wormfs.client.master import pack_files
 from wormfs.client.master.delegated_commands import Place
@@ -122,7 +125,13 @@ def eager_owners(mounts: Sequence[DelegateMount], size: Size) -> Iterator[None]:
             mount.session_expired(number)
         return expire(table, number, now_s)
 
+    def plan_packs(state: InodeState, *arguments: Any, **conditions: Any) -> SmallForm | None:
+        if packs and state.size_bytes > _PACKED_ABOVE_BYTES:
+            conditions["is_crowded"] = True
+        return plan_new_file(state, *arguments, **conditions)
+
     with (
+        replaced(operations, "plan_new_file", plan_packs),
         replaced(LeaseTable, "expire", expiry_noted),
         replaced(misses, "ASK_EVERY", 1),
         replaced(takeover, "EXCLUSIVE_PAGE_MAX", _SHORT_PAGE if pages else EXCLUSIVE_PAGE_MAX),
