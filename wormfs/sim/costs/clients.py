@@ -128,6 +128,7 @@ class Files:
                         for each in self._clients.values():
                             each.must_forget(step.file)
                         client.work.requests += 1
+                        self._name_changes(client)
                         await client.fs.unlink(ROOT_INODE, _name(step.file))
                 case StepKind.SYNC | StepKind.CLOSE:
                     await self._flush(client, step)
@@ -153,7 +154,13 @@ class Files:
         if step.file in self.models:
             return await fs.open((await fs.lookup(ROOT_INODE, _name(step.file))).attributes.inode, flags)
         self.models[step.file] = ModelFile()
+        self._name_changes(client)
         return (await fs.create(ROOT_INODE, _name(step.file), 0o644, 0, 0, flags))[1]
+
+    def _name_changes(self, client: CountedClient) -> None:
+        """Other clients that have files of the directory get a recall of its lease, too."""
+        for other in self._clients.values():
+            other.work.requests += other is not client and bool(other.cached)
 
     async def _access(self, client: CountedClient, step: Step) -> None:
         file = step.file
