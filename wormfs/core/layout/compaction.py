@@ -315,12 +315,15 @@ def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -
 def replaced_by(page: Page, move: RangeMove, policy: int) -> Stripe | None:
     """The widest and longest stripe of this policy that a move drops, if it drops more than it writes.
 
-    Inline data frees nothing on the disks, and a pack frees nothing until it is merged.
+    Inline data frees nothing on the disks, and a pack frees nothing until it is merged. The other moves of
+    the page do not count: they may never be made.
     """
-    named = [overlay for each in move.contents for overlay in each.layers.overlays]
+    moved = {each.layers.range_index for each in move.contents}
+    staying = {overlay for each in page.ranges if each.range_index not in moved for overlay in each.overlays}
+    named = [overlay for each in move.contents for overlay in each.layers.overlays if overlay not in staying]
     named += [each.layers.stripe for each in move.contents if each.layers.stripe and not move.keeps_stripes]
     dropped = {each for each in named if each.stripe_id not in page.shared and not is_pack(each.index)}
-    if sum([each.length_bytes for each in dropped]) <= move.length_bytes:
+    if sum(map(_stored_bytes, dropped)) <= sum([each.gain.written_bytes for each in move.contents]):
         return None
     alike = [each for each in dropped if each.policy == policy]
     return max(alike, key=lambda each: (each.k, each.length_bytes, each.stripe_id), default=None)

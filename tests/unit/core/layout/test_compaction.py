@@ -1,5 +1,6 @@
 """The rule of compaction on a model of one page: bounded space, bounded work, and an end."""
 
+from copy import deepcopy
 from random import Random
 
 import pytest
@@ -12,9 +13,11 @@ from wormfs.core.layout.compaction import (
     Page,
     RangeMove,
     contents_of,
+    into_moves,
     named_overlays,
     needs_a_look,
     plan,
+    replaced_by,
 )
 from wormfs.core.layout.holes import holes_between, punch_stripe
 from wormfs.core.layout.segments import resolve_range
@@ -76,13 +79,16 @@ class Model:
             for block in range(at // BLOCK, (at + length) // BLOCK)
         }
 
-    def plan(self, hot: frozenset[int] = frozenset()) -> list[RangeMove]:
+    def page(self) -> Page:
         ranges = [
             Layers(index, self.stripes.get(index), packed, named_overlays(packed, self.overlays), ())
             for index, packed in sorted(self.patches.items())
             if needs_a_look(self.stripes.get(index), packed)
         ]
-        page = Page(ranges, SIZE, 2, self.shared, **self.settings)
+        return Page(ranges, SIZE, 2, self.shared, **self.settings)
+
+    def plan(self, hot: frozenset[int] = frozenset()) -> list[RangeMove]:
+        page = self.page()
         for keeps in (False, True):
             if moves := plan(page, list(contents_of(page, hot, keeps_stripes=keeps)), keeps_stripes=keeps):
                 is_alone = moves[0].target is MoveTarget.PACK
@@ -94,7 +100,12 @@ class Model:
         """Returns the bytes that it has written."""
         began_bytes, live = self.written_bytes, self.live()
         for _ in range(20):
-            moves, before_bytes = self.plan(), self.stored_bytes
+            page, moves, before_bytes = self.page(), self.plan(), self.stored_bytes
+            for move in moves:
+                if replaced_by(page, move, 0):  # it may use the reserve, and be the only one that is made
+                    alone = deepcopy(self)
+                    alone._carry_out(move)
+                    assert alone.stored_bytes < self.stored_bytes
             for move in moves:
                 self._carry_out(move)
             assert self.stored_bytes <= before_bytes
@@ -196,3 +207,28 @@ def test_an_overlay_becomes_a_stripe_if_the_settings_need_one(setting: str) -> N
         model = Model(**{setting: is_on})
         model.patch((0, 0, SIZE // 2))
         assert [move.target for move in model.plan()] == [MoveTarget.STRIPE] * is_on
+
+
+@pytest.mark.parametrize(("compresses", "frees"), [(False, False), (True, True)])
+def test_a_move_frees_only_what_compression_has_left(compresses: bool, frees: bool) -> None:
+    model = Model(compresses=compresses)
+    model.write_stripe(0)
+    model.stripes[0] = model.stripes[0]._replace(compressed_bytes=SIZE // 16)
+    model.patch((0, 0, BLOCK))
+    page = model.page()
+    (move,) = into_moves(page, list(contents_of(page, (), keeps_stripes=False)))
+    assert (replaced_by(page, move, 0) is not None) == frees
+
+
+def test_a_move_does_not_free_an_overlay_that_another_range_names() -> None:
+    model = Model()
+    for index in range(2):
+        model.write_stripe(index)
+    model.shared = frozenset([1, 2])
+    model.patch((0, 0, SIZE // 2), (1, 0, SIZE // 2))
+    model.patch((0, 0, BLOCK))
+    page = model.page()
+    first, second = contents_of(page, (), keeps_stripes=True)
+    (alone,) = into_moves(page, [first], keeps_stripes=True)
+    (both,) = into_moves(page, [first, second], keeps_stripes=True)
+    assert (replaced_by(page, alone, 0), replaced_by(page, both, 0)) == (None, model.overlays[3])
