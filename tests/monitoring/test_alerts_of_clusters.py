@@ -109,12 +109,17 @@ def test_a_removed_node_does_not_report_that_there_is_no_master(short_folder, en
         cluster.stop(gone)
         cluster.wormfs("node remove", f"node-{gone}", "--yes")
         home = cluster.folder / f"node-{gone}"
+
+        def has_reported():
+            """The others report the cluster's first election, if that takes longer than a second."""
+            return file.exists() and f"node-{gone} reaches no metadata master" in file.read_text()
+
         with (home / "log").open("wb") as log:
             node = spawn([NODE, "--config", str(home / "node.yaml")], stderr=log)
         try:
             has_looked = lambda: "alerts are not checked" in (home / "log").read_text()  # noqa: E731
-            wait_until(lambda: has_looked() or _about(file, "NoMaster") or node.poll(), "a round", 90)
+            wait_until(lambda: has_looked() or has_reported() or node.poll(), "a round", 90)
         finally:
             node.terminate()
             node.wait(60)
-        assert _about(file, "NoMaster") == []
+        assert not has_reported()
