@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.client.test_deferred_flushes import STRIPE, mounted
 from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from tests.unit.workers.test_packing import set_online
+from tests.unit.workers.test_packing import host_disks, set_online
 from wormfs.core.content import dedup
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.patches import is_pack
@@ -235,10 +235,16 @@ async def test_a_stripe_that_only_a_snapshot_has_is_no_twin(tmp_path: Path) -> N
         await world.check()
 
 
-async def test_a_job_finds_equal_files_that_were_written_in_synced_pieces(tmp_path: Path) -> None:
+@pytest.mark.parametrize("on_hosted_disks", [False, True])
+async def test_a_job_finds_equal_files_that_were_written_in_synced_pieces(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, on_hosted_disks: bool
+) -> None:
     async with space_world(tmp_path) as world:
+        folder = await world.share(await world.directory(b"d"), encrypted=on_hosted_disks)
+        if on_hosted_disks:
+            host_disks(world, monkeypatch, range(2, 5))
         data = world.random.randbytes(STRIPE_BYTES - 1000)
-        whole, pieced = await world.make(data, flushes=True), await world.make(b"")
+        whole, pieced = await world.make(data, folder, flushes=True), await world.make(b"", folder)
         for fs, start, end in ((world.other, 60_000, len(data)), (world.one, 0, 60_000)):
             handle = await fs.open(pieced, os.O_WRONLY)
             await fs.write(handle, start, data[start:end])

@@ -372,6 +372,15 @@ def set_online(world: World, count: int, free_bytes: int = 1 << 40) -> None:
     world.node.nodes.heartbeat(beat)
 
 
+def host_disks(world: World, monkeypatch: pytest.MonkeyPatch, numbers: range) -> None:
+    """Give each of these disks an untrusted owner, so that only encrypted shares may use it."""
+    nodes = world.node.nodes
+    nodes.hosted = nodes.owners = {number: f"owner-{number}" for number in numbers}
+    nodes.is_hosting = True
+    nodes.topology.untrusted_disks = frozenset(nodes.hosted)
+    monkeypatch.setattr(nodes, "_learn_nodes", lambda: None)
+
+
 async def test_packing_waits_while_a_pack_would_be_narrow(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         await world.make_many(10)

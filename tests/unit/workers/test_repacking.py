@@ -7,7 +7,7 @@ import trio.testing
 
 from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
 from tests.unit.workers.test_inline_drain import _inline_only, before_commit  # noqa: F401 - a fixture
-from tests.unit.workers.test_packing import set_online
+from tests.unit.workers.test_packing import host_disks, set_online
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.records import FileStripe
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
@@ -202,11 +202,8 @@ async def test_packs_of_an_encrypted_share_are_merged_onto_hosted_disks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with space_world(tmp_path, (5,)) as world:
-        nodes, folder = world.node.nodes, await world.share(await world.directory(b"d"), encrypted=True)
-        nodes.hosted = nodes.owners = {number: f"owner-{number}" for number in range(2, 6)}
-        nodes.is_hosting = True
-        nodes.topology.untrusted_disks = frozenset(nodes.hosted)
-        monkeypatch.setattr(nodes, "_learn_nodes", lambda: None)
+        folder = await world.share(await world.directory(b"d"), encrypted=True)
+        host_disks(world, monkeypatch, range(2, 6))
         groups = [await pack_of(world, 4, folder) for _ in range(6)]
         assert len({frozenset(world.stripe(each[0]).disks) for each in groups}) > 1
         await world.remove(*[inode for each in groups for inode in each[2:]])
