@@ -11,6 +11,7 @@ from tests.unit.client.masters import masters
 from wormfs.client.content.stripe_writer import ALLOCATE_AHEAD_MAX
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.master.snapshots.keeper import SnapshotKeeper
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -62,3 +63,36 @@ async def test_stripes_that_cannot_be_committed_leave_no_chunks_behind(
         made.machine.keeper.log_full = ""
         await one.fs.fsync(handle)
         assert bytes(await one.fs.read(handle, 0, 10)) == bytes(10)
+
+
+@pytest.mark.parametrize("case", ["overwrite", "append", "small write", "snapshot", "copy", "full log"])
+async def test_a_commit_that_frees_chunks_needs_no_space_for_metadata(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str
+) -> None:
+    """The new chunks may be what has filled the metadata's disk, and only their commit frees the old ones."""
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        add_disks(made)
+        Stripes().serve(one.fs)
+        _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
+        await one.fs.write(handle, 0, b"a" * STRIPE_BYTES)
+        await one.fs.fsync(handle)
+        if case == "snapshot":
+            await SnapshotKeeper(made.machine, made.service).take("s")
+        elif case == "copy":
+            _, copy = await one.fs.create(ROOT_INODE, b"g", 0o100644, 0, 0, os.O_RDWR)
+            assert await one.fs.copy_range(handle, 0, copy, 0, STRIPE_BYTES) == STRIPE_BYTES
+        keeper, before = made.machine.keeper, made.machine.garbage.disks()
+        monkeypatch.setattr(keeper.space, "mind", trio.lowlevel.checkpoint)
+        keeper.replicas_full = lambda: "the disk of a replica is full"
+        keeper.log_full = "etcd is full" if case == "full log" else ""
+
+        length_bytes = 10 if case == "small write" else STRIPE_BYTES
+        await one.fs.write(handle, STRIPE_BYTES * (case == "append"), b"b" * length_bytes)
+        if case == "overwrite":
+            await one.fs.fsync(handle)
+            assert (bool(before), bool(made.machine.garbage.disks())) == (False, True)
+        else:
+            with pytest.raises(NoSpaceError):
+                await one.fs.fsync(handle)
+            keeper.replicas_full, keeper.log_full = str, ""
+            await one.fs.fsync(handle)

@@ -275,7 +275,9 @@ class Machine:
             return remembered
         at = self._sequencer.next_place(now_ns)
         if operation.grows and (shortage := self.keeper.short_of_space) and not operation.shrinks(request):
-            raise NoSpaceError(shortage)
+            makes_space = not self.keeper.log_full and operation.frees_chunks(state, request)
+            if not makes_space:
+                raise NoSpaceError(shortage)
         decision = with_true_records(state, at, operation.decide(state, at, request))
         if state.quotas.all and decision.events:
             self.check_decision(state, request, decision)

@@ -17,11 +17,11 @@ from wormfs.core.errors import InvalidError
 from wormfs.core.events import RangeCopied, SlicesAppended
 from wormfs.core.features import Feature
 from wormfs.core.layout.file_map import WrittenStripe
-from wormfs.core.layout.owners import owners_of
+from wormfs.core.layout.owners import is_shared, owners_of
 from wormfs.core.layout.slices import Slice
-from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES
+from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, NUMBER_MAX
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
-from wormfs.core.model.patches import PACK_NUMBER, PATCH_BYTES, newest
+from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, PATCH_BYTES, newest
 from wormfs.core.namespace.changes import check_content, existing_inode, then_set_times
 from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_chunks
 from wormfs.core.state import At, Decision
@@ -169,6 +169,15 @@ def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, s
     )
 
 
+def _only_overwrites(state: "SqliteState", request: md.CommitWriteRequest) -> bool:
+    """Whether a commit has only stripes, and each makes garbage of an old one."""
+    inode, indexes = request.inode, [each.index for each in request.stripes]
+    if request.extents or not indexes or max(indexes) >= OVERLAY_FIRST_INDEX or inode > NUMBER_MAX:
+        return False
+    replaced = [state.content.stripe(inode, index) for index in indexes]
+    return all(old and not is_shared(state, inode, old) for old in replaced)
+
+
 GET_SHARE_KEYS = Operation(m.METADATA_GET_SHARE_KEYS, Permission.READ, inodes=())
 
 
@@ -179,6 +188,7 @@ COMMIT_WRITE = Operation(
     decide=_commit_write,
     make_reply=changed_attributes,
     grows=True,
+    frees_chunks=_only_overwrites,
     speculative=True,
     reaches=lambda _, request: (request.inode,),
     describes=lambda request, _: (request.inode,),

@@ -54,6 +54,9 @@ class Operation(Generic[Request, Reply]):
     """The metadata grows: the request is refused while the disk of the metadata is nearly full."""
     shrinks: Callable[[Request], bool] = lambda _request: False
     """True for the requests that are taken even then."""
+    frees_chunks: Callable[["SqliteState", Request], bool] = lambda _state, _request: False
+    """True for requests that trade old chunks for new ones, which may be what has filled the metadata's disk.
+    They are refused only while etcd is full: no chunk fills that, and such requests may never end."""
     speculative: bool = False
     """The master may reply before etcd has the entries that the reply shows (docs/design/many-servers.md)."""
     shows_state: bool = True
