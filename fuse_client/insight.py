@@ -128,12 +128,14 @@ class Insight:
 
 
 async def _serve(endpoint: Endpoint, address: str) -> NoReturn:
-    """The mount works without its endpoint. Another mount, or its last process, may have the address."""
+    """The mount works without its endpoint. Another mount may have the address."""
     trouble = RepeatFilter()
+    with suppress(ConfigError):  # after a takeover, the last process has it for a moment
+        await endpoint.serve(address, task_status=trio.TASK_STATUS_IGNORED)
     while True:
+        await trio.sleep(_RETRY_S)
         try:
             await endpoint.serve(address, task_status=trio.TASK_STATUS_IGNORED)
         except ConfigError as error:
             if trouble.is_news(error.message):
                 _log.warning("metrics are not served: %s", error.message)
-        await trio.sleep(_RETRY_S)
