@@ -252,7 +252,18 @@ class StripeAllocator:
                     partial(decide_abandon, session_id=request.caller.session_id, stripe_ids=ids)
                 )
 
+        free_bytes: dict[int, int] = {}
+
+        def clear_suspects() -> None:
+            """A disk that gains free space works. The writer may suspect it only because it was full."""
+            for disk in self._nodes.views(request.suspect_disks) if request.suspect_disks else ():
+                has_gained = disk.free_bytes > free_bytes.get(disk.number, NUMBER_MAX)
+                free_bytes[disk.number] = disk.free_bytes
+                if has_gained and disk.number in request.suspect_disks:
+                    request.suspect_disks.remove(disk.number)
+
         async def attempt() -> list[types_pb2.Stripe]:
+            clear_suspects()
             try:
                 return await place(self._nodes, policy, request, self._random, runs=self._runs, hosted=hosted)
             except NoSpaceError:

@@ -6,14 +6,19 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from tests.unit.node.space_world import STRIPE_BYTES, space_world
+from tests.unit.workers.test_packing import set_online
+from wormfs.client.content import stripe_writer
 from wormfs.client.master.link import TRY_S
-from wormfs.core.errors import NoSpaceError
+from wormfs.core.errors import DiskError, NoSpaceError
 from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import RECALL_LIMIT_S
 from wormfs.core.placement.new_stripes import DiskView
 from wormfs.core.types import Policy
 from wormfs.master.admission import WAIT_S, SpaceWaits
 from wormfs.master.placing import NEARLY_FULL_BYTES, wastes_last_space
+from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
+from wormfs.rpc.v1.metadata_pb2 import AllocateStripesRequest
 from wormfs.rpc.v1.types_pb2 import Caller, Stripe
 
 
@@ -120,3 +125,36 @@ def test_a_narrow_stripe_is_wasteful_if_a_full_disk_is_the_cause_and_space_is_sh
     nodes = SimpleNamespace(views=lambda *_, hosted: [*disks, DiskView(6, 6, 0, online=is_online)])
     stripe = Stripe(k=3, m=2, disks=range(1, 6))
     assert wastes_last_space(nodes, Policy(4, 2, 1 << 20), stripe, (), hosted=False) == wastes
+
+
+@pytest.mark.parametrize(("freed_bytes", "k"), [(0, 1), (1 << 20, 2)])
+async def test_a_waiting_writer_takes_a_suspect_disk_again_when_it_gains_space(tmp_path, freed_bytes, k):
+    async with space_world(tmp_path) as world:
+        request = AllocateStripesRequest(inode=await world.make(b"x"), count=1, suspect_disks=[1, 2])
+        request.caller.SetInParent()
+        set_online(world, 4, 100 << 20)
+        answers = iter([True, True, False])
+
+        def is_collecting():
+            set_online(world, 4, (100 << 20) + freed_bytes)
+            return next(answers)
+
+        world.node.master.space_waits.is_collecting = is_collecting
+        (stripe,) = (await world.one.session.command(METADATA_ALLOCATE_STRIPES, request)).message.stripes
+        assert (stripe.k, {1, 2}.isdisjoint(stripe.disks)) == (k, not freed_bytes)
+
+
+@pytest.mark.parametrize(("error", "k"), [(NoSpaceError, 2), (DiskError, 1)])
+async def test_a_writer_soon_stops_suspecting_a_disk_that_was_only_full(tmp_path, monkeypatch, error, k):
+    async with space_world(tmp_path, (3,)) as world:
+        errors, put_chunk = [error("refused")], stripe_writer.put_chunk
+
+        async def put(*arguments, **options):
+            if errors:
+                raise errors.pop()
+            return await put_chunk(*arguments, **options)
+
+        monkeypatch.setattr(stripe_writer, "put_chunk", put)
+        monkeypatch.setattr(stripe_writer, "FULL_S", 0)
+        inode = await world.make(world.random.randbytes(STRIPE_BYTES), flushes=True)
+        assert (errors, world.stripe(inode).k) == ([], k)

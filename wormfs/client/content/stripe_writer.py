@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from typing import TypeAlias
 
 import trio
@@ -59,6 +60,8 @@ STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 ALLOCATE_AHEAD_MAX = 16
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
+FULL_S = 1.5
+"""A disk without space is suspect for so long. Then the master knows of it, and also when space is freed."""
 _REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
 _Purpose: TypeAlias = int | PackKind
 """What placements are for: a file, by its inode, or packs."""
@@ -78,7 +81,7 @@ class _Ahead:
 class _Failures:
     disks: list[int] = field(default_factory=list)
     messages: list[str] = field(default_factory=list)
-    no_space: bool = False
+    full: list[int] = field(default_factory=list)  # those of `disks` that have no space
     refused: bool = False
     refusals: int = 0  # errors of the kinds in _REFUSALS
     hosted: list[int] = field(default_factory=list)  # those of `disks` that are to be doubted
@@ -160,9 +163,8 @@ class StripeWriter:
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
         deadline.
         """
-        return await self._session.outage.store(
-            lambda: self._store(inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, deferral)
-        )
+        store = partial(self._store, inode, inode, index, stripe_size_bytes, buffer, length_bytes, key)
+        return await self._session.outage.store(partial(store, deferral))
 
     async def store_pack(
         self,
@@ -190,7 +192,7 @@ class StripeWriter:
         deadline_s = trio.current_time() + self._options.deadline_s
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
         may_compress = index < OVERLAY_FIRST_INDEX or isinstance(purpose, PackKind)
-        suspects: set[int] = set()
+        suspects: dict[int, float] = {}  # until when
         pause_s, is_refused = 0.0, True
         while True:
             stripe = await self._place_by(
@@ -205,7 +207,7 @@ class StripeWriter:
                 stripe,
                 stripe_size_bytes,
                 key,
-                is_retry=bool(pause_s) and suspects.isdisjoint(stripe.disks),
+                is_retry=bool(pause_s) and suspects.keys().isdisjoint(stripe.disks),
                 frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
                 defers_flush=deferral is not None and not deferral.written.is_set(),
             )
@@ -230,7 +232,7 @@ class StripeWriter:
             if trio.current_time() + pause_s > deadline_s:  # else the next placement would time out
                 # A hard mount waits out UnavailableError, but refusals in every attempt are no outage.
                 other = WormError if is_refused and self._options.hard else UnavailableError
-                kind = NoSpaceError if failures.no_space else other
+                kind = NoSpaceError if failures.full else other
                 raise kind(f"a stripe of inode {inode} cannot be written: {failures.messages[0]}")
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
@@ -289,11 +291,12 @@ class StripeWriter:
             deferral.hurry()
         return failures
 
-    def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: set[int]) -> None:
+    def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: dict[int, float]) -> None:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
         for disk in failures.hosted:
             self._doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
-        suspects.update(failures.hosted if failures.refused else failures.disks)
+        for disk in failures.hosted if failures.refused else failures.disks:
+            suspects[disk] = trio.current_time() + (FULL_S if disk in failures.full else inf)
         self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
 
     async def _put_compressed(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
@@ -335,7 +338,7 @@ class StripeWriter:
         return encrypted
 
     async def _placement(
-        self, purpose: _Purpose, inode: int, suspects: set[int], deferral: Deferral | None
+        self, purpose: _Purpose, inode: int, suspects: dict[int, float], deferral: Deferral | None
     ) -> types_pb2.Stripe:
         kind = deferral.kind if deferral else None  # of a file that the master may not know yet
         # The allocation for the file's next content may wait for the command that names a closed stripe.
@@ -350,7 +353,7 @@ class StripeWriter:
                 if not down:
                     return stripe
                 self._abandoned.append(stripe.stripe_id)
-                suspects.update(down)
+                suspects.update(dict.fromkeys(down, inf))
             stripe = await self._allocate(purpose, inode, ahead, suspects, kind)
             if (self._peers.late_disks() - self._needed).isdisjoint(stripe.disks):
                 return stripe
@@ -359,15 +362,14 @@ class StripeWriter:
             return await self._allocate(purpose, inode, ahead, suspects, kind)
 
     async def _allocate(
-        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: set[int], kind: PackKind | None
+        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: dict[int, float], kind: PackKind | None
     ) -> types_pb2.Stripe:
         abandoned, self._abandoned = self._abandoned[:1000], self._abandoned[1000:]
+        failed = {disk for disk, until_s in suspects.items() if trio.current_time() < until_s}
         request = metadata_pb2.AllocateStripesRequest(
             inode=inode,
             count=1 if suspects else ahead.batch,
-            suspect_disks=sorted(
-                suspects | self._peers.late_disks() | self._doubts.disks(trio.current_time())
-            ),
+            suspect_disks=sorted(failed | self._peers.late_disks() | self._doubts.disks(trio.current_time())),
             abandoned=abandoned,
         )
         request.caller.SetInParent()
@@ -478,7 +480,7 @@ class StripeWriter:
                 self._peers.note_late(disk)
             failures.disks.append(disk)
             failures.messages.append(f"disk {disk}: {error.message}")
-            failures.no_space = failures.no_space or isinstance(error, NoSpaceError)
+            failures.full += [disk] if isinstance(error, NoSpaceError) else []
             failures.refusals += isinstance(error, _REFUSALS)
             is_excused = isinstance(error, CapabilityError) and self._doubts.excuses(trio.current_time())
             if stripe.seal and self._peers.owner_of_disk(disk) and not is_excused:
