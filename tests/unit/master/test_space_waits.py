@@ -147,14 +147,14 @@ async def test_a_waiting_writer_takes_a_suspect_disk_again_when_it_gains_space(t
 @pytest.mark.parametrize(("error", "k"), [(NoSpaceError, 2), (DiskError, 1)])
 async def test_a_writer_soon_stops_suspecting_a_disk_that_was_only_full(tmp_path, monkeypatch, error, k):
     async with space_world(tmp_path, (3,)) as world:
-        errors, put_chunk = [error("refused")], stripe_writer.put_chunk
+        errors, put_chunk = [error("refused")] * 3, stripe_writer.put_chunk
 
-        async def put(*arguments, **options):
-            if errors:
+        async def put(peer, stripe, request, *arguments, **options):
+            if errors and request.disk == 1 and stripe.index >= 8:  # by then it allocates ahead
                 raise errors.pop()
-            return await put_chunk(*arguments, **options)
+            return await put_chunk(peer, stripe, request, *arguments, **options)
 
         monkeypatch.setattr(stripe_writer, "put_chunk", put)
         monkeypatch.setattr(stripe_writer, "FULL_S", 0)
-        inode = await world.make(world.random.randbytes(STRIPE_BYTES), flushes=True)
-        assert (errors, world.stripe(inode).k) == ([], k)
+        inode = await world.make(world.random.randbytes(32 * STRIPE_BYTES), flushes=True)
+        assert (errors, min(each.k for each in world.node.stripes(inode))) == ([], k)

@@ -163,8 +163,9 @@ class StripeWriter:
         meanwhile. Raises NoSpaceError, or UnavailableError when no placement could be written within the
         deadline.
         """
-        store = partial(self._store, inode, inode, index, stripe_size_bytes, buffer, length_bytes, key)
-        return await self._session.outage.store(partial(store, deferral))
+        return await self._session.outage.store(
+            lambda: self._store(inode, inode, index, stripe_size_bytes, buffer, length_bytes, key, deferral)
+        )
 
     async def store_pack(
         self,
@@ -343,17 +344,16 @@ class StripeWriter:
         kind = deferral.kind if deferral else None  # of a file that the master may not know yet
         # The allocation for the file's next content may wait for the command that names a closed stripe.
         async with nullcontext() if deferral and deferral.is_closed else self._allocating[purpose]:
-            ahead = self._ahead[purpose]
+            ahead, now_s = self._ahead[purpose], trio.current_time()
             if ahead.epoch != self._link.allocation_epoch:
                 self._give_back(purpose)
                 ahead.epoch = self._link.allocation_epoch
             while ahead.stripes:
                 stripe = ahead.stripes.pop(0)
-                down = [disk for disk in stripe.disks if disk in suspects or self._peers.likely_down(disk)]
-                if not down:
+                suspects.update({disk: inf for disk in stripe.disks if self._peers.likely_down(disk)})
+                if all(suspects.get(disk, -inf) <= now_s for disk in stripe.disks):
                     return stripe
                 self._abandoned.append(stripe.stripe_id)
-                suspects.update(dict.fromkeys(down, inf))
             stripe = await self._allocate(purpose, inode, ahead, suspects, kind)
             if (self._peers.late_disks() - self._needed).isdisjoint(stripe.disks):
                 return stripe
