@@ -255,11 +255,11 @@ class StripeAllocator:
         free_bytes: dict[int, int] = {}
 
         def clear_suspects() -> None:
-            """A disk that gains free space works. The writer may suspect it only because it was full."""
-            for disk in self._nodes.views(request.suspect_disks) if request.suspect_disks else ():
+            """A disk that was only full is no longer suspect when it gains space during the wait."""
+            for disk in self._nodes.views(request.suspect_disks) if request.full_disks else ():
                 has_gained = disk.free_bytes > free_bytes.get(disk.number, NUMBER_MAX)
                 free_bytes[disk.number] = disk.free_bytes
-                if has_gained and disk.number in request.suspect_disks:
+                if has_gained and disk.number in request.full_disks and disk.number in request.suspect_disks:
                     request.suspect_disks.remove(disk.number)
 
         async def attempt() -> list[types_pb2.Stripe]:

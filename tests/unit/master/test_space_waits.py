@@ -15,6 +15,7 @@ from wormfs.core.leases.table import LeaseTable
 from wormfs.core.limits import RECALL_LIMIT_S
 from wormfs.core.placement.new_stripes import DiskView
 from wormfs.core.types import Policy
+from wormfs.master import placing
 from wormfs.master.admission import WAIT_S, SpaceWaits
 from wormfs.master.placing import NEARLY_FULL_BYTES, wastes_last_space
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
@@ -127,10 +128,13 @@ def test_a_narrow_stripe_is_wasteful_if_a_full_disk_is_the_cause_and_space_is_sh
     assert wastes_last_space(nodes, Policy(4, 2, 1 << 20), stripe, (), hosted=False) == wastes
 
 
-@pytest.mark.parametrize(("freed_bytes", "k"), [(0, 1), (1 << 20, 2)])
-async def test_a_waiting_writer_takes_a_suspect_disk_again_when_it_gains_space(tmp_path, freed_bytes, k):
+@pytest.mark.parametrize(
+    ("freed_bytes", "full", "k"), [(0, [1, 2], 1), (1 << 20, [], 1), (1 << 20, [1, 2], 2)]
+)
+async def test_a_waiting_writer_takes_a_full_disk_again_when_it_gains_space(tmp_path, freed_bytes, full, k):
     async with space_world(tmp_path) as world:
         request = AllocateStripesRequest(inode=await world.make(b"x"), count=1, suspect_disks=[1, 2])
+        request.full_disks[:] = full
         request.caller.SetInParent()
         set_online(world, 4, 100 << 20)
         answers = iter([True, True, False])
@@ -141,20 +145,30 @@ async def test_a_waiting_writer_takes_a_suspect_disk_again_when_it_gains_space(t
 
         world.node.master.space_waits.is_collecting = is_collecting
         (stripe,) = (await world.one.session.command(METADATA_ALLOCATE_STRIPES, request)).message.stripes
-        assert (stripe.k, {1, 2}.isdisjoint(stripe.disks)) == (k, not freed_bytes)
+        assert (stripe.k, {1, 2}.isdisjoint(stripe.disks)) == (k, k == 1)
 
 
-@pytest.mark.parametrize(("error", "k"), [(NoSpaceError, 2), (DiskError, 1)])
-async def test_a_writer_soon_stops_suspecting_a_disk_that_was_only_full(tmp_path, monkeypatch, error, k):
+@pytest.mark.parametrize(
+    ("errors", "full_s", "k"),
+    [([NoSpaceError], 0, 2), ([NoSpaceError], 60, 1), ([NoSpaceError] * 2, 0, 1), ([DiskError], 0, 1)],
+)
+async def test_a_writer_soon_stops_suspecting_a_disk_that_was_full_once(
+    tmp_path, monkeypatch, errors, full_s, k
+):
     async with space_world(tmp_path, (3,)) as world:
-        errors, put_chunk = [error("refused")] * 3, stripe_writer.put_chunk
+        left, put_chunk, told, place = list(errors), stripe_writer.put_chunk, [], placing.place
 
         async def put(peer, stripe, request, *arguments, **options):
-            if errors and request.disk == 1 and stripe.index >= 8:  # by then it allocates ahead
-                raise errors.pop()
+            if left and request.disk == 1:
+                raise left.pop()("refused")
             return await put_chunk(peer, stripe, request, *arguments, **options)
 
+        def note(nodes, policy, request, *arguments, **options):
+            told.extend(request.full_disks)
+            return place(nodes, policy, request, *arguments, **options)
+
         monkeypatch.setattr(stripe_writer, "put_chunk", put)
-        monkeypatch.setattr(stripe_writer, "FULL_S", 0)
-        inode = await world.make(world.random.randbytes(32 * STRIPE_BYTES), flushes=True)
-        assert (errors, min(each.k for each in world.node.stripes(inode))) == ([], k)
+        monkeypatch.setattr(stripe_writer, "FULL_S", full_s)
+        monkeypatch.setattr(placing, "place", note)
+        inode = await world.make(world.random.randbytes(STRIPE_BYTES), flushes=True)
+        assert (left, world.stripe(inode).k, told) == ([], k, [1] * bool(full_s))

@@ -135,8 +135,7 @@ class StripeWriter:
                 self._ahead[purpose].batch = 1
 
     def _give_back(self, purpose: _Purpose) -> None:
-        ahead = self._ahead.get(purpose)
-        if ahead is not None:
+        if ahead := self._ahead.get(purpose):
             self._abandoned.extend(stripe.stripe_id for stripe in ahead.stripes)
             ahead.stripes.clear()
 
@@ -296,8 +295,9 @@ class StripeWriter:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
         for disk in failures.hosted:
             self._doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
+        only_full = set(failures.full).difference(suspects)  # a second refusal may have another cause
         for disk in failures.hosted if failures.refused else failures.disks:
-            suspects[disk] = trio.current_time() + (FULL_S if disk in failures.full else inf)
+            suspects[disk] = trio.current_time() + (FULL_S if disk in only_full else inf)
         self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
 
     async def _put_compressed(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
@@ -370,6 +370,7 @@ class StripeWriter:
             inode=inode,
             count=1 if suspects else ahead.batch,
             suspect_disks=sorted(failed | self._peers.late_disks() | self._doubts.disks(trio.current_time())),
+            full_disks=[disk for disk in failed if suspects[disk] < inf],
             abandoned=abandoned,
         )
         request.caller.SetInParent()
@@ -400,7 +401,7 @@ class StripeWriter:
         return stripes[0]
 
     async def _put_all(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
-        stripe, stripe_size_bytes = attempt.stripe, attempt.stripe_size_bytes
+        stripe, size_bytes = attempt.stripe, attempt.stripe_size_bytes
         length = stripe.chunk_length_bytes
         data_end = stripe.k * length
         if not stripe.seal:
@@ -417,12 +418,11 @@ class StripeWriter:
             codec.encode(chunks[: stripe.k], chunks[stripe.k :])
         failures = _Failures()
         checksums = [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
-        is_full = stripe.length_bytes == stripe_size_bytes
 
         async def put(index: int) -> None:
             disk = stripe.disks[index]
             peer = self._peers.peer_of_disk(disk)
-            request = put_request(attempt.inode, stripe, index, self._link.cluster_id, stripe_size_bytes)
+            request = put_request(attempt.inode, stripe, index, self._link.cluster_id, size_bytes)
             request.checksums, request.frees_space = checksums[index], attempt.frees_space
             request.defer_flush = attempt.defers_flush
             reply = await put_chunk(
@@ -436,7 +436,7 @@ class StripeWriter:
             if reply.ticket:
                 failures.tickets[disk] = reply.ticket
 
-        async with self._convoy.joined(stripe_size_bytes) if is_full else nullcontext():
+        async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
             await self._for_each_chunk(attempt, put, failures)
         chunks.clear()
         parity.release()

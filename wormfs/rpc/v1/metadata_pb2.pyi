@@ -532,20 +532,22 @@ class AcquireWriteLeaseRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., known_digest: _Optional[bytes] = ..., own_blocks: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class AllocateStripesRequest(_message.Message):
-    __slots__ = ("caller", "inode", "count", "suspect_disks", "abandoned", "pack")
+    __slots__ = ("caller", "inode", "count", "suspect_disks", "abandoned", "pack", "full_disks")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     INODE_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     SUSPECT_DISKS_FIELD_NUMBER: _ClassVar[int]
     ABANDONED_FIELD_NUMBER: _ClassVar[int]
     PACK_FIELD_NUMBER: _ClassVar[int]
+    FULL_DISKS_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     inode: int
     count: int
     suspect_disks: _containers.RepeatedScalarFieldContainer[int]
     abandoned: _containers.RepeatedScalarFieldContainer[int]
     pack: PackKind
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., count: _Optional[int] = ..., suspect_disks: _Optional[_Iterable[int]] = ..., abandoned: _Optional[_Iterable[int]] = ..., pack: _Optional[_Union[PackKind, _Mapping]] = ...) -> None: ...
+    full_disks: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., inode: _Optional[int] = ..., count: _Optional[int] = ..., suspect_disks: _Optional[_Iterable[int]] = ..., abandoned: _Optional[_Iterable[int]] = ..., pack: _Optional[_Union[PackKind, _Mapping]] = ..., full_disks: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PackKind(_message.Message):
     __slots__ = ("policy", "share", "for_objects", "replaces", "for_file")
