@@ -6,8 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from tests.unit.workers.test_packing import set_online
+from tests.unit.node.space_world import STRIPE_BYTES, set_online, space_world
 from wormfs.client.content import stripe_writer
 from wormfs.client.master.link import TRY_S
 from wormfs.core.errors import DiskError, NoSpaceError

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
+import pytest
+
 from tests.unit.node.one_node import ROOMY, OneNode, one_node
 from tests.unit.node.serving import POLICY
 from wormfs.client.filesystem import FileSystem, open_filesystem
@@ -225,3 +227,20 @@ async def space_world(folder: Path, servers: Sequence[int] = (4,)) -> AsyncItera
         ):
             dedup = Dedup(node.machine, node.nodes, node.master, node.copier, space.connect)
             yield World(node, addresses, one, other, space, dedup, Compactor(space))
+
+
+def set_online(world: World, count: int, free_bytes: int = 1 << 40) -> None:
+    beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
+    for number in range(1, len(world.node.disks) + 1):
+        state = cluster_pb2.DISK_STATE_ONLINE if number <= count else cluster_pb2.DISK_STATE_OFFLINE
+        beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=free_bytes)
+    world.node.nodes.heartbeat(beat)
+
+
+def host_disks(world: World, monkeypatch: pytest.MonkeyPatch, numbers: range) -> None:
+    """Give each of these disks an untrusted owner, so that only encrypted shares may use it."""
+    nodes = world.node.nodes
+    nodes.hosted = nodes.owners = {number: f"owner-{number}" for number in numbers}
+    nodes.is_hosting = True
+    nodes.topology.untrusted_disks = frozenset(nodes.hosted)
+    monkeypatch.setattr(nodes, "_learn_nodes", lambda: None)

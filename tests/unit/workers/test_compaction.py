@@ -7,9 +7,8 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
+from tests.unit.node.space_world import STRIPE_BYTES, World, set_online, space_world
 from tests.unit.workers.test_inline_drain import Snapshots, _inline_only, before_commit  # noqa: F401
-from tests.unit.workers.test_packing import set_online
 from tests.unit.workers.test_repacking import fill_disks
 from wormfs.codec.chunk_format import parse_header
 from wormfs.core.events import FeaturesEnabled, NewFormatUsed

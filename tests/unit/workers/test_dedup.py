@@ -7,8 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from tests.unit.client.test_deferred_flushes import STRIPE, mounted
-from tests.unit.node.space_world import STRIPE_BYTES, space_world
-from tests.unit.workers.test_packing import host_disks, set_online
+from tests.unit.node.space_world import STRIPE_BYTES, host_disks, set_online, space_world
 from wormfs.core.content import dedup
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.patches import is_pack

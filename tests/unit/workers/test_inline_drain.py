@@ -13,8 +13,7 @@ import trio
 from tests.support.run.sampling import rounds
 from tests.support.waiting import until
 from tests.unit.client.test_mount_packs import mounted, photos
-from tests.unit.node.space_world import OPTIONS, STRIPE_BYTES, World, space_world
-from tests.unit.workers.test_packing import set_online
+from tests.unit.node.space_world import OPTIONS, STRIPE_BYTES, World, set_online, space_world
 from wormfs.client.content.shared_packs import PackBuilder
 from wormfs.client.filesystem import open_filesystem
 from wormfs.core.content.packs import PACK_INDEX

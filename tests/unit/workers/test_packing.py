@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.support.waiting import until
-from tests.unit.node.space_world import POLICY, STRIPE_BYTES, World, space_world
+from tests.unit.node.space_world import POLICY, STRIPE_BYTES, World, set_online, space_world
 from wormfs.client.content import chunk_calls, stripe_reader
 from wormfs.client.content.packs_ahead import FETCH_SCORE, SHORT_SCORE
 from wormfs.core.auth.access import Principal
@@ -362,23 +362,6 @@ async def test_usage_divides_a_pack_by_the_lengths_of_its_files(tmp_path: Path) 
         a, b = [await world.usage(folder) for folder in folders]
         assert (a.disk_bytes, b.disk_bytes) == (disk_bytes / 4, 3 * disk_bytes / 4)
         assert (a.packing_bytes, a.copies_bytes, a.metadata_bytes) == (2 * 8 * 2048 - disk_bytes / 4, 0, 0)
-
-
-def set_online(world: World, count: int, free_bytes: int = 1 << 40) -> None:
-    beat = cluster_pb2.HeartbeatRequest(cluster_id=world.node.machine.cluster.id, node=1)
-    for number in range(1, len(world.node.disks) + 1):
-        state = cluster_pb2.DISK_STATE_ONLINE if number <= count else cluster_pb2.DISK_STATE_OFFLINE
-        beat.disks.add(number=number, state=state, total_bytes=1 << 40, free_bytes=free_bytes)
-    world.node.nodes.heartbeat(beat)
-
-
-def host_disks(world: World, monkeypatch: pytest.MonkeyPatch, numbers: range) -> None:
-    """Give each of these disks an untrusted owner, so that only encrypted shares may use it."""
-    nodes = world.node.nodes
-    nodes.hosted = nodes.owners = {number: f"owner-{number}" for number in numbers}
-    nodes.is_hosting = True
-    nodes.topology.untrusted_disks = frozenset(nodes.hosted)
-    monkeypatch.setattr(nodes, "_learn_nodes", lambda: None)
 
 
 async def test_packing_waits_while_a_pack_would_be_narrow(tmp_path: Path) -> None:

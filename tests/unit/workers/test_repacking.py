@@ -5,9 +5,8 @@ from pathlib import Path
 import pytest
 import trio.testing
 
-from tests.unit.node.space_world import STRIPE_BYTES, World, space_world
+from tests.unit.node.space_world import STRIPE_BYTES, World, host_disks, set_online, space_world
 from tests.unit.workers.test_inline_drain import _inline_only, before_commit  # noqa: F401 - a fixture
-from tests.unit.workers.test_packing import host_disks, set_online
 from wormfs.core.errors import NoSpaceError
 from wormfs.core.model.records import FileStripe
 from wormfs.core.model.snapshot_inodes import Shown, slot_of
