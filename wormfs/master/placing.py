@@ -52,6 +52,8 @@ ALLOCATED_MAX = 20_000
 """How many stripes a session may have allocated, and not committed. Mounts have some dozens for each file."""
 NEARLY_FULL_BYTES = 1 << 30
 """A writer can fill so much of a disk before the master learns of it."""
+FULL_S = 1.5
+"""So long after a writer has found a disk full, a heartbeat has told the master what space it has."""
 _PAUSE_S = 0.1
 
 
@@ -252,18 +254,11 @@ class StripeAllocator:
                     partial(decide_abandon, session_id=request.caller.session_id, stripe_ids=ids)
                 )
 
-        free_bytes: dict[int, int] = {}
-
-        def clear_suspects() -> None:
-            """A disk that was only full is no longer suspect when it gains space during the wait."""
-            for disk in self._nodes.views(request.suspect_disks) if request.full_disks else ():
-                has_gained = disk.free_bytes > free_bytes.get(disk.number, NUMBER_MAX)
-                free_bytes[disk.number] = disk.free_bytes
-                if has_gained and disk.number in request.full_disks and disk.number in request.suspect_disks:
-                    request.suspect_disks.remove(disk.number)
+        known_s = trio.current_time() + FULL_S
 
         async def attempt() -> list[types_pb2.Stripe]:
-            clear_suspects()
+            if trio.current_time() >= known_s:
+                request.suspect_disks[:] = set(request.suspect_disks).difference(request.full_disks)
             try:
                 return await place(self._nodes, policy, request, self._random, runs=self._runs, hosted=hosted)
             except NoSpaceError:

@@ -127,32 +127,26 @@ def test_a_narrow_stripe_is_wasteful_if_a_full_disk_is_the_cause_and_space_is_sh
     assert wastes_last_space(nodes, Policy(4, 2, 1 << 20), stripe, (), hosted=False) == wastes
 
 
-@pytest.mark.parametrize(
-    ("freed_bytes", "full", "k"), [(0, [1, 2], 1), (1 << 20, [], 1), (1 << 20, [1, 2], 2)]
-)
-async def test_a_waiting_writer_takes_a_full_disk_again_when_it_gains_space(tmp_path, freed_bytes, full, k):
+@pytest.mark.parametrize(("full_s", "full", "k"), [(60, [1, 2], 1), (0.1, [], 1), (0.1, [1, 2], 2)])
+async def test_a_waiting_writer_takes_a_full_disk_again_when_its_space_is_known(
+    tmp_path, monkeypatch, full_s, full, k
+):
     async with space_world(tmp_path) as world:
         request = AllocateStripesRequest(inode=await world.make(b"x"), count=1, suspect_disks=[1, 2])
         request.full_disks[:] = full
         request.caller.SetInParent()
         set_online(world, 4, 100 << 20)
-        answers = iter([True, True, False])
-
-        def is_collecting():
-            set_online(world, 4, (100 << 20) + freed_bytes)
-            return next(answers)
-
-        world.node.master.space_waits.is_collecting = is_collecting
+        monkeypatch.setattr(placing, "FULL_S", full_s)
+        world.node.master.space_waits.is_collecting = iter([True, False]).__next__
         (stripe,) = (await world.one.session.command(METADATA_ALLOCATE_STRIPES, request)).message.stripes
         assert (stripe.k, {1, 2}.isdisjoint(stripe.disks)) == (k, k == 1)
 
 
 @pytest.mark.parametrize(
-    ("errors", "full_s", "k"),
-    [([NoSpaceError], 0, 2), ([NoSpaceError], 60, 1), ([NoSpaceError] * 2, 0, 1), ([DiskError], 0, 1)],
+    ("errors", "expected"), [([NoSpaceError], [[1]]), ([NoSpaceError] * 2, [[1], []]), ([DiskError], [[]])]
 )
-async def test_a_writer_soon_stops_suspecting_a_disk_that_was_full_once(
-    tmp_path, monkeypatch, errors, full_s, k
+async def test_a_writer_names_a_disk_as_full_after_its_first_refusal_only(
+    tmp_path, monkeypatch, errors, expected
 ):
     async with space_world(tmp_path, (3,)) as world:
         left, put_chunk, told, place = list(errors), stripe_writer.put_chunk, [], placing.place
@@ -163,11 +157,11 @@ async def test_a_writer_soon_stops_suspecting_a_disk_that_was_full_once(
             return await put_chunk(peer, stripe, request, *arguments, **options)
 
         def note(nodes, policy, request, *arguments, **options):
-            told.extend(request.full_disks)
+            told.append(list(request.full_disks))
             return place(nodes, policy, request, *arguments, **options)
 
         monkeypatch.setattr(stripe_writer, "put_chunk", put)
-        monkeypatch.setattr(stripe_writer, "FULL_S", full_s)
+        monkeypatch.setattr(placing, "FULL_S", 0)
         monkeypatch.setattr(placing, "place", note)
         inode = await world.make(world.random.randbytes(STRIPE_BYTES), flushes=True)
-        assert (left, world.stripe(inode).k, told) == ([], k, [1] * bool(full_s))
+        assert (left, told[1:], 1 in world.stripe(inode).disks) == ([], expected, bool(expected[-1]))

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
-from math import inf
 from typing import TypeAlias
 
 import trio
@@ -60,8 +59,6 @@ STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 ALLOCATE_AHEAD_MAX = 16
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
-FULL_S = 1.5
-"""A disk without space is suspect for so long. Then the master knows of it, and also when space is freed."""
 _REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
 _Purpose: TypeAlias = int | PackKind
 """What placements are for: a file, by its inode, or packs."""
@@ -192,7 +189,7 @@ class StripeWriter:
         deadline_s = trio.current_time() + self._options.deadline_s
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
         may_compress = index < OVERLAY_FIRST_INDEX or isinstance(purpose, PackKind)
-        suspects: dict[int, float] = {}  # until when
+        suspects: dict[int, bool] = {}  # True: it has only been full
         pause_s, is_refused = 0.0, True
         while True:
             stripe = await self._place_by(
@@ -291,13 +288,13 @@ class StripeWriter:
             deferral.hurry()
         return failures
 
-    def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: dict[int, float]) -> None:
+    def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: dict[int, bool]) -> None:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
         for disk in failures.hosted:
             self._doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
-        only_full = set(failures.full).difference(suspects)  # a second refusal may have another cause
         for disk in failures.hosted if failures.refused else failures.disks:
-            suspects[disk] = trio.current_time() + (FULL_S if disk in only_full else inf)
+            # A disk that refuses again lacks something that the master does not see, such as descriptors.
+            suspects[disk] = disk in failures.full and disk not in suspects
         self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
 
     async def _put_compressed(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
@@ -339,19 +336,19 @@ class StripeWriter:
         return encrypted
 
     async def _placement(
-        self, purpose: _Purpose, inode: int, suspects: dict[int, float], deferral: Deferral | None
+        self, purpose: _Purpose, inode: int, suspects: dict[int, bool], deferral: Deferral | None
     ) -> types_pb2.Stripe:
         kind = deferral.kind if deferral else None  # of a file that the master may not know yet
         # The allocation for the file's next content may wait for the command that names a closed stripe.
         async with nullcontext() if deferral and deferral.is_closed else self._allocating[purpose]:
-            ahead, now_s = self._ahead[purpose], trio.current_time()
+            ahead = self._ahead[purpose]
             if ahead.epoch != self._link.allocation_epoch:
                 self._give_back(purpose)
                 ahead.epoch = self._link.allocation_epoch
             while ahead.stripes:
                 stripe = ahead.stripes.pop(0)
-                suspects.update({disk: inf for disk in stripe.disks if self._peers.likely_down(disk)})
-                if all(suspects.get(disk, -inf) <= now_s for disk in stripe.disks):
+                suspects.update({disk: False for disk in stripe.disks if self._peers.likely_down(disk)})
+                if suspects.keys().isdisjoint(stripe.disks):
                     return stripe
                 self._abandoned.append(stripe.stripe_id)
             stripe = await self._allocate(purpose, inode, ahead, suspects, kind)
@@ -362,15 +359,15 @@ class StripeWriter:
             return await self._allocate(purpose, inode, ahead, suspects, kind)
 
     async def _allocate(
-        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: dict[int, float], kind: PackKind | None
+        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: dict[int, bool], kind: PackKind | None
     ) -> types_pb2.Stripe:
         abandoned, self._abandoned = self._abandoned[:1000], self._abandoned[1000:]
-        failed = {disk for disk, until_s in suspects.items() if trio.current_time() < until_s}
+        doubted = self._peers.late_disks() | self._doubts.disks(trio.current_time())
         request = metadata_pb2.AllocateStripesRequest(
             inode=inode,
             count=1 if suspects else ahead.batch,
-            suspect_disks=sorted(failed | self._peers.late_disks() | self._doubts.disks(trio.current_time())),
-            full_disks=[disk for disk in failed if suspects[disk] < inf],
+            suspect_disks=sorted(doubted.union(suspects)),
+            full_disks=[disk for disk, was_full in suspects.items() if was_full and disk not in doubted],
             abandoned=abandoned,
         )
         request.caller.SetInParent()
