@@ -262,17 +262,26 @@ def into_moves(
     return moves
 
 
+def users_of(page: Page) -> defaultdict[int, set[int]]:
+    """The ranges that name each overlay, by its number."""
+    users = defaultdict[int, set[int]](set)
+    for layers in page.ranges:
+        for overlay in layers.overlays:
+            users[overlay_number(overlay.index)].add(layers.range_index)
+    return users
+
+
 def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -> list[RangeMove]:
     """Moves of some of these contents that are worth their cost together; none if there are no such.
 
     An overlay is freed only when all ranges that name it have moved. So three sets are tried: the ranges that
     gain by themselves, those that would gain with their part of each overlay, and all that are not shared.
     """
-    users = defaultdict[int, set[int]](set)
+    users = users_of(page)
     weights: dict[int, int] = {}  # of the overlays that can be freed, by number
     for layers in page.ranges:
         for overlay in layers.overlays:
-            users[number := overlay_number(overlay.index)].add(layers.range_index)
+            number = overlay_number(overlay.index)
             if overlay.stripe_id not in page.shared and number != PACK_NUMBER:
                 weights[number] = _stored_bytes(overlay) + page.headers_bytes
     used = Counter[int]()
@@ -312,15 +321,15 @@ def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -
     return []
 
 
-def replaced_by(page: Page, move: RangeMove, policy: int) -> Stripe | None:
+def replaced_by(page: Page, users: Mapping[int, set[int]], move: RangeMove, policy: int) -> Stripe | None:
     """The widest and longest stripe of this policy that a move drops, if it drops more than it writes.
 
     Inline data frees nothing on the disks, and a pack frees nothing until it is merged. The other moves of
-    the page do not count: they may never be made.
+    the page do not count: they may never be made. `users`: from `users_of`.
     """
     moved = {each.layers.range_index for each in move.contents}
-    staying = {overlay for each in page.ranges if each.range_index not in moved for overlay in each.overlays}
-    named = [overlay for each in move.contents for overlay in each.layers.overlays if overlay not in staying]
+    overlays = {overlay for each in move.contents for overlay in each.layers.overlays}
+    named = [each for each in overlays if moved.issuperset(users.get(overlay_number(each.index), ()))]
     named += [each.layers.stripe for each in move.contents if each.layers.stripe and not move.keeps_stripes]
     dropped = {each for each in named if each.stripe_id not in page.shared and not is_pack(each.index)}
     if sum(map(_stored_bytes, dropped)) <= sum([each.gain.written_bytes for each in move.contents]):

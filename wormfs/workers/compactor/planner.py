@@ -58,10 +58,10 @@ def pack_kind(state: SqliteState, row: Inode) -> PackKind:
 
 
 def _of_ranges(state: SqliteState, row: Inode, page: Page, moves: Sequence[RangeMove]) -> list[ContentMove]:
-    kind, found = pack_kind(state, row), list[ContentMove]()
+    kind, users, found = pack_kind(state, row), compaction.users_of(page), list[ContentMove]()
     for move in moves:
         load = PackLoad(move.length_bytes, sum([len(each.spans) for each in move.contents]))
-        replaced = compaction.replaced_by(page, move, row.policy)
+        replaced = compaction.replaced_by(page, users, move, row.policy)
         found.append(MoveOfRanges(row, kind, move.target, load, move.gain, move, replaced=replaced))
     return found
 

@@ -18,6 +18,7 @@ from wormfs.core.layout.compaction import (
     needs_a_look,
     plan,
     replaced_by,
+    users_of,
 )
 from wormfs.core.layout.holes import holes_between, punch_stripe
 from wormfs.core.layout.segments import resolve_range
@@ -102,7 +103,8 @@ class Model:
         for _ in range(20):
             page, moves, before_bytes = self.page(), self.plan(), self.stored_bytes
             for move in moves:
-                if replaced_by(page, move, 0):  # it may use the reserve, and be the only one that is made
+                # Such a move may use the reserve, and be the only one that is made.
+                if replaced_by(page, users_of(page), move, 0):
                     alone = deepcopy(self)
                     alone._carry_out(move)
                     assert alone.stored_bytes < self.stored_bytes
@@ -217,7 +219,7 @@ def test_a_move_frees_only_what_compression_has_left(compresses: bool, frees: bo
     model.patch((0, 0, BLOCK))
     page = model.page()
     (move,) = into_moves(page, list(contents_of(page, (), keeps_stripes=False)))
-    assert (replaced_by(page, move, 0) is not None) == frees
+    assert (replaced_by(page, users_of(page), move, 0) is not None) == frees
 
 
 def test_a_move_does_not_free_an_overlay_that_another_range_names() -> None:
@@ -231,4 +233,7 @@ def test_a_move_does_not_free_an_overlay_that_another_range_names() -> None:
     first, second = contents_of(page, (), keeps_stripes=True)
     (alone,) = into_moves(page, [first], keeps_stripes=True)
     (both,) = into_moves(page, [first, second], keeps_stripes=True)
-    assert (replaced_by(page, alone, 0), replaced_by(page, both, 0)) == (None, model.overlays[3])
+    assert (replaced_by(page, users_of(page), alone, 0), replaced_by(page, users_of(page), both, 0)) == (
+        None,
+        model.overlays[3],
+    )
