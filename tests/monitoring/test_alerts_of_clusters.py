@@ -16,6 +16,7 @@ from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
 
 pytestmark = pytest.mark.cluster
+NO_MASTER = "reaches no metadata master"
 
 
 def _wait_told(cluster: Cluster, node: int, file: Path, message: str) -> None:
@@ -51,7 +52,7 @@ def test_the_loss_of_the_master_is_told_once_beside_a_receiver_that_hangs(
             assert told(file) == ["firing NoMaster"]
             listed = run("alerts", "--cluster", cluster.addresses)
             assert listed.returncode == 5
-            assert "reaches no metadata master" in listed.stdout
+            assert any(f"node-{node} {NO_MASTER}" in listed.stdout for node in (2, 3))
             assert [each.problem for each in ask(cluster, 2, m.MONITORING_GET_ACTIVITY).nodes][1:] == ["", ""]
 
             (cluster.folder / "node-1/audit/monitoring").write_bytes(b"\xff damaged")
@@ -112,7 +113,7 @@ def test_a_removed_node_does_not_report_that_there_is_no_master(short_folder, en
 
         def has_reported():
             """The others report the cluster's first election, if that takes longer than a second."""
-            return file.exists() and f"node-{gone} reaches no metadata master" in file.read_text()
+            return file.exists() and f"node-{gone} {NO_MASTER}" in file.read_text()
 
         with (home / "log").open("wb") as log:
             node = spawn([NODE, "--config", str(home / "node.yaml")], stderr=log)

@@ -70,10 +70,10 @@ async def test_a_commit_that_frees_chunks_needs_no_space_for_metadata(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
     """The new chunks may be what has filled the metadata's disk, and only their commit frees the old ones."""
-    async with masters(tmp_path) as made, made.mount("one") as one:
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("other") as other:
         add_disks(made)
-        Stripes().serve(one.fs)
-        _, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
+        Stripes().serve(one.fs, other.fs)
+        file, handle = await one.fs.create(ROOT_INODE, b"f", 0o100644, 0, 0, os.O_RDWR)
         await one.fs.write(handle, 0, b"a" * STRIPE_BYTES)
         await one.fs.fsync(handle)
         if case == "snapshot":
@@ -96,3 +96,6 @@ async def test_a_commit_that_frees_chunks_needs_no_space_for_metadata(
                 await one.fs.fsync(handle)
             keeper.replicas_full, keeper.log_full = str, ""
             await one.fs.fsync(handle)
+        expected = b"a" * STRIPE_BYTES * (case == "append") + (b"b" * length_bytes).ljust(STRIPE_BYTES, b"a")
+        reading = await other.fs.open(file.attributes.inode, os.O_RDONLY)
+        assert bytes(await other.fs.read(reading, 0, 2 * STRIPE_BYTES)) == expected
