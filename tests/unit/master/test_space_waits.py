@@ -143,11 +143,9 @@ async def test_a_waiting_writer_takes_a_full_disk_again_when_its_space_is_known(
 
 
 @pytest.mark.parametrize(
-    ("errors", "expected"), [([NoSpaceError], [[1]]), ([NoSpaceError] * 2, [[1], []]), ([DiskError], [[]])]
+    ("errors", "expected"), [([NoSpaceError], [[1]]), ([NoSpaceError] * 2, [[1], [1]]), ([DiskError], [[]])]
 )
-async def test_a_writer_names_a_disk_as_full_after_its_first_refusal_only(
-    tmp_path, monkeypatch, errors, expected
-):
+async def test_a_writer_tells_the_master_which_suspects_were_full(tmp_path, monkeypatch, errors, expected):
     async with space_world(tmp_path, (3,)) as world:
         left, put_chunk, told, place = list(errors), stripe_writer.put_chunk, [], placing.place
 

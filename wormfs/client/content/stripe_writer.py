@@ -189,7 +189,7 @@ class StripeWriter:
         deadline_s = trio.current_time() + self._options.deadline_s
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
         may_compress = index < OVERLAY_FIRST_INDEX or isinstance(purpose, PackKind)
-        suspects: dict[int, bool] = {}  # True: it has only been full
+        suspects: dict[int, bool] = {}  # True: it was full
         pause_s, is_refused = 0.0, True
         while True:
             stripe = await self._place_by(
@@ -293,8 +293,7 @@ class StripeWriter:
         for disk in failures.hosted:
             self._doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
         for disk in failures.hosted if failures.refused else failures.disks:
-            # A disk that refuses again lacks something that the master does not see, such as descriptors.
-            suspects[disk] = disk in failures.full and disk not in suspects
+            suspects[disk] = disk in failures.full
         self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
 
     async def _put_compressed(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
