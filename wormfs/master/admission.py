@@ -57,8 +57,6 @@ class SpaceWaits:
         self._narrow_until_s = -math.inf
         self.expects_old_data_freed: Callable[[], bool] = lambda: False
         """True if a mirror is about to free space on the disks, or has yet to count what it could free."""
-        self.are_disks_nearly_full: Callable[[], bool] = lambda: False
-        """Only then can garbage or old data be what leaves the metadata no space."""
 
     def _expects_chunks_freed(self) -> bool:
         return self.expects_old_data_freed() or self.is_collecting()
@@ -100,7 +98,7 @@ class SpaceWaits:
         keeper = self._machine.keeper
         if not isinstance(error, NoSpaceError) or not keeper.short_of_space:
             return False
-        until_s, is_for_disks = self._deadline_s(caller), self.are_disks_nearly_full()
+        until_s, is_for_disks = self._deadline_s(caller), self._machine.are_disks_nearly_full()
         self._held.append(caller)
         try:
             while keeper.short_of_space:

@@ -65,7 +65,9 @@ async def test_stripes_that_cannot_be_committed_leave_no_chunks_behind(
         assert bytes(await one.fs.read(handle, 0, 10)) == bytes(10)
 
 
-@pytest.mark.parametrize("case", ["overwrite", "append", "small write", "snapshot", "copy", "full log"])
+@pytest.mark.parametrize(
+    "case", ["overwrite", "append", "small write", "snapshot", "copy", "full log", "empty disks"]
+)
 async def test_a_commit_that_frees_chunks_needs_no_space_for_metadata(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str
 ) -> None:
@@ -84,6 +86,7 @@ async def test_a_commit_that_frees_chunks_needs_no_space_for_metadata(
         keeper, before = made.machine.keeper, made.machine.garbage.disks()
         monkeypatch.setattr(keeper.space, "mind", trio.lowlevel.checkpoint)
         keeper.replicas_full = lambda: "the disk of a replica is full"
+        made.machine.are_disks_nearly_full = lambda: case != "empty disks"
         keeper.log_full = "etcd is full" if case == "full log" else ""
 
         length_bytes = 10 if case == "small write" else STRIPE_BYTES

@@ -22,9 +22,9 @@ from wormfs.rpc.v1.metadata_pb2 import AllocateStripesRequest
 from wormfs.rpc.v1.types_pb2 import Caller, Stripe
 
 
-def space_waits(keeper, leases=None):
+def space_waits(keeper, leases=None, *, are_disks_full=False):
     leases = leases or LeaseTable(lease_s=3600, recall_limit_s=RECALL_LIMIT_S)
-    return SpaceWaits(SimpleNamespace(keeper=keeper), leases)
+    return SpaceWaits(SimpleNamespace(keeper=keeper, are_disks_nearly_full=lambda: are_disks_full), leases)
 
 
 async def no_space():
@@ -54,8 +54,7 @@ async def test_a_request_waits_for_old_data_that_fills_the_disk_of_the_metadata(
     autojump_clock, are_disks_full
 ):
     keeper = SimpleNamespace(short_of_space=True)
-    waits = space_waits(keeper)
-    waits.are_disks_nearly_full = lambda: are_disks_full
+    waits = space_waits(keeper, are_disks_full=are_disks_full)
     assert not await waits.for_metadata(NoSpaceError("full"), Caller())
 
     def expects_freed():

@@ -91,6 +91,8 @@ class Machine:
         self.walked_s = 0.0  # the work of all long walks: see master/pacer.py
         self.check_decision: Callable[[SqliteState, Message, Decision], None] = lambda *_: None
         """Raises if a request's decision does not fit the quotas. Called only while there are some."""
+        self.are_disks_nearly_full: Callable[[], bool] = lambda: False
+        """Only then can chunks be what leaves the metadata no space."""
 
     @classmethod
     def lead(
@@ -275,8 +277,8 @@ class Machine:
             return remembered
         at = self._sequencer.next_place(now_ns)
         if operation.grows and (shortage := self.keeper.short_of_space) and not operation.shrinks(request):
-            makes_space = not self.keeper.log_full and operation.frees_chunks(state, request)
-            if not makes_space:
+            may_be_chunks = not self.keeper.log_full and self.are_disks_nearly_full()
+            if not (may_be_chunks and operation.frees_chunks(state, request)):
                 raise NoSpaceError(shortage)
         decision = with_true_records(state, at, operation.decide(state, at, request))
         if state.quotas.all and decision.events:

@@ -56,7 +56,7 @@ class Operation(Generic[Request, Reply]):
     """True for the requests that are taken even then."""
     frees_chunks: Callable[["SqliteState", Request], bool] = lambda _state, _request: False
     """True for requests that trade old chunks for new ones, which may be what has filled the metadata's disk.
-    They are refused only while etcd is full: no chunk fills that, and such requests may never end."""
+    They are taken only if that can be the cause, because they may never end, and would use up the reserve."""
     speculative: bool = False
     """The master may reply before etcd has the entries that the reply shows (docs/design/many-servers.md)."""
     shows_state: bool = True

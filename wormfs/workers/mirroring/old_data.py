@@ -52,7 +52,7 @@ class OldDataLimit:
         self._next_recount_s = -math.inf  # else a full source would count all the time
         self._flush_waits: dict[int, trio.CancelScope] = {}  # by share
         site.master.space_waits.expects_old_data_freed = self._expects_freed
-        site.master.space_waits.are_disks_nearly_full = self._is_nearly_full
+        site.machine.are_disks_nearly_full = self._is_nearly_full
 
     def _is_nearly_full(self) -> bool:
         return self._nodes.available_bytes() < RESERVE_BYTES
