@@ -292,8 +292,8 @@ class Disk:
     def take_space(self, length_bytes: int, *, frees_space: bool = False) -> None:
         """Count a chunk of `length_bytes` as stored. Raises NoSpaceError when a reserve would be touched.
 
-        `frees_space`: the chunk replaces longer ones, so it may use the disk's reserve and some of the
-        metadata's. Other chunks cannot use that space up, however early they were placed.
+        `frees_space`: the chunk replaces at least as many bytes, so it may use the disk's reserve and some of
+        the metadata's. Other chunks cannot use that space up, however early they were placed.
         """
         if self._lacks(length_bytes, frees_space):
             self._measure_space()  # the count is a guess between health checks; ask before refusing

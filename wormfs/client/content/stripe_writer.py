@@ -94,7 +94,7 @@ class _Attempt:
     stripe_size_bytes: int
     key: ShareKey | None
     is_retry: bool  # its bytes have failed on other disks
-    frees_space: bool  # it replaces a longer stripe on its disks
+    frees_space: bool  # it replaces at least as many bytes on its disks
     defers_flush: bool
 
 

@@ -322,7 +322,7 @@ def plan(page: Page, contents: Sequence[RangeContent], *, keeps_stripes: bool) -
 
 
 def replaced_by(page: Page, users: Mapping[int, set[int]], move: RangeMove, policy: int) -> Stripe | None:
-    """The widest and longest stripe of this policy that a move drops, if it drops more than it writes.
+    """The widest and longest stripe of this policy that a move drops, if it drops no less than it writes.
 
     Inline data frees nothing on the disks, and a pack frees nothing until it is merged. The other moves of
     the page do not count: they may never be made. `users`: from `users_of`.
@@ -332,7 +332,7 @@ def replaced_by(page: Page, users: Mapping[int, set[int]], move: RangeMove, poli
     named = [each for each in overlays if moved.issuperset(users.get(overlay_number(each.index), ()))]
     named += [each.layers.stripe for each in move.contents if each.layers.stripe and not move.keeps_stripes]
     dropped = {each for each in named if each.stripe_id not in page.shared and not is_pack(each.index)}
-    if sum(map(_stored_bytes, dropped)) <= sum([each.gain.written_bytes for each in move.contents]):
+    if sum(map(_stored_bytes, dropped)) < sum([each.gain.written_bytes for each in move.contents]):
         return None
     alike = [each for each in dropped if each.policy == policy]
     return max(alike, key=lambda each: (each.k, each.length_bytes, each.stripe_id), default=None)

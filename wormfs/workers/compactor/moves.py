@@ -54,7 +54,7 @@ class ContentMove(ABC):
     load: PackLoad
     gain: Gain  # without the headers of the new stripe
     replaced: Stripe | None = field(default=None, kw_only=True)
-    """If the move frees more of the disks than it writes: a stripe that it frees, whose disks may take it."""
+    """If the move frees at least what it writes: a stripe that it frees, whose disks may take it."""
     stores_equal_once: ClassVar[bool] = False
 
     @abstractmethod

@@ -107,7 +107,7 @@ class Model:
                 if replaced_by(page, users_of(page), move, 0):
                     alone = deepcopy(self)
                     alone._carry_out(move)
-                    assert alone.stored_bytes < self.stored_bytes
+                    assert alone.stored_bytes <= self.stored_bytes
             for move in moves:
                 self._carry_out(move)
             assert self.stored_bytes <= before_bytes
@@ -237,3 +237,15 @@ def test_a_move_does_not_free_an_overlay_that_another_range_names() -> None:
         None,
         model.overlays[3],
     )
+
+
+def test_overlays_that_span_ranges_can_be_merged_without_free_space() -> None:
+    """No move frees an overlay by itself, but each frees a stripe as long as the one that it writes."""
+    model = Model()
+    for index in range(2):
+        model.write_stripe(index)
+    for _ in range(20):
+        model.patch((0, 0, SIZE // 2), (1, 0, SIZE // 2))
+    page = model.page()
+    replaced = [replaced_by(page, users_of(page), move, 0) for move in model.plan()]
+    assert replaced == [model.stripes[0], model.stripes[1]]
