@@ -1,6 +1,7 @@
 """Servers that `wormfs init` and `wormfs join` set up, without systemd: the test starts their nodes."""
 
 import json
+import re
 import signal
 from pathlib import Path
 
@@ -55,12 +56,16 @@ class Server:
         return json.loads(done.stdout)
 
     def start(self, *, wait: bool = True) -> None:
+        logged = len(self.text())
         # The page's process would take a second of processor time at each start.
         with self.log.open("ab") as log:
             self.process = spawn(
                 [NODE, "--config", str(self.config), "--set", "admin.start=false"], stdout=log, stderr=log
             )
         if wait:
+            # For its first seconds, a new master lists nodes as online that it has not heard of.
+            joined = re.compile(rf"{re.escape(self.name)} has joined (cluster|with \d+ disk)")
+            wait_until(lambda: joined.search(self.text(), logged), f"{self.name} has joined", LIMIT_S)
             wait_until(lambda: self.name in self.online(), f"{self.name} is online", LIMIT_S)
 
     def stop(self, number: int = signal.SIGTERM) -> None:
