@@ -58,16 +58,9 @@ class Candidate:
         if replica.keeper.is_lost or not await self._may_begin():
             return
         self._own.caught_up()
-        if credentials.own() is None and parts.access.table.closing:
-            await trio.sleep(_HEAD_START_S)  # only a master with the CA can finish the closing
-        if not replica.keeper.has_space:
-            await trio.sleep(_HEAD_START_S)  # as master it would refuse all that makes the metadata grow
-        with suppress(UnavailableError):  # without a state it has no table
-            if is_revoked_here(replica.keeper.identity.access.table):
-                await trio.sleep(_HEAD_START_S)  # etcd knows no revocations
-        if self._own.health.is_cut_off:
-            await trio.sleep(_HEAD_START_S)
-        if await leaves_to_others(replica.keeper, parts.config.name, self._client, self._keys):
+        if await leaves_to_others(
+            replica.keeper, parts.config.name, self._client, self._keys, self._head_start_s()
+        ):
             return
         await self._own.name()
         candidate = replication_pb2.LeaderRecord(
@@ -87,6 +80,18 @@ class Candidate:
             await mastership.resign()
             self._own.serve_without_master()
             replica.follow()
+
+    def _head_start_s(self) -> float:
+        """How much later than the others this node runs for master."""
+        keeper = self._replica.keeper
+        flaws = [
+            credentials.own() is None and self._parts.access.table.closing,  # the closing needs the CA
+            not keeper.has_space,  # as master it would refuse all that makes the metadata grow
+            self._own.health.is_cut_off,
+        ]
+        with suppress(UnavailableError):  # without a state it has no table
+            flaws.append(is_revoked_here(keeper.identity.access.table))  # etcd knows no revocations
+        return _HEAD_START_S * sum(map(bool, flaws))
 
     async def _may_begin(self) -> bool:
         """True if an empty log in etcd is a new cluster's, and no metadata is elsewhere or lost."""

@@ -1,4 +1,4 @@
-"""A node in maintenance leaves the master's role to the others."""
+"""A node in maintenance, or one that would be a worse master, leaves the master's role to the others."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -29,10 +29,12 @@ async def resign_when(
     resign("it is in maintenance")
 
 
-async def leaves_to_others(keeper: StateKeeper, name: str, client: EtcdClient, keys: EtcdKeys) -> bool:
-    """Before a campaign: True if this node is in maintenance, and another one has become master.
+async def leaves_to_others(
+    keeper: StateKeeper, name: str, client: EtcdClient, keys: EtcdKeys, head_start_s: float = 0.0
+) -> bool:
+    """Before a campaign: give the others their head start. True if one of them has become master.
 
-    It goes by name: a node that has just started does not know its number yet.
+    Maintenance adds to it, and goes by name: a node that has just started does not know its number yet.
     Raises UnavailableError when etcd does not answer.
     """
     names = []
@@ -42,7 +44,9 @@ async def leaves_to_others(keeper: StateKeeper, name: str, client: EtcdClient, k
             row.name for row in keeper.read(lambda state: state.cluster.nodes()) if row.number in numbers
         ]
     if name in names:
-        with trio.move_on_after(HEAD_START_S):
+        head_start_s += HEAD_START_S
+    if head_start_s:
+        with trio.move_on_after(head_start_s):
             while (await current_leader(client, keys))[0] is None:  # noqa: ASYNC110 - only for some seconds
                 await trio.sleep(_LOOK_S)
             return True
