@@ -85,13 +85,14 @@ class Candidate:
         """How much later than the others this node runs for master."""
         keeper = self._replica.keeper
         flaws = [
-            credentials.own() is None and self._parts.access.table.closing,  # the closing needs the CA
             not keeper.has_space,  # as master it would refuse all that makes the metadata grow
             self._own.health.is_cut_off,
         ]
         with suppress(UnavailableError):  # without a state it has no table
-            flaws.append(is_revoked_here(keeper.identity.access.table))  # etcd knows no revocations
-        return _HEAD_START_S * sum(map(bool, flaws))
+            table = keeper.identity.access.table
+            flaws.append(table.closing and credentials.own() is None)  # the closing needs the CA
+            flaws.append(is_revoked_here(table))  # etcd knows no revocations
+        return _HEAD_START_S * sum(flaws)
 
     async def _may_begin(self) -> bool:
         """True if an empty log in etcd is a new cluster's, and no metadata is elsewhere or lost."""

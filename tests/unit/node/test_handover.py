@@ -42,7 +42,7 @@ async def test_an_error_of_sqlite_does_not_end_a_candidate(tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("has_had_master", [False, True])
-@pytest.mark.parametrize("flaw", ["revoked", "full", "cut off"])
+@pytest.mark.parametrize("flaw", ["revoked", "full", "cut off", "no CA"])
 async def test_a_head_start_counts_for_one_election_only(autojump_clock, monkeypatch, flaw, has_had_master):
     """The winner may resign just as the wait ends, and the others then need their head start again."""
 
@@ -52,7 +52,8 @@ async def test_a_head_start_counts_for_one_election_only(autojump_clock, monkeyp
     campaign, own = AsyncMock(return_value=None), MagicMock()
     own.name, own.replica.catch_up = AsyncMock(), AsyncMock()
     own.parts.config.name, own.parts.info.addresses, own.parts.info.machine_id = "a", [], ""
-    own.parts.access.table.closing = own.replica.keeper.is_lost = False
+    own.parts.access.table.closing = own.replica.keeper.is_lost = False  # the last master has not told it
+    own.replica.keeper.identity.access.table.closing = flaw == "no CA"
     own.replica.keeper.has_space, own.health.is_cut_off = flaw != "full", flaw == "cut off"
     monkeypatch.setattr(candidate, "is_revoked_here", lambda _: flaw == "revoked")
     monkeypatch.setattr(candidate.Candidate, "_may_begin", AsyncMock(return_value=True))
