@@ -32,7 +32,7 @@ class CatalogHead(NamedTuple):
     """The first bytes of a stripe. The three values in the middle are 0 for records of the log."""
 
     kind: int
-    copy: int  # the same in all slices of one copy of the state; higher in a newer copy
+    copy: int  # names a copy of the state: the number that the next stripe had when the copy began
     offset_bytes: int  # of this slice in the copy
     total_bytes: int  # of the copy
     time_ns: int  # the master's time when it took the content

@@ -69,13 +69,10 @@ def load_state(disks: Disks, database: Path, report: RescueReport) -> SqliteStat
                 file.write(series.read(each)[1])
         state = SqliteState.at(database)
         report.catalog_time_ns = heads[slices[0]].time_ns
+        first = heads[slices[0]].copy  # older records are in the copy: a failure to read them is no gap
+        logs = {each: head for each, head in heads.items() if head.kind == CatalogKind.LOG and each >= first}
         try:
-            _replay(
-                series,
-                {each: head for each, head in heads.items() if head.kind == CatalogKind.LOG},
-                state,
-                report,
-            )
+            _replay(series, logs, state, report)
         except BaseException:
             state.close()
             raise

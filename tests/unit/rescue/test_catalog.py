@@ -17,8 +17,10 @@ from wormfs.core.placement.new_stripes import FREE_RESERVE_BYTES, DiskView
 from wormfs.metadata.database import connect
 from wormfs.metadata.state.files import state_path
 from wormfs.node.admin import disk_care
+from wormfs.rescue import catalog as reading
 from wormfs.store.layout import parse_catalog_name
 from wormfs.workers import catalog
+from wormfs.workers.catalog_stripes import CatalogStripes
 
 
 def series_of(one: Catalogued) -> set[str]:
@@ -67,6 +69,33 @@ async def test_new_copies_bound_the_space(tmp_path: Path, monkeypatch: pytest.Mo
         await add_files(one, *names)
         assert len(one.chunks()) < 5 * 25
         assert await names_in(one) == names
+
+
+async def test_records_from_before_the_copy_are_not_needed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def keep_all(*_: object) -> int:
+        return 0
+
+    def lose_the_old_after_one_reading(*arguments: object) -> object:
+        found = heads(*arguments)
+        for path in old:
+            path.unlink()
+        return found
+
+    heads = reading._Series.heads
+    monkeypatch.setattr(CatalogStripes, "trim", keep_all)
+    monkeypatch.setattr(reading._Series, "heads", lose_the_old_after_one_reading)
+    async with catalogued(tmp_path) as one:
+        await add_files(one, "before")
+        old = one.chunks()
+        with monkeypatch.context() as patch:
+            patch.setattr(catalog, "STRIPE_BYTES", 0)
+            patch.setattr(catalog, "WAITING_MAX_BYTES", 0)
+            one.node.make_file(b"copied")
+        await one.current()
+        await add_files(one, "logged")
+        assert await names_in(one) == ["before", "copied", "logged"]
 
 
 async def test_dropped_records_are_replaced_by_a_copy(
