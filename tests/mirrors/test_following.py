@@ -110,7 +110,7 @@ def test_the_target_has_its_own_snapshots_also_in_the_middle_of_a_transfer(sites
     write(here / "file", b"good")
     sites.add("own")
     sites.sync("own")
-    wait_until(lambda: len(snapshots_of(sites.b, "own")) == 2, "the schedule of the token")
+    wait_until(lambda: len(snapshots_of(sites.b, "own")) >= 2, "the schedule of the token")
     sites.a.wormfs("mirror set", "own", "--bandwidth", "2MB/s")
     sites.wan.cut()
     write(here / "file", b"encrypted by ransomware")
@@ -123,6 +123,8 @@ def test_the_target_has_its_own_snapshots_also_in_the_middle_of_a_transfer(sites
     sites.b.wormfs("snapshot create", "middle", "--share", "own")
     assert (there / ".snapshots").stat().st_mtime_ns > listed_ns
     assert os.listdir(there) == ["file"]
+    taken = snapshots_of(sites.b, "own")  # the schedule adds one at each full hour
+    assert "middle" in taken
     sites.wan.mend()
     assert "own: every 1 s, bandwidth no limit" in sites.a.wormfs("mirror set", "own", "--bandwidth", "0")
     sites.sync("own")
@@ -130,7 +132,7 @@ def test_the_target_has_its_own_snapshots_also_in_the_middle_of_a_transfer(sites
     assert describe(there) == describe(here)
     sites.a.wormfs("mirror remove", "own")
     wait_until(lambda: status(sites.b, "own").state == "ended", "the target knows")
-    for name in snapshots_of(sites.b, "own"):
+    for name in taken:
         assert {each.name: each.read_bytes() for each in (there / ".snapshots" / name).iterdir()} == {
             "file": b"good"
         }
