@@ -1,6 +1,7 @@
 """Calls that are cancelled, as the gateway's are when a program of its goes away: what was done counts."""
 
 import os
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,7 @@ from tests.support.waiting import until
 from tests.unit.client.masters import masters
 from wormfs.core.errors import CallerGoneError, DataLossError
 from wormfs.core.limits import ROOT_INODE
-from wormfs.rpc.methods import METADATA_SET_ATTR
+from wormfs.rpc.methods import METADATA_OPEN_FILE, METADATA_SET_ATTR
 
 pytestmark = pytest.mark.timeout(30)
 MODE = 0o100644
@@ -105,3 +106,20 @@ async def test_an_interrupted_fsync_leaves_a_loss_for_the_next_one(tmp_path: Pat
         one.kernel.heard = True
         with pytest.raises(DataLossError, match="dropped"):
             await one.fs.fsync(handle)
+
+
+async def test_a_client_that_ends_after_a_cancelled_open_leaves_no_session(tmp_path: Path) -> None:
+    """Else others would wait for its leases, and then take it for a mount that could not flush."""
+    async with masters(tmp_path) as made:
+        await made.lead(0, lose_answers_of=METADATA_OPEN_FILE)
+        with suppress(KeyError):
+            async with made.mount("one") as one:
+                made_file = await one.fs.make_node(ROOT_INODE, b"f", MODE, 0, 0)
+                opens = made.service.leases.sessions[one.fs.session.session_id].opens
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(one.fs.open, made_file.attributes.inode, os.O_RDWR)
+                    await until(lambda: opens, "the master has opened the file")
+                    nursery.cancel_scope.cancel()
+                assert not one.fs.session.link.is_connected
+                raise KeyError  # so it ends without a sync, which would connect again
+        assert made.service.leases.sessions == {}

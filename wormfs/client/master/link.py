@@ -488,6 +488,8 @@ class SessionLink:
             return
         link, has_all = self.current, False
         try:
+            if link is None and self.session_id and not self.outage.has_begun:  # as after a cancelled open
+                link = await self.relink(trio.current_time() + self._options.connect_s)
             if link is None or link.connection.closed.is_set():
                 return
             request = metadata_pb2.CloseSessionRequest(session_id=self.session_id)

@@ -83,6 +83,11 @@ class Outage:
         return self._is_hard and isinstance(error, UnavailableError | StaleError)
 
     @property
+    def has_begun(self) -> bool:
+        """Whether the last search for the master has failed."""
+        return self._since_s is not None
+
+    @property
     def needs_disks(self) -> bool:
         """Whether a hard mount's store has stalled, or a store or read has failed lately."""
         now_s = trio.current_time()
