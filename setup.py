@@ -37,6 +37,9 @@ settings = tomllib.loads(Path(__file__).with_name("pyproject.toml").read_text(en
 requirements, extensions = settings["dependency-groups"]["runtime"], []
 if can_compile():
     extensions.append(Extension("wormfs.rpc.native_records", ["wormfs/rpc/native_records.c"]))
+    sources = sorted(map(str, Path("wormfs/native").glob("*.c")))
+    hidden = ["-fvisibility=hidden"]  # its names are short, and another library may have them
+    extensions.append(Extension("wormfs.native.library", sources, extra_compile_args=hidden))
     extensions.append(Extension("wormfs.metadata.native_pages", ["wormfs/metadata/native_pages.c"]))
 if can_compile() and (flags := fuse_flags()) is not None:
     sources = [f"fuse_client/native/{name}.c" for name in ("requests", "replies", "journal")]

@@ -126,10 +126,11 @@ get_dask() {
 
 # Build the compiled extensions again, if a source is newer.
 build_extensions() {
-  local requests=(fuse_client/native/requests.*.so) records=(wormfs/rpc/native_records.*.so) pages=(wormfs/metadata/native_pages.*.so)
-  [ fuse_client/native/requests.c -nt "${requests[0]}" ] || [ fuse_client/native/replies.c -nt "${requests[0]}" ] ||
-    [ wormfs/metadata/native_pages.c -nt "${pages[0]}" ] ||
-    [ fuse_client/native/journal.c -nt "${requests[0]}" ] || [ wormfs/rpc/native_records.c -nt "${records[0]}" ] || return 0
+  local built is_current=1
+  for built in fuse_client/native/requests.*.so wormfs/{rpc/native_records,metadata/native_pages,native/library}.*.so; do
+    [ -f "$built" ] && [ -z "$(find fuse_client wormfs -name '*.[ch]' -newer "$built" -print -quit)" ] || is_current=
+  done
+  [ -z "$is_current" ] || return 0
   quietly .venv/bin/python setup.py build_ext --inplace --force
 }
 
@@ -168,7 +169,7 @@ quietly .venv/bin/python -m pip install -r requirements.lock
 # pip may have kept a pyfuse3 that it built with another libfuse.
 .venv/bin/python -c 'import pyfuse3' 2>/dev/null ||
   quietly .venv/bin/python -m pip install --force-reinstall --no-cache-dir --no-deps -c requirements.lock pyfuse3
-rm -f fuse_client/native/requests*.so wormfs/*/native_*.so  # they may be built for another Python
+rm -f fuse_client/native/requests*.so wormfs/*/native_*.so wormfs/native/*.so  # they may be built for another Python
 quietly .venv/bin/python -m pip install --no-deps --no-build-isolation -e .
 get_etcd
 get_test_servers

@@ -16,6 +16,8 @@
 #include <pthread.h>
 #include <sys/socket.h>
 
+#include "../native/transport.h"
+
 #define RECORD_BYTES (16 * 1024)
 #define PIECE_BYTES (16 * RECORD_BYTES) /* for one send(2); it stays in the processor's cache */
 #define READ_AHEAD_BYTES (6 * RECORD_BYTES) /* OpenSSL allocates it for each use: below malloc's limit for mmap */
@@ -154,6 +156,7 @@ typedef struct {
     int read_failure; /* 0, ENDED, or an errno; all later receives fail alike */
     unsigned long reason; /* OpenSSL's, for EPROTO */
     Bytes unsent;
+    struct transport transport;
     Bytes *output; /* where OpenSSL's records go now */
 } Records;
 
@@ -176,12 +179,14 @@ static int failure_of(Records *self)
     int number = errno, kind = openssl.SSL_get_error(self->ssl, 0);
     if (kind == ERROR_WANT_READ)
         return EAGAIN;
-    self->reason = openssl.ERR_peek_last_error();
+    unsigned long reason = openssl.ERR_peek_last_error();
+    if (self->read_failure != EPROTO) /* else this send has only failed because of that */
+        self->reason = reason;
     openssl.ERR_clear_error();
     if (kind == ERROR_SYSCALL)
         return number && number != EAGAIN ? number : ENDED;
     /* Frames have lengths, so a cut is noticed without TLS's own notice of the end. */
-    return kind == ERROR_ZERO_RETURN || (self->reason & REASON_MASK) == REASON_UNEXPECTED_EOF ? ENDED : EPROTO;
+    return kind == ERROR_ZERO_RETURN || (reason & REASON_MASK) == REASON_UNEXPECTED_EOF ? ENDED : EPROTO;
 }
 
 static PyObject *raise_failure(Records *self, int failure)
@@ -272,14 +277,14 @@ static PyObject *records_recv_into(Records *self, PyObject *argument)
 
 /* The bytes of some buffers that are not encrypted yet. */
 typedef struct {
-    const Py_buffer *next, *end;
+    const struct iovec *next, *end;
     size_t skip; /* of the next one */
 } Rest;
 
 static int has_more(Rest *rest)
 {
-    while (rest->next < rest->end && rest->skip >= (size_t)rest->next->len) {
-        rest->skip -= rest->next->len;
+    while (rest->next < rest->end && rest->skip >= rest->next->iov_len) {
+        rest->skip -= rest->next->iov_len;
         rest->next++;
     }
     return rest->next < rest->end;
@@ -289,8 +294,8 @@ static int has_more(Rest *rest)
 static const char *take_record(Rest *rest, char *joined, size_t *size)
 {
     for (*size = 0; *size < RECORD_BYTES && has_more(rest);) {
-        const char *data = (const char *)rest->next->buf + rest->skip;
-        size_t left = rest->next->len - rest->skip, count = Py_MIN(left, RECORD_BYTES - *size);
+        const char *data = (const char *)rest->next->iov_base + rest->skip;
+        size_t left = rest->next->iov_len - rest->skip, count = Py_MIN(left, RECORD_BYTES - *size);
         if (count == 1 && left > 1)
             break; /* no piece ends after the first byte of a buffer */
         rest->skip += count;
@@ -356,17 +361,20 @@ static int send_buffers(Records *self, Rest *rest, size_t *taken)
 static PyObject *send_objects(Records *self, PyObject *const *objects, Py_ssize_t count)
 {
     Py_buffer buffers[BUFFERS_MAX];
+    struct iovec parts[BUFFERS_MAX];
     Py_ssize_t have = 0;
     size_t size = 0, taken = 0;
     int failure = 0;
     count = Py_MIN(count, BUFFERS_MAX);
-    while (have < count && PyObject_GetBuffer(objects[have], &buffers[have], PyBUF_SIMPLE) == 0)
-        size += buffers[have++].len;
+    for (; have < count && PyObject_GetBuffer(objects[have], &buffers[have], PyBUF_SIMPLE) == 0; have++) {
+        parts[have] = (struct iovec){buffers[have].buf, buffers[have].len};
+        size += buffers[have].len;
+    }
     int is_ready = have == count && check_free(self) == 0;
     if (is_ready && self->descriptor < 0) {
         failure = EBADF;
     } else if (is_ready && size) {
-        Rest rest = {buffers, buffers + count, 0};
+        Rest rest = {parts, parts + count, 0};
         PyThreadState *state = begin(self, size);
         failure = send_buffers(self, &rest, &taken);
         end(self, state);
@@ -392,6 +400,38 @@ static PyObject *records_sendmsg(Records *self, PyObject *argument)
     Py_DECREF(buffers);
     return sent;
 }
+
+/* --- for the data threads -------------------------------------------------------------------------------- */
+
+static ssize_t transport_receive(void *connection, void *target, size_t size)
+{
+    Records *self = connection;
+    size_t count = self->read_failure ? 0 : receive(self, target, size);
+    return count || self->read_failure == ENDED ? (ssize_t)count : -(self->read_failure ? self->read_failure : EAGAIN);
+}
+
+static ssize_t transport_send(void *connection, const struct iovec *parts, int count)
+{
+    size_t taken = 0;
+    int failure = send_buffers(connection, &(Rest){parts, parts + count, 0}, &taken);
+    return !failure || (failure == EAGAIN && taken) ? (ssize_t)taken : -(failure == ENDED ? EPIPE : failure);
+}
+
+static void release_transport(PyObject *capsule)
+{
+    Py_DECREF(PyCapsule_GetContext(capsule));
+}
+
+static PyObject *records_transport(Records *self, PyObject *unused)
+{
+    self->transport = (struct transport){transport_receive, transport_send, self};
+    PyObject *capsule = PyCapsule_New(&self->transport, TRANSPORT_CAPSULE, release_transport);
+    if (capsule != NULL)
+        PyCapsule_SetContext(capsule, Py_NewRef(self));
+    return capsule;
+}
+
+/* --- the type -------------------------------------------------------------------------------------------- */
 
 static PyObject *records_start(Records *self, PyObject *unused)
 {
@@ -434,6 +474,7 @@ static PyMethodDef records_methods[] = {
     {"recv_into", (PyCFunction)records_recv_into, METH_O, "As socket.recv_into."},
     {"send", (PyCFunction)records_send, METH_O, "As socket.send."},
     {"sendmsg", (PyCFunction)records_sendmsg, METH_O, "As socket.sendmsg."},
+    {"transport", (PyCFunction)records_transport, METH_NOARGS, "For a Link of the data threads."},
     {"close", (PyCFunction)records_close, METH_NOARGS, "Never use the descriptor again."},
     {NULL},
 };

@@ -1,0 +1,218 @@
+#include "formats.h"
+
+#include <string.h>
+
+#include "libraries.h"
+
+/* --- frames ------------------------------------------------------------------------------------------------ */
+
+#define FRAME_CHECKED_BYTES 28
+static const uint8_t frame_start[] = {'W', 'F', 1};
+
+bool parse_frame_header(const uint8_t bytes[FRAME_HEADER_BYTES], struct frame_header *header)
+{
+    *header = (struct frame_header){
+        .kind = bytes[3],
+        .method = big_endian(bytes + 4, 4),
+        .request_id = big_endian(bytes + 8, 8),
+        .timeout_ms = big_endian(bytes + 16, 4),
+        .message_bytes = big_endian(bytes + 20, 4),
+        .data_bytes = big_endian(bytes + 24, 4),
+    };
+    return !memcmp(bytes, frame_start, sizeof frame_start) &&
+           crc32_of(0, bytes, FRAME_CHECKED_BYTES) == big_endian(bytes + FRAME_CHECKED_BYTES, 4) &&
+           header->kind >= KIND_REQUEST && header->kind <= (header->data_bytes ? KIND_REPLY : KIND_NOTICE) &&
+           header->message_bytes <= MESSAGE_MAX_BYTES && header->data_bytes <= DATA_MAX_BYTES;
+}
+
+void pack_frame_header(const struct frame_header *header, uint8_t bytes[FRAME_HEADER_BYTES])
+{
+    uint8_t *next = (uint8_t *)memcpy(bytes, frame_start, sizeof frame_start) + sizeof frame_start;
+
+    next = put_big_endian(next, 1, header->kind);
+    next = put_big_endian(next, 4, header->method);
+    next = put_big_endian(next, 8, header->request_id);
+    next = put_big_endian(next, 4, header->timeout_ms);
+    next = put_big_endian(next, 4, header->message_bytes);
+    next = put_big_endian(next, 4, header->data_bytes);
+    put_big_endian(next, 4, crc32_of(0, bytes, FRAME_CHECKED_BYTES));
+}
+
+void block_checksums(const uint8_t *data, size_t size, uint8_t *checksums)
+{
+    for (size_t at = 0; at < size; at += BLOCK_BYTES)
+        checksums = put_big_endian(checksums, 8, xxh3(data + at, size - at < BLOCK_BYTES ? size - at : BLOCK_BYTES));
+}
+
+/* --- protocol buffers -------------------------------------------------------------------------------------- */
+
+#define NUMBER(field) ((field) << 3)
+#define BYTES(field) ((field) << 3 | 2)
+
+struct cursor {
+    const uint8_t *next, *end;
+};
+
+static bool read_number(struct cursor *cursor, uint64_t *value)
+{
+    *value = 0;
+    for (int shift = 0; shift < 64 && cursor->next < cursor->end; shift += 7) {
+        uint8_t byte = *cursor->next++;
+
+        *value |= (uint64_t)(byte & 0x7f) << shift;
+        if (byte < 0x80)
+            return (byte || !shift) && (shift < 63 || byte == 1); /* only the shortest form */
+    }
+    return false;
+}
+
+static bool read_32_bits(struct cursor *cursor, uint32_t *value)
+{
+    uint64_t wide;
+
+    return read_number(cursor, &wide) && (*value = wide) == wide;
+}
+
+static bool read_bytes(struct cursor *cursor, struct cursor *field)
+{
+    uint64_t size;
+
+    if (!read_number(cursor, &size) || size > (uint64_t)(cursor->end - cursor->next))
+        return false;
+    *field = (struct cursor){cursor->next, cursor->next + size};
+    cursor->next = field->end;
+    return true;
+}
+
+static uint8_t *put_number(uint8_t *bytes, uint32_t value)
+{
+    for (; value >= 0x80; value >>= 7)
+        *bytes++ = value | 0x80;
+    *bytes++ = value;
+    return bytes;
+}
+
+static bool read_key_field(struct cursor *cursor, struct chunk_key *key)
+{
+    switch (*cursor->next++) {
+    case NUMBER(1):
+        return read_number(cursor, &key->file);
+    case NUMBER(2):
+        return read_number(cursor, &key->stripe_id);
+    case NUMBER(3):
+        return read_32_bits(cursor, &key->index);
+    }
+    return false;
+}
+
+static bool read_request_field(struct cursor *cursor, struct get_request *request)
+{
+    struct cursor field;
+
+    switch (*cursor->next++) {
+    case NUMBER(1):
+        return read_32_bits(cursor, &request->disk);
+    case BYTES(2):
+        if (!read_bytes(cursor, &field))
+            return false;
+        while (field.next < field.end)
+            if (!read_key_field(&field, &request->key))
+                return false;
+        return true;
+    case NUMBER(3):
+        return read_32_bits(cursor, &request->offset_bytes);
+    case NUMBER(4):
+        return read_32_bits(cursor, &request->length_bytes);
+    case BYTES(6):
+        if (!read_bytes(cursor, &field))
+            return false;
+        request->capability = field.next;
+        request->capability_bytes = field.end - field.next;
+        return true;
+    }
+    return false;
+}
+
+bool parse_get_request(const uint8_t *message, size_t size, struct get_request *request)
+{
+    struct cursor cursor = {message, message + size};
+
+    *request = (struct get_request){0};
+    while (cursor.next < cursor.end)
+        if (!read_request_field(&cursor, request))
+            return false;
+    return true;
+}
+
+size_t pack_get_reply(uint32_t offset_bytes, const uint8_t *checksums, uint32_t size, uint8_t *message)
+{
+    uint8_t *next = message;
+
+    if (offset_bytes)
+        next = put_number(put_number(next, NUMBER(1)), offset_bytes);
+    next = put_number(put_number(next, BYTES(2)), size);
+    memcpy(next, checksums, size);
+    return next + size - message;
+}
+
+/* --- chunk files ------------------------------------------------------------------------------------------- */
+
+/* Offsets in the header block, as docs/reference/on-disk-format.md lists them. */
+enum {
+    AT_CRC = 12, AT_CLUSTER_ID_BYTES = 16, AT_CLUSTER_ID = 17, AT_FILE = 57, AT_STRIPE_ID = 65, AT_STRIPE_LENGTH = 85,
+    AT_LENGTH = 89, AT_INDEX = 93, AT_K, AT_M, AT_CODEC, AT_COUNT, AT_CHECKSUMS = 101, PROTECTED_END = 3056,
+};
+enum { CODEC_ZFEC = 1, CODEC_ISAL_CAUCHY = 2, COMPRESSED = 0x80 };
+static const uint8_t chunk_start[AT_CRC] = {'W', 'o', 'r', 'm', 'F', 'S', 'c', 'k', 0, 1, /* block */ 0, /* of */ 1};
+
+bool parse_chunk_header(const uint8_t block[CHUNK_HEADER_BYTES], struct chunk_header *header)
+{
+    uint32_t crc = crc32_of(crc32_of(0, block, AT_CRC), block + AT_CRC + 4, PROTECTED_END - AT_CRC - 4);
+    unsigned k = block[AT_K], width = k + block[AT_M], codec = block[AT_CODEC] & ~COMPRESSED;
+
+    *header = (struct chunk_header){
+        .key = {big_endian(block + AT_FILE, 8), big_endian(block + AT_STRIPE_ID, 8), block[AT_INDEX]},
+        .length_bytes = big_endian(block + AT_LENGTH, 4),
+        .cluster_id = block + AT_CLUSTER_ID,
+        .cluster_id_bytes = block[AT_CLUSTER_ID_BYTES],
+        .checksums = block + AT_CHECKSUMS,
+    };
+    return !memcmp(block, chunk_start, sizeof chunk_start) && crc == big_endian(block + AT_CRC, 4) &&
+           header->cluster_id_bytes >= 1 && header->cluster_id_bytes <= AT_FILE - AT_CLUSTER_ID && k >= 1 &&
+           header->key.index < width && width <= 255 && (codec == CODEC_ZFEC || codec == CODEC_ISAL_CAUCHY) &&
+           header->length_bytes <= CHUNK_MAX_BYTES &&
+           big_endian(block + AT_STRIPE_LENGTH, 4) <= (uint64_t)k * header->length_bytes &&
+           8 * big_endian(block + AT_COUNT, 4) == checksums_bytes(header->length_bytes);
+}
+
+/* --- capabilities ------------------------------------------------------------------------------------------ */
+
+#define CAPABILITY_HEAD_BYTES 8
+#define PLACE_BYTES 8
+#define PROOFS_MAX 64 /* longer ones are for writers of wide stripes on hosted nodes */
+
+bool parse_capability(const uint8_t *bytes, size_t size, struct capability *capability)
+{
+    if (size <= CAPABILITY_HEAD_BYTES || size > CAPABILITY_HEAD_BYTES + PROOFS_MAX * PROOF_BYTES)
+        return false;
+    *capability = (struct capability){
+        big_endian(bytes, 4), big_endian(bytes + 4, 4), bytes, (size - CAPABILITY_HEAD_BYTES) / PROOF_BYTES};
+    return true;
+}
+
+bool proves_reading(const struct capability *capability, const uint8_t *secret, size_t secret_bytes,
+                    const char *identity, const struct chunk_key *key)
+{
+    uint8_t text[CAPABILITY_HEAD_BYTES + 2 * 8 + PLACE_BYTES + IDENTITY_MAX_BYTES], *next = text;
+    size_t identity_bytes = strlen(identity);
+
+    if (identity_bytes > IDENTITY_MAX_BYTES)
+        return false;
+    memcpy(next, capability->bytes, CAPABILITY_HEAD_BYTES);
+    next = put_big_endian(next + CAPABILITY_HEAD_BYTES, 8, key->file);
+    next = put_big_endian(next, 8, key->stripe_id);
+    next = put_big_endian(next, PLACE_BYTES, 0);
+    memcpy(next, identity, identity_bytes);
+    return has_proof(capability->bytes + CAPABILITY_HEAD_BYTES, capability->proof_count, secret, secret_bytes, text,
+                     next + identity_bytes - text);
+}

@@ -1,0 +1,107 @@
+/* The parsers and packers that the threads need. No I/O, no state.
+ *
+ * Python defines each format. A parser here may refuse what Python accepts, because Python then takes over. It
+ * must never accept what Python refuses, or read it in another way. */
+#pragma once
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+/* --- frames: rpc/frames.py --- */
+
+#define FRAME_HEADER_BYTES 32
+#define MESSAGE_MAX_BYTES (48 << 20)
+#define DATA_MAX_BYTES (36 << 20)
+#define HELD_BACK 1
+
+enum { KIND_REQUEST = 1, KIND_REPLY, KIND_ERROR, KIND_PUSH, KIND_CANCEL, KIND_NOTICE };
+
+struct frame_header {
+    uint64_t request_id;
+    uint32_t kind, method, timeout_ms, message_bytes, data_bytes;
+};
+
+bool parse_frame_header(const uint8_t bytes[FRAME_HEADER_BYTES], struct frame_header *header);
+void pack_frame_header(const struct frame_header *header, uint8_t bytes[FRAME_HEADER_BYTES]);
+
+/* --- checksums: codec/checksums.py --- */
+
+#define BLOCK_BYTES (16 << 10)
+
+static inline size_t checksums_bytes(size_t data_bytes)
+{
+    return (data_bytes + BLOCK_BYTES - 1) / BLOCK_BYTES * 8;
+}
+
+void block_checksums(const uint8_t *data, size_t size, uint8_t *checksums);
+
+/* --- GetChunk: proto/wormfs/v1/chunk.proto --- */
+
+struct chunk_key {
+    uint64_t file, stripe_id;
+    uint32_t index;
+};
+
+struct get_request {
+    struct chunk_key key;
+    uint32_t disk, offset_bytes, length_bytes;
+    const uint8_t *capability; /* points into the message */
+    size_t capability_bytes;
+};
+
+/* Refuses the requests of background work, and those with fields of later releases. */
+bool parse_get_request(const uint8_t *message, size_t size, struct get_request *request);
+
+#define GET_REPLY_OVERHEAD_BYTES 12
+
+/* `message` has space for the checksums and GET_REPLY_OVERHEAD_BYTES. Returns the length. */
+size_t pack_get_reply(uint32_t offset_bytes, const uint8_t *checksums, uint32_t size, uint8_t *message);
+
+/* --- chunk files with one header block: codec/chunk_format.py --- */
+
+#define CHUNK_HEADER_BYTES 4096
+#define CHUNK_CHECKSUMS_MAX 369
+#define CHUNK_MAX_BYTES (CHUNK_CHECKSUMS_MAX * BLOCK_BYTES)
+
+struct chunk_header {
+    struct chunk_key key;
+    uint32_t length_bytes;
+    const uint8_t *cluster_id, *checksums; /* they point into the block */
+    size_t cluster_id_bytes;
+};
+
+/* Refuses a header that needs repair. */
+bool parse_chunk_header(const uint8_t block[CHUNK_HEADER_BYTES], struct chunk_header *header);
+
+/* --- capabilities: core/auth/capabilities.py --- */
+
+#define IDENTITY_MAX_BYTES 256
+#define SECRET_MAX_BYTES 64
+
+struct capability {
+    uint32_t key_number, share;
+    const uint8_t *bytes;
+    size_t proof_count;
+};
+
+bool parse_capability(const uint8_t *bytes, size_t size, struct capability *capability);
+
+/* Whether the capability proves that `identity` may read this stripe. `secret`: of the key that it names. */
+bool proves_reading(const struct capability *capability, const uint8_t *secret, size_t secret_bytes,
+                    const char *identity, const struct chunk_key *key);
+
+static inline uint64_t big_endian(const uint8_t *bytes, int size)
+{
+    uint64_t value = 0;
+
+    while (size--)
+        value = value << 8 | *bytes++;
+    return value;
+}
+
+static inline uint8_t *put_big_endian(uint8_t *bytes, int size, uint64_t value)
+{
+    while (size--)
+        *bytes++ = value >> 8 * size;
+    return bytes;
+}

@@ -1,0 +1,88 @@
+/* The module wormfs.native.library, and its functions. */
+#include "python.h"
+
+#include "libraries.h"
+
+#define WITH_GIL_MAX_BYTES (128 << 10) /* to get the global lock back may take longer than to hash so much */
+
+PyObject *raise_errno(int error)
+{
+    errno = error;
+    return PyErr_SetFromErrno(PyExc_OSError);
+}
+
+static PyObject *py_start(PyObject *module, PyObject *arguments)
+{
+    int limit;
+
+    if (!PyArg_ParseTuple(arguments, "i", &limit))
+        return NULL;
+    pool_lock();
+    int error = limit < 1 ? EINVAL : pool_start(limit);
+    pool_unlock();
+    return error ? raise_errno(error) : Py_NewRef(Py_None);
+}
+
+static PyObject *py_block_checksums(PyObject *module, PyObject *argument)
+{
+    Py_buffer data;
+
+    if (PyObject_GetBuffer(argument, &data, PyBUF_SIMPLE) < 0)
+        return NULL;
+    PyObject *checksums = PyBytes_FromStringAndSize(NULL, checksums_bytes(data.len));
+    if (checksums) {
+        PyThreadState *state = data.len > WITH_GIL_MAX_BYTES ? PyEval_SaveThread() : NULL;
+
+        block_checksums(data.buf, data.len, (uint8_t *)PyBytes_AS_STRING(checksums));
+        if (state)
+            PyEval_RestoreThread(state);
+    }
+    PyBuffer_Release(&data);
+    return checksums;
+}
+
+/* The path of an extension module, as bytes. NULL: it is missing, or built into the interpreter. */
+static PyObject *file_of(const char *name)
+{
+    PyObject *module = PyImport_ImportModule(name), *file = module ? PyModule_GetFilenameObject(module) : NULL;
+    PyObject *path = file ? PyUnicode_EncodeFSDefault(file) : NULL;
+
+    PyErr_Clear();
+    Py_XDECREF(module);
+    Py_XDECREF(file);
+    return path;
+}
+
+static bool has_libraries(void)
+{
+    PyObject *files[] = {file_of("xxhash._xxhash"), file_of("zlib"), file_of("_ssl")};
+    const char *paths[3];
+
+    for (int at = 0; at < 3; at++)
+        paths[at] = files[at] ? PyBytes_AS_STRING(files[at]) : NULL;
+    const char *missing = find_libraries(paths[0], paths[1], paths[2]);
+    for (int at = 0; at < 3; at++)
+        Py_XDECREF(files[at]);
+    if (missing)
+        PyErr_Format(PyExc_ImportError, "the data threads need a shared library of %s", missing);
+    return !missing;
+}
+
+static struct PyModuleDef definition = {
+    PyModuleDef_HEAD_INIT, "library", NULL, -1,
+    (PyMethodDef[]){
+        {"start", py_start, METH_VARARGS},
+        {"block_checksums", py_block_checksums, METH_O},
+        {NULL},
+    },
+};
+
+PyMODINIT_FUNC PyInit_library(void)
+{
+    PyObject *module = has_libraries() && !PyType_Ready(&memory_type) ? PyModule_Create(&definition) : NULL;
+
+    if (module && (PyModule_AddType(module, &link_type) || PyModule_AddType(module, &server_type) ||
+                   PyModule_AddType(module, &plans_type) || PyModule_AddIntMacro(module, HEADROOM_BYTES)))
+        Py_CLEAR(module);
+    return module;
+}

@@ -1,0 +1,90 @@
+#define _GNU_SOURCE
+#include "plans.h"
+
+#include <errno.h>
+#include <linux/fuse.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/eventfd.h>
+
+static void end(struct plan *plan)
+{
+    struct plans *plans = plan->plans;
+
+    plan->ended_ns = now_ns();
+    queue_append(&plans->ended, plan);
+    if (!plans->is_signalled) /* with the lock: Python may close the descriptor as soon as it has the plan */
+        eventfd_write(plans->signal, 1);
+    plans->is_signalled = true;
+}
+
+void plan_fail(struct plan *plan)
+{
+    plan->has_failed = true;
+    end(plan);
+}
+
+static void run_answer(struct job *job)
+{
+    struct plan *plan = (void *)job;
+    struct fuse_out_header head = {.len = sizeof head + plan->content.iov_len, .unique = plan->unique};
+    struct iovec parts[] = {{&head, sizeof head}, plan->content};
+
+    pool_unlock();
+    ssize_t sent = writev(plan->plans->device, parts, 2);
+    plan->has_failed = sent < 0 ? errno != ENOENT : sent != head.len; /* ENOENT: the caller is gone */
+    pool_lock();
+    plan->plans->answering--;
+    end(plan);
+    pool_announce();
+}
+
+void plan_answer(struct plan *plan)
+{
+    plan->job.run = run_answer;
+    plan->plans->answering++;
+    pool_submit(&plan->job);
+}
+
+/* No parser is needed: a sound reply is the very message that a node packs for the bytes that have come. */
+static bool is_sound(const struct expectation *expectation, const struct incoming *reply)
+{
+    uint8_t wanted[GET_REPLY_OVERHEAD_BYTES + 8 * CHUNK_CHECKSUMS_MAX];
+
+    if (reply->header.kind != KIND_REPLY || reply->header.data_bytes != expectation->targets[0].iov_len ||
+        !reply->checksums || reply->checksums_bytes > 8 * CHUNK_CHECKSUMS_MAX)
+        return false;
+    size_t size = pack_get_reply(expectation->plan->offset_bytes, reply->checksums, reply->checksums_bytes, wanted);
+    return size == reply->header.message_bytes && !memcmp(wanted, reply->bytes + FRAME_HEADER_BYTES, size);
+}
+
+bool plan_take_reply(struct expectation *expectation, struct incoming *reply)
+{
+    struct plan *plan = expectation->plan;
+
+    if (!is_sound(expectation, reply)) {
+        plan_fail(plan);
+        return false;
+    }
+    plan->received_bytes = reply->size + reply->header.data_bytes;
+    incoming_free(reply);
+    plan_answer(plan);
+    return true;
+}
+
+struct plan *plans_take(struct plans *plans)
+{
+    eventfd_t count;
+
+    if (plans->is_signalled && plans->ended.count <= 1) {
+        eventfd_read(plans->signal, &count);
+        plans->is_signalled = false;
+    }
+    return queue_pop(&plans->ended);
+}
+
+void plans_finish(struct plans *plans)
+{
+    while (plans->answering)
+        pool_await();
+}
