@@ -39,6 +39,7 @@ options:
   # Seldom changed:
   # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower
   # local_reads: true      # false: all reads ask the node, also for disks of this machine
+  # data_threads: 16       # threads that send and receive chunks, at most one for each core; 0: none
   # chunk_read: 4s         # a chunk counts as missing for this read when no bytes have come for so long
   # chunk_write: 8s        # a stripe goes to other disks when a chunk has not moved for so long
   # connect: 2s            # how long a node may take to answer a new connection

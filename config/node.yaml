@@ -333,9 +333,9 @@ repair_after: 5m
 repair_rate: 256MiB/s
 # Read on the master. So often a deep scrub starts by itself, and reads every chunk; 0: never.
 scrub_every: 30d
-# Threads that encrypt, decrypt and copy chunks on their way to and from clients; 0: the node's main thread does it.
-# Default: two fewer than the server has cores, and at most 16.
-# link_threads: 6
+# Threads that read, check, encrypt and decrypt chunks on their way to and from clients; 0: the node's main thread
+# does it. At most one is started for each core.
+# data_threads: 16
 # Read on the master. A range of a file that has not changed for so long is rewritten if it wastes space or has many pieces.
 compact_after: 10m
 # Read on the master. Small files that have not changed for so long are packed into shared stripes; 0s: never.

@@ -45,6 +45,7 @@ def test_a_cluster_of_the_wheel_serves_mounts_and_the_page(short_folder: Callabl
         libraries = Path(f"/proc/{mount_pid(one)}/maps").read_text()
         assert "site-packages/fuse_client/native/requests" in libraries
         assert "site-packages/wormfs/rpc/native_records" in libraries
+        assert "site-packages/wormfs/native/library" in libraries
         assert list(cluster.folder.glob("*/*/metadata/state/state.db-sums"))
         assert "libisal" in libraries
         with logged_in(cluster) as client:

@@ -29,6 +29,7 @@ from wormfs.node.node import run_node
 from wormfs.node.trust.lost_ca import replace_lost_ca
 from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
+from wormfs.rpc.native_link import use_threads
 from wormfs.security.credentials import find_identity
 from wormfs.settings.loader import Override
 from wormfs.settings.node import ENVIRONMENT_PREFIX, NodeConfig, load_node_config
@@ -183,6 +184,7 @@ def _make_socket_folder(config: NodeConfig) -> None:
 
 
 async def _serve(config: NodeConfig, listed: DiskList) -> None:
+    use_threads(config.link_threads)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(announce_server, config)  # not in run_node, which the simulator runs, too
         await run_node(config, HostingExtension(), listed)

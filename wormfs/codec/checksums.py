@@ -5,6 +5,7 @@ from xxhash import xxh3_64_digest
 from wormfs.codec.buffers import Buffer
 from wormfs.core.errors import ChunkCorruptError
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.native import library
 
 CHECKSUM_BYTES = 8
 
@@ -16,9 +17,9 @@ def checksum_count(length_bytes: int) -> int:
 
 def block_checksums(data: Buffer) -> bytes:
     """Return the checksums of `data`, 8 bytes for each 16 KiB, in order."""
+    if library is not None:
+        return library.block_checksums(data)
     view = memoryview(data).cast("B")
-    if 0 < len(view) <= CHECKSUM_BLOCK_BYTES:
-        return xxh3_64_digest(view)
     return b"".join(
         [
             xxh3_64_digest(view[start : start + CHECKSUM_BLOCK_BYTES])

@@ -26,6 +26,11 @@ class Timing:
         self.buckets[bisect_left(BOUNDS_S, took_s)] += 1
         self.total_s += took_s
 
+    def add_all(self, buckets: Sequence[int], total_s: float) -> None:
+        """Count operations that were timed elsewhere."""
+        self.buckets[:] = [ours + theirs for ours, theirs in zip(self.buckets, buckets, strict=True)]
+        self.total_s += total_s
+
     def note_error(self, number: int) -> None:
         """Count an errno if it is a failure."""
         self.failures += number in FAILURES

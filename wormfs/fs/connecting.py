@@ -26,6 +26,7 @@ from wormfs.fs.event_loop import has_other_calls
 from wormfs.fs.namespace import Namespace
 from wormfs.fs.nearby import find_again
 from wormfs.fs.remote import open_remote
+from wormfs.rpc.native_link import use_threads
 from wormfs.security.credentials import TlsCredentials, find_identity, own, use
 from wormfs.settings.client import ClientConfig, identity_folders, load_client_config
 from wormfs.system.processes import current_umask
@@ -187,6 +188,7 @@ async def _open_direct(
 ) -> AsyncFileSystem:
     """A session of this process, as a mount has. The permissions of its user are checked here."""
     cache = DirectoryCache()
+    use_threads(config.options.data_threads)
     client = await stack.enter_async_context(
         open_filesystem(
             config.cluster,

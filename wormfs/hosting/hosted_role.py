@@ -59,7 +59,7 @@ class HostedRole:
         self._info.name = identity
         report = NodeReport(self._info, disks.disks, self._access, lambda: disks.missing)
         self._registration = NodeRegistration(list(config.join), report, finds_master=True)
-        chunks = ChunkService(
+        chunks = self._chunks = ChunkService(
             lambda: self._store,
             self._pool,
             self._drain,
@@ -93,6 +93,7 @@ class HostedRole:
     async def _serve(self, scope: trio.CancelScope) -> None:
         with scope:
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._chunks.serve_in_threads, self._registry)
                 streams = partial(serve_streams, admission=self._admission, open_listener=listen_as_node)
                 addresses = await nursery.start(streams, self._registry, [self._config.listen])
                 tell_ready("waits for the master of its cluster")

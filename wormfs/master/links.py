@@ -31,7 +31,9 @@ class NodeLinks:
                 addresses = usable_addresses(node)
                 peer = self._peers.get(number)
                 if peer is None or not peer.follow(addresses):
-                    peer = self._peers[number] = Peer(addresses, self._nursery, self._options, node.owner)
+                    peer = self._peers[number] = Peer(
+                        addresses, self._nursery, self._options, node.owner, for_chunks=True
+                    )
                 return peer
         raise NotFoundError(f"node number {number} is not registered")
 

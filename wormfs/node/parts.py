@@ -87,7 +87,7 @@ class NodeParts:
         self.info = node_info(config, self.disks)
         self.found_damaged: Callable[[int, ChunkKey], None] = lambda _disk, _key: None
         self.before_stop: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
-        chunks = ChunkService(
+        chunks = self._chunks = ChunkService(
             lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
         )
         chunks.register(self.registry)
@@ -187,12 +187,8 @@ class NodeParts:
         nursery.start_soon(self.settings.follow, self._configure)
         self.disk_records.start(nursery)
         nursery.start_soon(self.own_files.run)
-        streams = partial(
-            serve_streams,
-            admission=self.admission,
-            threads=self.config.link_threads,
-            open_listener=listen_as_node,
-        )
+        nursery.start_soon(self._chunks.serve_in_threads, self.registry)
+        streams = partial(serve_streams, admission=self.admission, open_listener=listen_as_node)
         addresses = await nursery.start(streams, self.registry, self.config.stream_addresses())
         if self.config.grpc_listen:
             public = partial(serve_grpc, admission=self.admission)

@@ -88,7 +88,7 @@ def pack_frame(
     return b"%b%b%b" % (head, _CRC.pack(zlib.crc32(head)), message)
 
 
-def parse_header(buffer: memoryview, offset: int) -> FrameHeader:
+def parse_header(buffer: Buffer, offset: int) -> FrameHeader:
     """The header at `offset`, HEADER_BYTES of which must be there.
 
     Raises ProtocolError for anything that pack_frame would not have made.

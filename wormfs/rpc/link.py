@@ -24,12 +24,13 @@ import trio
 
 from wormfs.core.errors import ProtocolError, UnavailableError
 from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, MESSAGE_MAX_BYTES, Buffer, FrameHeader, parse_header
+from wormfs.rpc.registry import DataBuffer
 
 _RECEIVE_BUFFER_BYTES = 32 * 1024
 _SCRATCH = memoryview(bytearray(256 * 1024))  # where unwanted data goes; never read
 _GATHER_MAX_BUFFERS = 256
 _GATHER_MAX_BYTES = 4 << 20
-_QUEUED_FRAMES_MAX = 16_384
+QUEUED_FRAMES_MAX = 16_384
 
 
 class LinkSocket(Protocol):
@@ -64,12 +65,14 @@ class Frame(NamedTuple):
 class DataSink:
     """Where raw data is received: the views in their order, then nowhere."""
 
-    __slots__ = ("_filled", "_views", "received_bytes")
+    __slots__ = ("_filled", "_views", "checksums", "received_bytes")
 
     def __init__(self, views: Sequence[memoryview] = ()) -> None:
         self._views = [view for view in reversed(views) if view.nbytes]
         self._filled = 0
         self.received_bytes = 0
+        self.checksums: bytes | None = None
+        """Those of each view's blocks in turn, if the link has computed them."""
 
     def target(self, remaining_bytes: int) -> memoryview:
         """The memory for the next bytes. Call this before each receive: `discard` may have come meanwhile."""
@@ -105,12 +108,13 @@ class Unmade:
 class OutgoingFrame:
     """A frame with raw data in the send queue; the buffers belong to its maker until it is done."""
 
-    __slots__ = ("buffers", "release", "started")
+    __slots__ = ("buffers", "release", "started", "ticket")
 
     def __init__(self, buffers: list[Buffer], release: Callable[[], None] | None) -> None:
         self.buffers = buffers  # what is still to be sent; empty: done
         self.release = release
         self.started = False
+        self.ticket = 0  # its name for the data threads
 
     def done(self) -> None:
         """Nothing more of the frame will be sent."""
@@ -124,8 +128,8 @@ class FrameLink:
     """Frames over one non-blocking socket. The owner runs the tasks that send and receive."""
 
     def __init__(self, sock: LinkSocket, *, message_max_bytes: int = MESSAGE_MAX_BYTES) -> None:
-        self._sock = sock
-        self._message_max_bytes = message_max_bytes
+        self.sock = sock
+        self.message_max_bytes = message_max_bytes
         self._fd = sock.fileno()
         self._view = memoryview(bytearray(_RECEIVE_BUFFER_BYTES))
         self._start = 0  # the buffer holds received bytes in [start, end)
@@ -144,6 +148,18 @@ class FrameLink:
     def is_idle(self) -> bool:
         """Whether nothing waits to be sent, and no frame is received in part."""
         return not self._queue and self._start == self._end
+
+    @property
+    def unparsed(self) -> bytes:
+        """What is received, and was not returned yet."""
+        return bytes(self._view[self._start : self._end])
+
+    def hand_over(self) -> list[OutgoingFrame]:
+        """Leave the socket to another link, which has taken `unparsed`. Returns what that must send first."""
+        self._make_frames()
+        queue, self._queue, self.queued_bytes = self._queue, deque(), 0
+        self._sent(0)
+        return [OutgoingFrame([each], None) if isinstance(each, bytes) else each for each in queue]  # type: ignore[misc]
 
     # Receiving
 
@@ -255,7 +271,7 @@ class FrameLink:
 
     def _make_space(self) -> None:
         """Make room for the frame that begins at `start`. A buffer that grew for a long message shrinks."""
-        if self._wanted_bytes > HEADER_BYTES + self._message_max_bytes:
+        if self._wanted_bytes > HEADER_BYTES + self.message_max_bytes:
             raise ProtocolError(f"a message of {self._wanted_bytes - HEADER_BYTES} bytes is too large")
         start, end, size = self._start, self._end, self._view.nbytes
         wanted = max(self._wanted_bytes, _RECEIVE_BUFFER_BYTES)
@@ -268,6 +284,19 @@ class FrameLink:
             grown = memoryview(bytearray(wanted))
             grown[: self._end] = self._view[: self._end]
             self._view = grown
+
+    def expect(self, request_id: int, targets: Sequence[memoryview]) -> None:
+        """Before a request is sent: the raw data of its reply may go into `targets`, until `forget`.
+
+        This link needs no notice, because it moves raw data only in `receive_data`.
+        """
+
+    def forget(self, request_id: int) -> None:
+        """The targets of a request are gone: never write into them again."""
+
+    def received_buffer(self, length_bytes: int) -> DataBuffer | None:
+        """The raw data of the last request, if it came with the frame. None: call `receive_data`."""
+        return None
 
     async def receive_data(self, length_bytes: int, sink: DataSink) -> None:
         """Receive all raw data of the last frame. Bytes that `sink` does not take are dropped."""
@@ -284,18 +313,14 @@ class FrameLink:
                     await self._wait_readable()
                 # Get the destination only now: it may have been taken away while this task waited.
                 target = sink.target(remaining)
-                count = await self._receive_raw(target)
+                count = self._receive_now(target)
             sink.advance(count)
             remaining -= count
-
-    async def _receive_raw(self, target: memoryview) -> int:
-        """As `_receive_now`, for raw data. It switches no task here, but does in a ThreadedLink."""
-        return self._receive_now(target)
 
     def _receive_now(self, target: memoryview) -> int:
         """Bytes received; 0 when there are none yet."""
         try:
-            count = self._sock.recv_into(target)
+            count = self.sock.recv_into(target)
         except BlockingIOError:
             self._drained = True
             return 0
@@ -324,7 +349,7 @@ class FrameLink:
         self._check()
         if now and not self._queue:
             try:
-                sent = self._sock.send(frame)
+                sent = self.sock.send(frame)
             except BlockingIOError:
                 sent = 0
             except OSError as error:
@@ -370,7 +395,7 @@ class FrameLink:
         sent = 0
         if now and not self._queue:
             try:
-                sent = self._sock.sendmsg(buffers[:_GATHER_MAX_BUFFERS])
+                sent = self.sock.sendmsg(buffers[:_GATHER_MAX_BUFFERS])
             except BlockingIOError:
                 pass
             except OSError as error:
@@ -404,7 +429,7 @@ class FrameLink:
     def _check(self) -> None:
         if self.lost is not None:
             raise UnavailableError(self.lost.message)
-        if len(self._queue) >= _QUEUED_FRAMES_MAX:
+        if len(self._queue) >= QUEUED_FRAMES_MAX:
             raise UnavailableError("the peer has stopped reading")
 
     def flush(self) -> bool:
@@ -418,7 +443,7 @@ class FrameLink:
         while self._queue and budget > 0:
             buffers = self._gather()
             try:
-                sent = self._sock.sendmsg(buffers) if len(buffers) > 1 else self._sock.send(buffers[0])
+                sent = self.sock.sendmsg(buffers) if len(buffers) > 1 else self.sock.send(buffers[0])
             except BlockingIOError:
                 return False
             except OSError as error:
@@ -498,13 +523,9 @@ class FrameLink:
             if not self._queue:
                 self._writer = trio.lowlevel.current_task()
                 await trio.lowlevel.wait_task_rescheduled(abort)
-            elif not await self._write_some():
+            elif not self.flush():
                 with contextlib.suppress(trio.ClosedResourceError, OSError):
                     await trio.lowlevel.wait_writable(self._fd)
-
-    async def _write_some(self) -> bool:
-        """The writer's step. False: wait until the socket is writable."""
-        return self.flush()
 
     async def wait_for_space(self) -> None:
         """Wait until some of the queue was sent, or the connection is lost."""
@@ -518,7 +539,7 @@ class FrameLink:
         lost = UnavailableError(f"the connection broke: {error.strerror}")
         self._drop(lost)
         with contextlib.suppress(OSError):
-            self._sock.shutdown(socket.SHUT_RDWR)
+            self.sock.shutdown(socket.SHUT_RDWR)
         return lost
 
     def _drop(self, lost: UnavailableError) -> None:
@@ -539,4 +560,4 @@ class FrameLink:
         if self._fd >= 0:
             trio.lowlevel.notify_closing(self._fd)
             self._fd = -1
-            self._sock.close()
+            self.sock.close()

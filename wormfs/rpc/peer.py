@@ -28,7 +28,7 @@ _ECHO_PAUSE_S = 0.5
 
 
 async def connect_side_by_side(
-    nursery: trio.Nursery, addresses: Sequence[str], *, timeout_s: float
+    nursery: trio.Nursery, addresses: Sequence[str], *, timeout_s: float, for_chunks: bool = False
 ) -> StreamConnection:
     """Connect to a hosted node on all its ways side by side, as RFC 8305 does for the addresses of a name.
 
@@ -40,7 +40,7 @@ async def connect_side_by_side(
 
     async def attempt(address: str, failed: trio.Event) -> None:
         try:
-            made.append(await connect(nursery, [address], timeout_s=timeout_s))
+            made.append(await connect(nursery, [address], timeout_s=timeout_s, for_chunks=for_chunks))
             attempts.cancel_scope.cancel()
         except WormError as error:
             reasons.append(error.message.removeprefix("no connection: "))
@@ -61,8 +61,16 @@ class Peer:
     """One node. Its connection is shared by all calls and made again when it broke."""
 
     def __init__(
-        self, addresses: Sequence[str], nursery: trio.Nursery, options: ClientOptions, owner: str = ""
+        self,
+        addresses: Sequence[str],
+        nursery: trio.Nursery,
+        options: ClientOptions,
+        owner: str = "",
+        *,
+        for_chunks: bool = False,
     ) -> None:
+        """`for_chunks`: as for `connect`."""
+        self._for_chunks = for_chunks
         self.addresses = list(addresses)
         self.owner = owner
         """Of a hosted node; empty for a trusted one."""
@@ -180,7 +188,9 @@ class Peer:
                 raise self._failed.copy()
             dial = connect_side_by_side if self.owner else connect
             try:
-                self._connection = await dial(self._nursery, self.addresses, timeout_s=timeout_s)
+                self._connection = await dial(
+                    self._nursery, self.addresses, timeout_s=timeout_s, for_chunks=self._for_chunks
+                )
             except UnavailableError as error:
                 self._tries += 1
                 self._failed = error
@@ -197,7 +207,9 @@ class Peer:
         """Connect again, and keep the new link if it is direct. Calls under way end on the old link."""
         timeout_s = _HOSTED_PATIENCE * self._options.connect_s
         try:
-            new = await connect(self._nursery, self.addresses, timeout_s=timeout_s)
+            new = await connect(
+                self._nursery, self.addresses, timeout_s=timeout_s, for_chunks=self._for_chunks
+            )
         except UnavailableError:
             return
         if new.is_relayed or self._connection is not relayed or relayed.closed.is_set():

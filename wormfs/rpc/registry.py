@@ -13,6 +13,7 @@ from wormfs.audit.trail import NO_TRAIL, Trail
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import WormError
 from wormfs.core.timings import Timing
+from wormfs.native import library
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import Method, Reply, Request, number_of
 
@@ -37,6 +38,21 @@ class HeapBuffer:
 
     def __init__(self, data: Buffer | int) -> None:
         self.data = memoryview(bytearray(data) if isinstance(data, int) else data)
+
+    def release(self) -> None:
+        """Nothing to do: the memory goes with the last reference."""
+
+
+class ReceivedBuffer:
+    """Memory of the data threads. They reuse it when no view of it is left."""
+
+    __slots__ = ("data", "memory", "start")
+
+    def __init__(self, memory: bytearray, start: int, length_bytes: int) -> None:
+        """`memory` has spare pages before `start`, and the rest of a page behind the data."""
+        self.memory = memoryview(memory)
+        self.start = start
+        self.data = self.memory[start : start + length_bytes]
 
     def release(self) -> None:
         """Nothing to do: the memory goes with the last reference."""
@@ -115,6 +131,8 @@ class Registry:
         self.by_number: dict[int, RegistryEntry] = {}
         self.timings: defaultdict[str, Timing] = defaultdict(Timing)
         """Of the requests that the servers answered, by the method's short name."""
+        self.chunk_server: library.ChunkServer | None = None
+        """With it the data threads answer GetChunk where they can, instead of the handler."""
         self._role: Registry | None = None
 
     def named(self, name: str) -> RegistryEntry | None:
@@ -168,8 +186,8 @@ class Registry:
         """Serve `method` by `handler`, for callers that have the permission.
 
         A unary handler is `async def h(context, request, data)`. `data` is the DataBuffer with the request's
-        raw data (made by `allocate(length_bytes)`), or None if there is none; the handler releases it. Over
-        gRPC, a method with `allocate` takes its raw data from the request's field `data`. A server-streaming
+        raw data (made by `allocate(length_bytes)`, or a ReceivedBuffer), or None; the handler releases it.
+        Over gRPC, a method with `allocate` takes raw data from the request's field `data`. A server-streaming
         handler is an async generator function of (context, request). A client-streaming handler is an async
         function of (context, requests), where `requests` is an async iterator. If a handler raises a
         WormError, the caller gets it. Any other error is a bug: it is logged here with its traceback, and the

@@ -22,6 +22,7 @@ import trio
 from google.protobuf.message import DecodeError, Message
 
 from wormfs.core.errors import DeadlineError, ProtocolError, UnavailableError, WormError
+from wormfs.native import library
 from wormfs.rpc import hops, hosted_rules, local_identity, unauthenticated
 from wormfs.rpc.errors_wire import from_reply
 from wormfs.rpc.frames import (
@@ -41,6 +42,7 @@ from wormfs.rpc.frames import (
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, OutgoingFrame
 from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.methods import PUSHED, PUSHED_WITH_REPLY, Method, Reply, Request
+from wormfs.rpc.native_link import Link, NativeLink, in_threads
 from wormfs.rpc.patience import Patience, Traffic
 from wormfs.rpc.relayed import RelayedAddress, RelayedSocket, dial_relayed, parse_relayed
 from wormfs.rpc.sockets import (
@@ -74,6 +76,8 @@ class CallReply(Generic[Reply]):
 
     Those that came before the reply or, if the reply was held back, before its request.
     """
+    checksums: bytes | None = None
+    """Of the blocks that each view of `into` has got, if the link has computed them."""
 
 
 class _Call:
@@ -128,7 +132,14 @@ class StreamConnection:
 
     _message_max_bytes = MESSAGE_MAX_BYTES
 
-    def __init__(self, sock: LinkSocket, address: str, on_push: Callable[[Message], None] | None) -> None:
+    def __init__(
+        self,
+        sock: LinkSocket,
+        address: str,
+        on_push: Callable[[Message], None] | None,
+        *,
+        for_chunks: bool = False,
+    ) -> None:
         self.address = address
         self.is_local = address.startswith("unix:")
         self.opens_chunk_files = self.is_local and not isinstance(sock, local_identity.LimitedSocket)
@@ -143,7 +154,8 @@ class StreamConnection:
         """The owner may replace it, to count several connections together."""
         self.sock = sock
         """Only to look at: the connection owns it."""
-        self._link = FrameLink(sock, message_max_bytes=self._message_max_bytes)
+        link = FrameLink(sock, message_max_bytes=self._message_max_bytes)
+        self._link: Link = in_threads(link, is_server=False) if for_chunks else link
         self._pending: dict[int, _Call] = {}
         self._next_id = 1
         self._is_prompt = False  # the server is on this machine, and the last wait in place was short
@@ -194,6 +206,8 @@ class StreamConnection:
         if longest_s > timeout_s:
             call.patience = Patience(trio.current_time(), timeout_s, longest_s)
             call.deadline = call.patience.look_s
+        if into:
+            self._link.expect(request_id, into)
         try:
             if data:
                 call.outgoing = self._link.send_data(frame, data, now=False)
@@ -201,6 +215,7 @@ class StreamConnection:
                 # Others are under way: let their frames and this one leave together.
                 self._link.send(frame, now=not self._pending)
         except UnavailableError as error:
+            self._link.forget(request_id)
             raise UnavailableError(f"{self.address}: {error.message}") from error
         self.meter.sent_bytes += len(frame) + data_bytes
         self._next_id = request_id + 1
@@ -289,6 +304,10 @@ class StreamConnection:
         """As `aclose`, without waiting for `closed`."""
         self._scope.cancel()
 
+    def discard(self) -> None:
+        """Close a connection that `run` was never called for."""
+        self._link.close()
+
     def call_now(
         self, method: Method[Request, Reply], request: Request, patience_ms: int, data_max_bytes: int = 0
     ) -> tuple[Reply, bytearray] | None:
@@ -312,6 +331,29 @@ class StreamConnection:
         except (WormError, DecodeError):
             return None
 
+    def prepare_call(
+        self, method: Method[Request, Reply], request: Request, timeout_s: float
+    ) -> "tuple[library.Link, int, bytes] | None":
+        """For a call that the data threads make by themselves: the link, the request's id, and its frame.
+
+        None: use `call`. The caller keeps the deadline (`cancel_prepared`), and counts the reply's bytes.
+        """
+        link = self._link
+        if not isinstance(link, NativeLink) or hops.listener is not None:
+            return None
+        request_id, timeout_ms = self._next_id, min(int(timeout_s * 1000) + 1, TIMEOUT_MAX_MS)
+        self._next_id += 1
+        frame = pack_frame(
+            KIND_REQUEST, method.number, request_id, timeout_ms, request.SerializeToString(), 0
+        )
+        self.meter.sent_bytes += len(frame)
+        return link.native, request_id, frame
+
+    def cancel_prepared(self, request_id: int) -> None:
+        """End such a call, unless its reply has come."""
+        self._link.forget(request_id)
+        self._abandon(request_id)
+
     def _unavailable(self) -> UnavailableError:
         reason = self._link.lost.message if self._link.lost else "the connection was closed"
         return UnavailableError(f"{self.address}: {reason}")
@@ -322,6 +364,7 @@ class StreamConnection:
         if call is not None:
             if call.sink is not None:
                 call.sink.discard()
+                self._link.forget(request_id)
             if call.outgoing is not None and call.outgoing.buffers:
                 self._link.detach(call.outgoing)
         return call
@@ -394,7 +437,9 @@ class StreamConnection:
         if not 0 < request_id < self._next_id:
             raise ProtocolError(f"an answer to request {request_id}, which was never sent")
 
-    def _deliver(self, frame: Frame, data_bytes: int, pushes_seen: int) -> None:
+    def _deliver(
+        self, frame: Frame, data_bytes: int, pushes_seen: int, checksums: bytes | None = None
+    ) -> None:
         request_id = frame.header.request_id
         call = self._take(request_id)
         if call is None:
@@ -409,7 +454,7 @@ class StreamConnection:
         call.served_us = frame.header.timeout_ms
         if frame.header.method == HELD_BACK:
             pushes_seen = call.pushes_seen
-        reply: CallReply[Message] = CallReply(message, data_bytes, pushes_seen)
+        reply: CallReply[Message] = CallReply(message, data_bytes, pushes_seen, checksums)
         call.finish(outcome.Value(reply))
 
     async def _receive_with_data(self, frame: Frame) -> None:
@@ -426,7 +471,7 @@ class StreamConnection:
             too_long = f"{call.method}: {header.data_bytes} bytes came, more than there is space for"
             self._fail(header.request_id, ProtocolError(too_long))
         else:
-            self._deliver(frame, header.data_bytes, pushes_seen)
+            self._deliver(frame, header.data_bytes, pushes_seen, sink.checksums)
 
     def _deliver_error(self, frame: Frame) -> None:
         self._check_issued(frame.header.request_id)
@@ -562,12 +607,14 @@ async def connect(
     on_push: Callable[[Message], None] | None = None,
     tls: ssl.SSLContext | None = None,
     as_root: bool = False,
+    for_chunks: bool = False,
 ) -> StreamConnection:
     """Connect to the first of `addresses` that answers; the connection's tasks run in `nursery`.
 
     `timeout_s` is for all of them together, shared so that a dead one leaves time for the next.
     `tls`: what to show and whom to trust over TCP; by default the identity of this process. `as_root`: see
-    sockets.dial. Raises UnavailableError, which names each address and why; ConfigError for a malformed one.
+    sockets.dial. `for_chunks`: the data threads move its bytes, which delays short calls a little.
+    Raises UnavailableError, which names each address and why; ConfigError for a malformed one.
     """
     deadline = trio.current_time() + timeout_s
     reasons = []
@@ -585,13 +632,13 @@ async def connect(
         except OSError as error:
             reasons.append(f"{text}: {reason_of(error)}")
         else:
-            connection = _kind(address, tls)(sock, text, on_push)
+            connection = _kind(address, tls)(sock, text, on_push, for_chunks=for_chunks)
             if isinstance(sock, socket.socket) and (isinstance(address, TcpAddress) or own() is None):
                 _plain[connection] = 0
             try:
                 await nursery.start(connection.run)
             except RuntimeError:  # the nursery has ended meanwhile, as when a node's role changes
-                sock.close()
+                connection.discard()
                 raise UnavailableError(f"{text}: the connection is no longer needed") from None
             return connection
     raise UnavailableError(f"no connection: {'; '.join(reasons) or 'no address given'}")

@@ -7,6 +7,8 @@ handlers run side by side and each runs from start to end in one task, as trio e
 
 A notice has no reply. The reader itself waits for its handler, so no later frame passes it. The client may be
 dead by then: a connection is read to its end, also when replies cannot be sent any more.
+
+After its first request for chunks, a connection moves to the data threads (native_link.py).
 """
 
 import errno
@@ -50,8 +52,9 @@ from wormfs.rpc.frames import (
     Buffer,
     pack_frame,
 )
-from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket
-from wormfs.rpc.methods import NOTICES, STREAMED, number_of
+from wormfs.rpc.link import DataSink, Frame, FrameLink
+from wormfs.rpc.methods import CHUNKS_GET_CHUNK, MOVE_CHUNKS, NOTICES, STREAMED, number_of
+from wormfs.rpc.native_link import Link, NativeLink, in_threads
 from wormfs.rpc.registry import (
     Answer,
     DataBuffer,
@@ -63,7 +66,6 @@ from wormfs.rpc.registry import (
     reported,
 )
 from wormfs.rpc.sockets import Listener, address_of, listen
-from wormfs.rpc.threaded_link import ThreadedLink
 from wormfs.system import descriptors
 
 __all__ = [
@@ -139,7 +141,8 @@ class ServerConnection:
     def __init__(self, link: FrameLink, registry: Registry, principal: Principal) -> None:
         self.closed = trio.Event()
         self.principal = principal
-        self._link = link
+        self._link: Link = link
+        self._carries_chunks = False  # the reader has yet to act on that
         self._registry = registry
         self._context = RequestContext(self, "stream", principal)
         self._in_flight: dict[int, trio.CancelScope] = {}  # requests whose handlers wait
@@ -154,6 +157,8 @@ class ServerConnection:
         """See Connection."""
         self.principal = principal
         self._context = RequestContext(self, "stream", principal)
+        if isinstance(self._link, NativeLink):
+            self._link.stop_reads()
 
     def push(self, message: Message) -> None:
         """See Connection."""
@@ -211,9 +216,9 @@ class ServerConnection:
 
     async def _read_until_handler_waits(self, scope: trio.CancelScope) -> None:
         """The reader's loop. Returns after this task ran a handler that waited, and sent the reply."""
-        link = self._link
         following: Frame | None = None
         while True:
+            link = self._moved_to_threads() if self._carries_chunks and following is None else self._link
             frame, following = following or link.poll(), None
             if frame is None:
                 if not link.flush():
@@ -239,6 +244,18 @@ class ServerConnection:
                     found.cancel()
             else:
                 raise ProtocolError(f"a client sent a frame of kind {kind}")
+
+    def _moved_to_threads(self) -> Link:
+        self._carries_chunks = False
+        if not isinstance(self._link, FrameLink) or self._nursery is None:
+            return self._link
+        link = self._link = in_threads(self._link, is_server=True)
+        if isinstance(link, NativeLink):
+            self._nursery.start_soon(link.write_queued)
+            server, reads = self._registry.chunk_server, self._registry.by_number.get(CHUNKS_GET_CHUNK.number)
+            if server is not None and reads is not None and reads.permission in self.principal.permissions:
+                link.serve_reads(server, self.principal)
+        return link
 
     async def _serve_notices(self, first: Frame) -> Frame | None:
         """Serve received notices of one method as one request. Returns the frame after them, if it is there.
@@ -269,14 +286,13 @@ class ServerConnection:
         return frame
 
     def _too_much(self, data_bytes: int) -> bool:
-        return (
-            len(self._in_flight) >= _IN_FLIGHT_MAX
-            or self._link.queued_bytes > _QUEUED_MAX_BYTES
-            or (
-                data_bytes > 0
-                and self._data_bytes > 0
-                and self._data_bytes + data_bytes > _DATA_IN_FLIGHT_MAX_BYTES
-            )
+        return self._link.queued_bytes > _QUEUED_MAX_BYTES or self._handlers_hold_too_much(data_bytes)
+
+    def _handlers_hold_too_much(self, data_bytes: int) -> bool:
+        return len(self._in_flight) >= _IN_FLIGHT_MAX or (
+            data_bytes > 0
+            and self._data_bytes > 0
+            and self._data_bytes + data_bytes > _DATA_IN_FLIGHT_MAX_BYTES
         )
 
     async def _wait_for_space(self, data_bytes: int) -> None:
@@ -284,9 +300,9 @@ class ServerConnection:
         while self._too_much(data_bytes):
             if not self._link.flush():
                 self._link.wake()
-            if self._link.queued_bytes > _QUEUED_MAX_BYTES:
+            if self._link.queued_bytes > _QUEUED_MAX_BYTES:  # the data threads change it at any time
                 await self._link.wait_for_space()
-            elif self._too_much(data_bytes):
+            elif self._handlers_hold_too_much(data_bytes):
                 await self._handler_ends()
 
     async def _handler_ends(self) -> None:
@@ -313,6 +329,7 @@ class ServerConnection:
             await self._link.receive_data(data_bytes, DataSink())
             self._answer_error(request_id, error, now=False)
             return False
+        self._carries_chunks = method in MOVE_CHUNKS and not self.principal.is_unauthenticated
         request = entry.method.request.FromString(frame.message)
         buffer = await self._receive_data(entry, data_bytes) if data_bytes else None
         if entry.streaming and not isinstance(buffer, WormError):
@@ -396,7 +413,8 @@ class ServerConnection:
         """Receive the raw data of a request. Returns an error if it was refused; the data is dropped then."""
         if self.principal.is_unauthenticated:
             raise ProtocolError("a client without an identity sent raw data")
-        buffer: DataBuffer | None = None
+        if (buffer := self._link.received_buffer(data_bytes)) is not None:
+            return buffer
         refusal = WormError("refused")
         try:
             buffer = entry.allocate(data_bytes)
@@ -447,7 +465,6 @@ async def serve_streams(
     *,
     admission: Admission | None = None,
     drain_s: float = 0.0,
-    threads: int = 0,
     open_listener: Callable[[str], Awaitable[Listener]] = listen,
     task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED,
 ) -> None:
@@ -455,13 +472,12 @@ async def serve_streams(
 
     Started with the addresses as bound (port 0 replaced by the real one). When cancelled it accepts
     no more connections and gives the requests under way `drain_s` to be answered. `admission` decides who may
-    connect. `threads`: how many may move long raw data; 0: the event loop does.
-    `open_listener` may wait for an address; those before it are served meanwhile.
+    connect. `open_listener` may wait for an address; those before it are served meanwhile.
     Raises ConfigError for an address that cannot be used.
     """
     listeners: list[Listener] = []
     failure: ConfigError | None = None
-    clients = _Clients(registry, admission or Admission(), threads)
+    clients = _Clients(registry, admission or Admission())
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(clients.run)
@@ -500,8 +516,7 @@ def _unless_reserved(sock: socket.socket) -> socket.socket:
 class _Clients:
     """All connections of a server. They outlive its cancellation until they are drained."""
 
-    def __init__(self, registry: Registry, admission: Admission, threads: int) -> None:
-        self._threads = trio.CapacityLimiter(threads) if threads else None
+    def __init__(self, registry: Registry, admission: Admission) -> None:
         self.scope = trio.CancelScope(shield=True)
         self._admission = admission
         self._registry = registry
@@ -549,18 +564,13 @@ class _Clients:
                 frames = FrameLink(link, message_max_bytes=unauthenticated.MESSAGE_MAX_BYTES)
             else:
                 self._unauthenticated.welcome(scope)
-                frames = self._frames_of(link, principal)
+                most_bytes = MESSAGE_MAX_BYTES if principal.grants is None else BOUND_MESSAGE_MAX_BYTES
+                frames = FrameLink(link, message_max_bytes=most_bytes)
                 self._make_space(principal)
             if principal.identity:
                 self._registry.trail.logged_in(principal)
             # No task switch since its rights were looked up: if they change, `cut` finds the connection.
             await self._run(ServerConnection(frames, self._registry, principal))
-
-    def _frames_of(self, link: LinkSocket, principal: Principal) -> FrameLink:
-        most_bytes = MESSAGE_MAX_BYTES if principal.grants is None else BOUND_MESSAGE_MAX_BYTES
-        if self._threads is None:
-            return FrameLink(link, message_max_bytes=most_bytes)
-        return ThreadedLink(link, self._threads, message_max_bytes=most_bytes)
 
     def _make_space(self, principal: Principal) -> None:
         """End the oldest connection of a client that has too many. Nodes may have any number."""

@@ -37,6 +37,8 @@ class TlsSocket:
             native.start()
         self._records = records = native or SslRecords(sock)
         self.recv_into, self.send, self.sendmsg = records.recv_into, records.send, records.sendmsg
+        self.transport = native.transport() if native is not None else None
+        """What the data threads need to use the connection; None: they cannot."""
 
     def fileno(self) -> int:
         """The descriptor."""

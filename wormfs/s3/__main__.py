@@ -13,6 +13,7 @@ from wormfs.daemon.logging import set_up_logging
 from wormfs.daemon.visitors import OwnNode
 from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.memory import collect_rarely, raise_mmap_threshold
+from wormfs.rpc.native_link import use_threads
 from wormfs.rpc.sockets import Listener, parse_address
 from wormfs.s3.gateway import serve
 from wormfs.s3.meter import RequestMeter
@@ -42,6 +43,7 @@ def main() -> int:
 
 async def _run(config: NodeConfig, listener: Listener) -> None:
     use_node_identity(config)
+    use_threads(config.link_threads)
     certificate = S3Certificate(config) if config.s3.uses_tls else None
     async with until_stopped(with_node=True) as nursery:
         node, meter = OwnNode(config.stream_addresses()[:1], nursery), RequestMeter()

@@ -31,6 +31,7 @@ from wormfs.settings.metrics import MetricsConfig
 SYSTEM_FILE = Path("/etc/wormfs/client.yaml")
 NODE_IDENTITY = Path("/var/lib/wormfs/security")
 """The folder `security` in the default `home` of nodes."""
+DATA_THREADS = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +93,9 @@ class ClientOptions:
     """Fewer scattered bytes than this are stored in the metadata, if they fit there."""
     pack_cache_bytes: int = setting(size(0, 1 << 40), default=128 << 20)
     """Whole packs, while programs read many of their files."""
+    data_threads: int = setting(integer(0, 256), default=DATA_THREADS)
+    """Threads that encrypt, decrypt and check chunks on their way to and from nodes; 0: none. At most one is
+    started for each core."""
     hard: bool = setting(BOOLEAN, default=False)
     """A mount's calls wait for the cluster without limit, instead of `deadline_s` and `no_master_s`."""
     zone: str = setting(optional(LABEL), default="")

@@ -31,6 +31,7 @@ from wormfs.core.values.addresses import (
     split_address,
 )
 from wormfs.settings.alerts import AlertsConfig
+from wormfs.settings.client import DATA_THREADS
 from wormfs.settings.hosting import HostingConfig
 from wormfs.settings.kinds import (
     ADDRESS,
@@ -62,8 +63,6 @@ from wormfs.settings.s3 import S3Config
 ENVIRONMENT_PREFIX = "WORMFS_NODE_"
 DEFAULT_LISTEN = f"127.0.0.1:{NODE_PORT}"
 _SYSLOG_PORT = 514
-_LINK_THREADS = min(16, max(0, len(os.sched_getaffinity(0)) - 2))
-"""Two cores are left to the event loop, the disks' threads and etcd."""
 _UNIX_PATH_MAX_BYTES = 107  # sun_path of unix(7), without its NUL
 _ETCD_HOST = re.compile(r"[A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]")  # what a member's name in etcd may hold
 _AUTO, _NONE = Path("auto"), Path("none")
@@ -348,7 +347,7 @@ class NodeConfig:
     repair_rate_bytes: int = setting(rate(1 << 40), default=256 << 20)
     pack_inline_after_s: float = setting(duration(0, 3650 * 86400), default=300.0)
     inline_buffer_bytes: int = setting(size(1 << 20, 1 << 40), default=INLINE_BUFFER_DEFAULT_BYTES)
-    link_threads: int = setting(integer(0, 256), default=_LINK_THREADS)
+    link_threads: int = setting(integer(0, 256), default=DATA_THREADS, keys=("data_threads", "link_threads"))
     zone: str = setting(optional(LABEL), default="")
     server: str = setting(optional(LABEL), default="")
     disk_classes: tuple[tuple[Path, str], ...] = setting(FOLDER_CLASSES, default=())

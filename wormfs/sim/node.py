@@ -169,7 +169,6 @@ class SimNode:
             home=None,
             name=self.name,
             listen=self.address,
-            link_threads=0,  # a seed runs alike on every machine
             cluster=ClusterConfig(name=KEYS.cluster_name, trash_s=self.trash_s),
             policy=PolicyConfig(k=2, m=1, chunk_size_bytes=CHUNK_BYTES),
             metadata=MetadataConfig(engine="etcd", endpoints=(f"{ETCD}:2379",)),

@@ -27,10 +27,12 @@ def round_up(length_bytes: int) -> int:
 class ChunkBuffer:
     """A buffer of the length asked for; `data` is its memory. Release it once, when nothing reads it."""
 
-    __slots__ = ("_memory", "_pool", "data", "length_bytes")
+    __slots__ = ("_is_owned", "_memory", "_pool", "data", "length_bytes")
 
-    def __init__(self, pool: "BufferPool", memory: memoryview, length_bytes: int) -> None:
-        self._pool: BufferPool | None = pool
+    def __init__(self, pool: "BufferPool | None", memory: memoryview, length_bytes: int) -> None:
+        """`memory`: HEADROOM_BYTES, and then whole pages. Without a pool it goes with its last reference."""
+        self._pool = pool
+        self._is_owned = True
         self._memory = memory
         self.length_bytes = length_bytes
         self.data = memory[HEADROOM_BYTES : HEADROOM_BYTES + length_bytes]
@@ -50,16 +52,18 @@ class ChunkBuffer:
 
     def release(self) -> None:
         """Give the memory back to the pool; a second call does nothing."""
-        pool, self._pool = self._pool, None
-        if pool is not None:
+        if self._is_owned:
+            self._is_owned = False
             self.data.release()
-            pool.take_back(self._memory)
+            memory, self._memory = self._memory, self.data  # a deferred put keeps this object until its flush
+            if self._pool is not None:
+                self._pool.take_back(memory)
 
     def disown(self) -> None:
         """Keep the memory out of the pool for good: a thread that was given up may still use it."""
-        pool, self._pool = self._pool, None
-        if pool is not None:
-            pool.forget(self._memory)
+        if self._is_owned and self._pool is not None:
+            self._pool.forget(self._memory)
+        self._is_owned = False
 
 
 class BufferPool:

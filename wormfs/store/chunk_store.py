@@ -56,7 +56,7 @@ class StoreOptions:
     probe_every: int = 15  # health checks between two test writes
     disk_timeout_s: float = 30.0  # a disk that does not answer for so long is offline until it does
     cached_chunks: int = 1024  # up to two descriptors each; fewer where the process may open few
-    readers_per_disk: int = 4  # threads; a hanging disk can hold no more
+    readers_per_disk: int = 4  # threads of Python, and as many data threads; a hanging disk can hold no more
 
 
 class _Lane:
@@ -137,7 +137,7 @@ class ChunkStore:
                 for lane in self._lanes.values():
                     lane.start(nursery)
                 nursery.start_soon(self._watch_disks, nursery)
-                nursery.start_soon(SpeedWatch(lambda: [lane.disk for lane in self._lanes.values()]).run)
+                nursery.start_soon(SpeedWatch(self.served_disks).run)
                 task_status.started()
         finally:
             self._nursery = None
@@ -156,6 +156,10 @@ class ChunkStore:
     def disks(self) -> list[DiskStatus]:
         """Return every disk as last seen, by number."""
         return [self._lanes[number].disk.status() for number in sorted(self._lanes)]
+
+    def served_disks(self) -> list[Disk]:
+        """Return the disks themselves, also those that are offline."""
+        return [lane.disk for lane in self._lanes.values()]
 
     def chunk_path(self, disk: int, chunk: ChunkKey) -> Path:
         """Return where a chunk lies, or would. Blocks. Raises NotFoundError when there is no such disk."""

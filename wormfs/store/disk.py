@@ -122,6 +122,7 @@ class Disk:
         self.is_slow = False
         self.holds_up_metadata: Callable[[], bool] = bool  # whether a call for the metadata hangs here
         self.before_move: Callable[[], object] = bool  # is called before the disk gets another node's number
+        self.after_failure: Callable[[], object] = bool  # is called when it has gone offline, in any thread
         self.refusal: str | None = None  # why the master does not use it here; None: it has not answered
         self.device = 0
         self.file_system = 0  # as `device`, but equal for the subvolumes of btrfs
@@ -345,6 +346,7 @@ class Disk:
             self.online = False
             self.problem = problem
             self.may_return = may_return
+            self.after_failure()
             logger.warning("disk %d (%s) taken offline: %s", self.number, self.path, problem)
 
     def failure(self, error: OSError, doing: str) -> WormError:

@@ -1,7 +1,7 @@
 """Measures how long a disk is busy with reads, or with writes, and how much it gets done. Thread safe."""
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from time import perf_counter
 from typing import NamedTuple
@@ -23,6 +23,8 @@ class IoMeter:
         self._lock = threading.Lock()
         self._running = 0
         self._counted_s = self._busy_s = self._done_s = 0.0
+        self.take_others: Callable[[], tuple[float, float]] = lambda: (0.0, 0.0)
+        """As `take`, for the calls of the data threads."""
 
     @contextmanager
     def timing(self, expected_s: float) -> Iterator[None]:
@@ -40,9 +42,11 @@ class IoMeter:
 
     def take(self) -> Usage:
         """The usage since the last call."""
+        busy_s, done_s = self.take_others()
         with self._lock:
             self._count()
-            usage = Usage(self._busy_s, self._done_s)
+            # The two kinds of calls may overlap, so the sum of their times could make the disk look slow.
+            usage = Usage(max(self._busy_s, busy_s), self._done_s + done_s)
             self._busy_s = self._done_s = 0.0
         return usage
 

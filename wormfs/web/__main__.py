@@ -13,6 +13,7 @@ from wormfs.daemon.logging import set_up_logging
 from wormfs.daemon.user import become_node_user
 from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.memory import raise_mmap_threshold
+from wormfs.rpc.native_link import use_threads
 from wormfs.rpc.sockets import listen
 from wormfs.settings.node import NodeConfig, load_node_config
 from wormfs.web.app import make_app
@@ -45,6 +46,7 @@ def main() -> int:
 async def _run(config: NodeConfig, from_node: bool) -> None:
     if not config.admin.listen:
         raise ConfigError("admin.listen is not set: give an address, such as 0.0.0.0:7443")
+    use_threads(config.link_threads)
     certificate = WebCertificate(config)
     listener = await listen(config.admin.listen)
     async with until_stopped(with_node=from_node) as nursery:

@@ -348,7 +348,7 @@ class NetCluster:
             "disks": list(map(str, disks)),
             "mounted_disks": False,
             "home": "",
-            "link_threads": 2 * (number % 2),  # both kinds of links, whatever cores this machine has
+            "data_threads": 2 * (number % 2),  # both kinds of links, whatever cores this machine has
             "security": {"enforce": True, "folder": str(self.identity(folder.name))},
             "cluster": {"name": self.folder.name},
             "policy": {"k": k, "m": m},

@@ -22,7 +22,7 @@ async def test_calls_to_a_dead_node_do_not_queue_up(
     options = ClientOptions()
     tries = 0
 
-    async def connect(*_: Any, timeout_s: float) -> NoReturn:
+    async def connect(*_: Any, timeout_s: float, **__) -> NoReturn:
         nonlocal tries
         tries += 1
         await trio.sleep(timeout_s)

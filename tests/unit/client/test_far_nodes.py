@@ -40,7 +40,9 @@ class Network:
         self.made: list[Connection] = []
         self.heartbeats_s: list[float] = []
 
-    async def connect(self, _: trio.Nursery, addresses: Sequence[str], *, timeout_s: float) -> "Connection":
+    async def connect(
+        self, _: trio.Nursery, addresses: Sequence[str], *, timeout_s: float, **__
+    ) -> "Connection":
         for address in addresses:
             needed_s, share_s = self.other_connect_s.get(address, self.connect_s), timeout_s / len(addresses)
             await trio.sleep(min(max(0, needed_s), share_s))

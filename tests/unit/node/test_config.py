@@ -266,3 +266,8 @@ def test_logs_are_one_structured_line_each(logs: StringIO, as_json: bool) -> Non
         assert 'level=info node=n part=node.x message="two words, a \\"quote\\""' in first
         assert "level=error" in second
         assert "ValueError" in second
+
+
+@pytest.mark.parametrize("key", ["data_threads", "link_threads"])
+def test_the_data_threads_have_their_released_name_too(tmp_path: Path, key: str) -> None:
+    assert load_text(tmp_path, f"name: a\ndisks: [/d]\n{key}: 3\n").link_threads == 3

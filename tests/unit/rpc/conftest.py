@@ -7,11 +7,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import NotFoundError, UnavailableError
-from wormfs.rpc import methods
+from wormfs.rpc import methods, native_link, stream_client, stream_server
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.stream_server import Answer, DataBuffer, HeapBuffer, Registry, RequestContext, serve_streams
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2, metadata_pb2, types_pb2
@@ -23,6 +24,27 @@ FAILS = methods.METADATA_UNLINK  # NotFoundError, or a bug when the name is "bug
 PUSHES = methods.METADATA_SYNC  # pushes `session_id` recalls, then answers
 PUT = methods.CHUNKS_PUT_CHUNK
 GET = methods.CHUNKS_GET_CHUNK
+
+
+@pytest.fixture(params=["python", "threads"])
+def links(request, monkeypatch):
+    """Both implementations of a link. With threads, both ends of every connection use them from the start."""
+    if request.param == "threads":
+        assert native_link.library is not None, "the extension is not built: run `make setup`"
+        native_link.library.start(2)  # its own descriptors stay
+        monkeypatch.setattr(native_link, "_thread_count", trio.lowlevel.RunVar("threads", default=2))
+        serve, call = stream_server.ServerConnection.__init__, stream_client.StreamConnection.__init__
+
+        def serve_in_threads(connection, *arguments):
+            serve(connection, *arguments)
+            connection._carries_chunks = not connection.principal.is_unauthenticated
+
+        def call_in_threads(connection, *arguments, for_chunks=False):
+            call(connection, *arguments, for_chunks=True)
+
+        monkeypatch.setattr(stream_server.ServerConnection, "__init__", serve_in_threads)
+        monkeypatch.setattr(stream_client.StreamConnection, "__init__", call_in_threads)
+    return request.param
 
 
 @dataclass

@@ -38,6 +38,7 @@ from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import Answer, DataBuffer, Registry, RequestContext, serve_streams
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
 
+pytestmark = pytest.mark.usefixtures("links")
 TIMEOUT_S = 20.0
 
 

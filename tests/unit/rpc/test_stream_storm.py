@@ -12,6 +12,7 @@ from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.stream_server import Answer, DataBuffer, HeapBuffer, Registry, RequestContext, serve_streams
 from wormfs.rpc.v1 import chunk_pb2
 
+pytestmark = pytest.mark.usefixtures("links")
 TIMEOUT_S = 30.0
 JUNK = 255  # never in a pattern
 

@@ -31,6 +31,7 @@ from wormfs.core.errors import (
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2, metadata_pb2
 
+pytestmark = pytest.mark.usefixtures("links")
 TIMEOUT_S = 20.0
 
 
@@ -132,6 +133,7 @@ async def test_errors_of_handlers_arrive_as_their_class(
         assert await echo(connection, 1) == 1
 
 
+@pytest.mark.parametrize("links", ["python"], indirect=True)  # the threads have their own memory
 async def test_refused_data_is_drained_and_the_connection_goes_on(tmp_path: Path) -> None:
     async with (
         running_server(unix_address(tmp_path)) as server,

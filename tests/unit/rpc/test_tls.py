@@ -6,7 +6,6 @@ import os
 import random
 import socket
 import ssl
-import threading
 from collections import Counter
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
@@ -26,6 +25,7 @@ from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.rpc import tls
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.link import FrameLink, OutgoingFrame
+from wormfs.rpc.native_link import NativeLink, in_threads, use_threads
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
@@ -65,9 +65,7 @@ def laptop(tmp_path: Path, authority: CertificateAuthority) -> TlsCredentials:
 
 
 @asynccontextmanager
-async def serving(
-    admission: Admission, registry: Registry | None = None, threads: int = 0
-) -> AsyncIterator[Server]:
+async def serving(admission: Admission, registry: Registry | None = None) -> AsyncIterator[Server]:
     server = Server([])
     async with trio.open_nursery() as nursery:
         serve = partial(
@@ -75,7 +73,6 @@ async def serving(
             registry or make_registry(server),
             ["127.0.0.1:0"],
             admission=admission,
-            threads=threads,
         )
         server.addresses = await nursery.start(serve)
         with trio.fail_after(20):
@@ -83,7 +80,7 @@ async def serving(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.usefixtures("records")
+@pytest.mark.usefixtures("records", "links")
 async def test_bytes_arrive_over_tls_and_the_server_knows_whose_they_are(
     node: TlsCredentials, laptop: TlsCredentials
 ) -> None:
@@ -114,15 +111,12 @@ async def test_bytes_arrive_over_tls_and_the_server_knows_whose_they_are(
         assert sorted(server.put, key=len) == [pattern(size, size) for size in sizes]
 
 
-@pytest.mark.usefixtures("records")
-async def test_threads_move_long_data_both_ways_while_short_calls_go_on(
-    node: TlsCredentials, laptop: TlsCredentials, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_connection_moves_to_the_threads_while_long_and_short_calls_go_on(node, laptop, monkeypatch):
     moved, start = Counter(), TlsSocket.__init__
 
     def counted(transfer, argument):
         count = transfer(argument)
-        moved[threading.current_thread() is threading.main_thread()] += count
+        moved["by the event loop"] += count
         return count
 
     def start_counting(link, sock):
@@ -131,9 +125,10 @@ async def test_threads_move_long_data_both_ways_while_short_calls_go_on(
             link.recv_into, link.sendmsg = partial(counted, link.recv_into), partial(counted, link.sendmsg)
 
     monkeypatch.setattr(TlsSocket, "__init__", start_counting)
+    use_threads(2)
     sizes = [(1 << 20) + extra for extra in range(12)]
     async with (
-        serving(Admission(node), threads=2) as server,
+        serving(Admission(node)) as server,
         open_connection(server.addresses, timeout_s=LIMIT_S, tls=laptop.client_context()) as connection,
     ):
 
@@ -153,7 +148,7 @@ async def test_threads_move_long_data_both_ways_while_short_calls_go_on(
             for size in sizes:
                 nursery.start_soon(repeat, partial(exchange, size), 3)
         assert sorted(server.put, key=len) == [pattern(size, size) for size in sizes for _ in range(3)]
-    assert moved[False] > 3 * moved[True]
+    assert sizes[0] < moved["by the event loop"] < 2 * sizes[0]  # the first chunk
 
 
 async def repeat(work, times: int) -> None:
@@ -261,22 +256,37 @@ async def test_a_client_sends_nothing_to_a_server_that_is_no_node_of_its_cluster
         assert server.asked_by is None
 
 
+@pytest.mark.usefixtures("links")
 @pytest.mark.parametrize("valid_h", [24, -0.5])
 async def test_a_server_refuses_certificates_that_are_not_valid(
-    tmp_path: Path, authority: CertificateAuthority, node: TlsCredentials, valid_h: float
+    tmp_path: Path, authority: CertificateAuthority, node: TlsCredentials, valid_h: float, monkeypatch
 ) -> None:
-    """One of another authority, and one that has expired."""
+    """One of another authority, and one that has expired. The data threads get the alert before the call."""
+
+    async def notice_late(link):
+        await trio.testing.wait_all_tasks_blocked()
+        link.native.start()
+        await trio.lowlevel.wait_readable(link.native)
+        alerted.set()
+        await trio.testing.wait_all_tasks_blocked()
+        await notice(link)
+
+    notice, alerted = NativeLink.write_queued, trio.Event()
+    monkeypatch.setattr(NativeLink, "write_queued", notice_late)
     issuer = authority if valid_h < 0 else CertificateAuthority.form(CLUSTER, NOW)
     valid = datetime.timedelta(hours=valid_h)
     stranger = make_machine(tmp_path, issuer, Kind.CLIENT, "stranger", valid).client_context()
     stranger.load_verify_locations(node.folder / "trusted.pem")
     async with serving(Admission(node)) as server:
-        with pytest.raises(UnavailableError, match=r"another cluster|has expired"):
-            async with open_connection(server.addresses, timeout_s=LIMIT_S, tls=stranger) as connection:
+        async with open_connection(server.addresses, timeout_s=LIMIT_S, tls=stranger) as connection:
+            if isinstance(connection._link, NativeLink):
+                await alerted.wait()
+            with pytest.raises(UnavailableError, match=r"another cluster|has expired"):
                 await connection.call(ECHO, ASK, timeout_s=LIMIT_S)
         assert server.asked_by is None
 
 
+@pytest.mark.usefixtures("links")
 async def test_connections_of_an_identity_are_cut(
     tmp_path: Path, authority: CertificateAuthority, node: TlsCredentials, laptop: TlsCredentials
 ) -> None:
@@ -311,15 +321,17 @@ def _pair(node: TlsCredentials, laptop: TlsCredentials) -> tuple[ssl.SSLSocket, 
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("records")
+@pytest.mark.usefixtures("records", "links")
 @pytest.mark.parametrize("seed", range(10))
 async def test_frames_that_were_withdrawn_from_a_full_socket_leave_no_trace(
-    node: TlsCredentials, laptop: TlsCredentials, seed: int
+    node: TlsCredentials, laptop: TlsCredentials, seed: int, nursery: trio.Nursery
 ) -> None:
     """Random frames; some are withdrawn, at once or later. The receiver reads in random steps."""
     randomness = random.Random(seed)
     near, far = _pair(node, laptop)
-    link, receiver = FrameLink(TlsSocket(near)), TlsSocket(far)
+    link, receiver = in_threads(FrameLink(TlsSocket(near)), is_server=False), TlsSocket(far)
+    nursery.start_soon(link.write_queued)
+    await trio.testing.wait_all_tasks_blocked()
     frames: list[tuple[OutgoingFrame, bytes]] = []
     received = bytearray()
 

@@ -15,9 +15,10 @@ def payload_bytes(stripe: types_pb2.Stripe) -> int:
     return stripe.compressed_bytes or stripe.length_bytes
 
 
-def _get_request(
+def get_request(
     inode: int, stripe: types_pb2.Stripe, index: int, start: int, length_bytes: int
 ) -> chunk_pb2.GetChunkRequest:
+    """Asks for a range of one of a stripe's chunks."""
     request = chunk_pb2.GetChunkRequest(
         disk=stripe.disks[index], offset_bytes=start, length_bytes=length_bytes
     )
@@ -39,7 +40,7 @@ def get_block_now(
 ) -> bytearray | None:
     """Read and check whole checksum blocks while the event loop waits. None on failure: use get_chunk."""
     found = link.call_now(
-        CHUNKS_GET_CHUNK, _get_request(inode, stripe, index, start, length_bytes), patience_ms, length_bytes
+        CHUNKS_GET_CHUNK, get_request(inode, stripe, index, start, length_bytes), patience_ms, length_bytes
     )
     if found is None:
         return None
@@ -65,7 +66,7 @@ async def get_chunk(
     `upkeep`: for background work, not for a user. Raises what the node raises, ChunkSizeError, and
     ChunkCorruptError.
     """
-    request = _get_request(inode, stripe, index, start, len(out))
+    request = get_request(inode, stripe, index, start, len(out))
     request.upkeep = upkeep
     answer = await peer.call(
         CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, into=[out], repeatable=True
@@ -75,7 +76,8 @@ async def get_chunk(
             f"stripe {stripe.stripe_id} chunk {index}: asked for {len(out)} bytes at {start}, "
             f"got {answer.data_bytes} at {answer.message.offset_bytes}"
         )
-    verify_blocks(out, answer.message.checksums)
+    if answer.checksums != answer.message.checksums:
+        verify_blocks(out, answer.message.checksums)
     return answer.message
 
 

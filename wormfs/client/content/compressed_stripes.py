@@ -6,8 +6,7 @@ from functools import partial
 from itertools import starmap
 from typing import TypeVar
 
-import trio
-
+from wormfs.client.content.computing import compute
 from wormfs.client.content.stripe_cache import Cached, StripeCache
 from wormfs.codec import compression
 from wormfs.codec.compression import FRAME_BYTES
@@ -24,8 +23,7 @@ _Wanted = tuple[int, int, memoryview]  # the arguments of such a read
 
 
 async def _run(length_bytes: int, work: Callable[[], T]) -> T:
-    """A cancellation waits for the thread, so the caller's buffers are free afterwards."""
-    return work() if length_bytes <= IN_LOOP_MAX_BYTES else await trio.to_thread.run_sync(work)
+    return work() if length_bytes <= IN_LOOP_MAX_BYTES else await compute(work)
 
 
 async def compress_stripe(data: memoryview, out: memoryview) -> int:

@@ -18,6 +18,7 @@ import trio
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import payload_bytes, put_chunk, put_request
 from wormfs.client.content.compressed_stripes import compress_stripe
+from wormfs.client.content.computing import compute
 from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.stragglers import Stragglers
 from wormfs.client.content.window import Convoy, Window
@@ -49,6 +50,7 @@ from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.placement.doubts import Doubts
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
+from wormfs.rpc.native_link import has_threads
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
 from wormfs.security.encryption import ShareKey, encrypt_stripe
 
@@ -57,6 +59,8 @@ log = logging.getLogger(__name__)
 STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 """Space after a stripe's bytes in a buffer: k chunks, each rounded up, are a little longer."""
 ALLOCATE_AHEAD_MAX = 16
+ENCODED_IN_LOOP_MAX_BYTES = 1 << 20
+"""Up to this length, the way to a thread and back costs the event loop as much as the work."""
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
 _REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
@@ -411,9 +415,16 @@ class StripeWriter:
             chunks *= 1 + stripe.m
         else:
             chunks += [parity[j * length : (j + 1) * length] for j in range(stripe.m)]
+
+        def encode() -> list[bytes]:
+            if codec.makes_copies:
+                return [block_checksums(chunks[0])] * len(chunks)
             codec.encode(chunks[: stripe.k], chunks[stripe.k :])
+            return [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
+
         failures = _Failures()
-        checksums = [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
+        in_thread = data_end > ENCODED_IN_LOOP_MAX_BYTES and has_threads()
+        checksums = await compute(encode) if in_thread else encode()
 
         async def put(index: int) -> None:
             disk = stripe.disks[index]

@@ -200,7 +200,9 @@ class PeerTable:
             addresses = usable_addresses(node)
             peer = self._peers.get(node.number)
             if peer is None or not peer.follow(addresses):
-                self._peers[node.number] = Peer(addresses, self._nursery, self._options, node.owner)
+                self._peers[node.number] = Peer(
+                    addresses, self._nursery, self._options, node.owner, for_chunks=True
+                )
                 self._peers[node.number].meter = self.meter
         offline_nodes = {node.number for node in new.nodes if not node.online}
         self._nodes_by_disk = {disk.number: disk.node for disk in new.disks}

@@ -6,11 +6,11 @@ No method reads the catalog: it has the names and small files of all shares. Onl
 from collections.abc import Callable
 
 from wormfs.core.errors import InvalidError
-from wormfs.node.chunks.service import header_from, joined
+from wormfs.node.chunks.service import as_chunk_buffer, header_from, joined
 from wormfs.rpc import methods as m
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import chunk_pb2, disk_care_pb2
-from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
+from wormfs.store.buffer_pool import BufferPool
 from wormfs.store.chunk_store import ChunkStore
 
 
@@ -29,13 +29,13 @@ class CatalogService:
     async def _put(
         self, _: RequestContext, request: chunk_pb2.PutChunkRequest, data: DataBuffer | None
     ) -> chunk_pb2.PutChunkReply:
-        if not isinstance(data, ChunkBuffer):
+        if (buffer := as_chunk_buffer(data)) is None:
             raise InvalidError("a chunk of the catalog is never empty")
         try:
-            header = header_from(request, data.length_bytes)
-            await joined(self._store()).put(request.disk, header, data, catalog=True)
+            header = header_from(request, buffer.length_bytes)
+            await joined(self._store()).put(request.disk, header, buffer, catalog=True)
         finally:
-            data.release()
+            buffer.release()
         return chunk_pb2.PutChunkReply()
 
     async def _trim(

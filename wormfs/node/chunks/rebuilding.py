@@ -76,7 +76,9 @@ class ChunkRebuilder:
 
     async def _connect(self, node: int, nursery: trio.Nursery) -> None:
         try:
-            self._links[node] = await connect(nursery, self._addresses[node], timeout_s=CONNECT_S)
+            self._links[node] = await connect(
+                nursery, self._addresses[node], timeout_s=CONNECT_S, for_chunks=True
+            )
         except WormError as error:
             self._unreachable[node] = error.message
 

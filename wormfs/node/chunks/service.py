@@ -25,12 +25,14 @@ from wormfs.core.errors import (
 from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
+from wormfs.node.chunks.native_reads import NativeReads
 from wormfs.node.chunks.rebuilding import CHUNKS_MAX, READ_MAX_BYTES, ChunkRebuilder, answer_with
 from wormfs.rpc import methods as m
 from wormfs.rpc.chunk_ids import id_from, key_from
-from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
+from wormfs.rpc.native_link import has_threads
+from wormfs.rpc.registry import Answer, DataBuffer, ReceivedBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import chunk_pb2, rebuild_pb2
-from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
+from wormfs.store.buffer_pool import HEADROOM_BYTES, BufferPool, ChunkBuffer
 from wormfs.store.chunk_listing import ChunkInfo
 from wormfs.store.chunk_store import ChunkStore
 
@@ -88,6 +90,13 @@ def header_from(request: chunk_pb2.PutChunkRequest, length_bytes: int) -> ChunkH
     )
 
 
+def as_chunk_buffer(data: DataBuffer | None) -> ChunkBuffer | None:
+    """The raw data of a request, if the store can write it without a copy."""
+    if isinstance(data, ReceivedBuffer):
+        return ChunkBuffer(None, data.memory[data.start - HEADROOM_BYTES :], len(data.data))
+    return data if isinstance(data, ChunkBuffer) else None
+
+
 def joined(store: ChunkStore | None) -> ChunkStore:
     """A node's store. Raises UnavailableError while it has none."""
     if store is None:
@@ -116,6 +125,8 @@ class ChunkCounts:
     written: int = 0
     deleted: int = 0
     damaged: int = 0
+    refresh: Callable[[], object] = bool
+    """Adds what the data threads have served. Call it before reading counts, or the timing of GetChunk."""
 
 
 class ChunkService:
@@ -168,6 +179,26 @@ class ChunkService:
             registry.add(m.CHUNKS_ECHO, _echo, permission=Permission.MOUNT)
             registry.add(m.REBUILDS_REBUILD_CHUNKS, self._rebuild)
             registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
+
+    async def serve_in_threads(self, registry: Registry) -> None:
+        """Let the data threads answer users' reads where they can, until cancelled."""
+        if not has_threads():
+            return
+        reads = NativeReads(registry.timings[m.CHUNKS_GET_CHUNK.short_name], self._note_read)
+        registry.chunk_server, self.counts.refresh = reads.server, reads.collect
+        while True:
+            store = self._get_store()
+            reads.offer(store.served_disks() if store else (), self._keys())
+            reads.collect()
+            await trio.sleep(WINDOW_S)
+
+    def _note_read(self, length_bytes: int) -> None:
+        self.counts.read_bytes[False] += length_bytes
+        self._users.note(length_bytes)
+
+    def _users_bytes_s(self) -> int:
+        self.counts.refresh()
+        return self._users.bytes_s()
 
     def _store(self) -> ChunkStore:
         return joined(self._get_store())
@@ -225,7 +256,7 @@ class ChunkService:
         self.counts.written += 1
         self.counts.written_bytes[request.upkeep] += header.chunk_length_bytes
         if request.upkeep:
-            return chunk_pb2.PutChunkReply(users_bytes_s=self._users.bytes_s(), ticket=ticket)
+            return chunk_pb2.PutChunkReply(users_bytes_s=self._users_bytes_s(), ticket=ticket)
         self._users.note(header.chunk_length_bytes)
         return chunk_pb2.PutChunkReply(ticket=ticket)
 
@@ -238,8 +269,8 @@ class ChunkService:
         return chunk_pb2.FlushChunksReply()
 
     def _buffer(self, request: chunk_pb2.PutChunkRequest, data: DataBuffer | None) -> ChunkBuffer:
-        if isinstance(data, ChunkBuffer):
-            return data
+        if (buffer := as_chunk_buffer(data)) is not None:
+            return buffer
         plain = data.data if data is not None else request.data
         buffer = self._pool.acquire(len(plain))
         buffer.data[:] = plain
@@ -258,12 +289,12 @@ class ChunkService:
         except (ChunkError, NotFoundError):
             self._note_unreadable(request.disk, key)
             raise
-        self.counts.read_bytes[request.upkeep] += len(found.data)
         reply = chunk_pb2.GetChunkReply(offset_bytes=found.offset_bytes, checksums=found.checksums)
         if request.upkeep:
-            reply.users_bytes_s = self._users.bytes_s()
+            self.counts.read_bytes[True] += len(found.data)
+            reply.users_bytes_s = self._users_bytes_s()
         else:
-            self._users.note(len(found.data))
+            self._note_read(len(found.data))
         return Answer(reply, (found.data,), found.release)
 
     def _note_unreadable(self, disk: int, key: ChunkKey) -> None:
@@ -291,7 +322,7 @@ class ChunkService:
                 self._note_unreadable(request.disk, key)
             elif not isinstance(each, WormError):
                 self.counts.read_bytes[True] += len(each.data)
-        return answer_with(found, lengths, self._users.bytes_s())
+        return answer_with(found, lengths, self._users_bytes_s())
 
     async def _delete(
         self, _: RequestContext, request: chunk_pb2.DeleteChunksRequest, __: DataBuffer | None
@@ -325,5 +356,5 @@ class ChunkService:
         damaged = await self._store().check(request.disk, keys, verify=request.verify)
         self.counts.damaged += len(damaged)
         return chunk_pb2.CheckChunksReply(
-            damaged=map(_info_message, damaged), users_bytes_s=self._users.bytes_s()
+            damaged=map(_info_message, damaged), users_bytes_s=self._users_bytes_s()
         )

@@ -154,6 +154,7 @@ class MonitoringService:
         page.gauge(
             "node_master", "1 if this node is the metadata master, and works.", master is not None, name=name
         )
+        self._chunks.refresh()
         page.operations("node_request", "method", self._figures.timings)
         exposition.add_chunks(page, self._chunks, self._disks)
         for add in self.more_metrics:
@@ -181,6 +182,7 @@ class MonitoringService:
         return cluster_pb2.NodeWorkers(workers=worker_statuses(self._workers.values()))
 
     def _own_activity(self) -> pb.ActivityReply:
+        self._chunks.refresh()
         own = self._figures.activity(sum(self._chunks.read_bytes), sum(self._chunks.written_bytes))
         own.name, own.master = self._config.name, self._master is not None
         for each in own.operations:
