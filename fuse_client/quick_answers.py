@@ -17,7 +17,6 @@ from fuse_client.listings import OpenDirectory
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.set_id import mode_after_write
 from fuse_client.tables import OpenFile
-from fuse_client.turns import others_wait
 from wormfs.core.errors import WormError
 from wormfs.core.model.inline_xattrs import CAPABILITY, INLINE_FIELDS
 
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
 
 _FH = struct.Struct("=Q")  # the first field of requests about open files
-_READ_IN = struct.Struct("=QQI")  # fh, offset, size; more follows
 _WRITE_IN = struct.Struct("=QQ")  # fh, offset; more follows
 _WRITE_IN_BYTES = 40  # struct fuse_write_in; the bytes to write follow
 _WRITE_OUT = struct.Struct("=II")  # number of bytes written, padding
@@ -51,10 +49,8 @@ class QuickAnswers:
         self._lacks = filesystem.known_missing
         self._keeps_cache = operations.keeps_cache
         self._write_backs = tables.copies.counts
-        self._may_fill = filesystem.pages.may_fill
         self._is_current = operations.sizes.is_current
         self._may_open = operations.sizes.may_open
-        self._reads = operations.reads
         self._forget = operations.forget_now
         self._lookups = tables.lookups
         self._note_lookup = tables.recent_lookups.add
@@ -103,19 +99,6 @@ class QuickAnswers:
         opened = OpenFile.opened_by(native.requests.asker()[1], handle)
         flags = _KEEP_CACHE if self._keeps_cache(opened) else 0
         return OPEN_OUT.pack(self._files.add(opened), flags, 0)
-
-    @answers_at_once(Opcode.READ)
-    def read(self, inode: int, body: bytes) -> Answer:
-        """Read bytes that are in memory, or a few that a fast node has."""
-        number, offset_bytes, length_bytes = _READ_IN.unpack_from(body)
-        opened = self._files.get(number)
-        if not self._may_fill(opened.handle):
-            return None
-        content = self._filesystem.read_now(opened.handle, offset_bytes, length_bytes, others_wait)
-        if content is not None:
-            self._reads.note(opened)
-            traffic.read_bytes += len(content)
-        return content
 
     @answers_at_once(Opcode.WRITE)
     def write(self, inode: int, body: bytes) -> Answer:

@@ -19,6 +19,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from functools import cache
 from time import perf_counter
+from types import EllipsisType
 from typing import Any, TypeVar
 
 import trio
@@ -33,11 +34,13 @@ _OPCODES = "_raw_opcodes"
 _WATCHED = "_raw_watched"
 _ONLY = "_raw_only"
 _AT_ONCE = "_raw_at_once"
+_TASK = "_raw_task"
 _INTERRUPT = struct.Struct("=Q")  # struct fuse_interrupt_in: `unique` of the request
 
 Handler = Callable[["RawRequest"], Coroutine[Any, Any, bytes]]
 Watcher = Callable[[int, bytes], None]
-_Quick = TypeVar("_Quick", bound=Callable[[Any, int, bytes], bytes | memoryview | int | None])
+_Quick = TypeVar("_Quick", bound=Callable[[Any, int, bytes], bytes | memoryview | int | EllipsisType | None])
+_Task = TypeVar("_Task", bound=Callable[[Any], Coroutine[Any, Any, None]])
 _Watcher = TypeVar("_Watcher", bound=Callable[[Any, int, bytes], None])
 _Method = TypeVar("_Method", bound=Callable[[Any, "RawRequest"], Coroutine[Any, Any, bytes]])
 
@@ -88,7 +91,7 @@ def answers_at_once(opcode: Opcode, *more: Opcode) -> Callable[[_Quick], _Quick]
     """Mark a method that may answer such a request as soon as it is read: `def name(self, inode, body)`.
 
     It returns the reply's body, an errno, True if the request needs no reply, or None if pyfuse3 or the
-    request's handler must answer.
+    request's handler must answer. It returns `...` if the data threads will answer, and counts that itself.
     """
 
     def mark(method: _Quick) -> _Quick:
@@ -96,6 +99,12 @@ def answers_at_once(opcode: Opcode, *more: Opcode) -> Callable[[_Quick], _Quick]
         return method
 
     return mark
+
+
+def runs_beside(method: _Task) -> _Task:
+    """Mark a method that runs while the mount is served: `async def name(self)`."""
+    setattr(method, _TASK, True)
+    return method
 
 
 def install(handlers: Sequence[object], nursery: trio.Nursery) -> None:
@@ -111,6 +120,10 @@ def install(handlers: Sequence[object], nursery: trio.Nursery) -> None:
     receiver = _Receiver(_marked(handlers, _OPCODES), _marked(handlers, _WATCHED), nursery, quick)
     opcodes = {*receiver.handlers, *receiver.watchers, Opcode.INTERRUPT}
     native.requests.take(bytes(opcodes), receiver.receive, quick)
+    for holder in handlers:
+        for name, method in vars(type(holder)).items():
+            if hasattr(method, _TASK):
+                nursery.start_soon(getattr(holder, name))
 
 
 def times_set_to_now() -> tuple[bool, bool]:

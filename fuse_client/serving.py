@@ -34,6 +34,7 @@ from fuse_client.notify import KernelNotifier, find_fuse_descriptor
 from fuse_client.quick_answers import QuickAnswers
 from fuse_client.quick_changes import QuickChanges
 from fuse_client.quick_listings import QuickListings
+from fuse_client.quick_reads import QuickReads
 from fuse_client.reads import FirstPages
 from fuse_client.supervised import Supervised
 from wormfs.client.filesystem import FileSystem, open_filesystem
@@ -43,6 +44,7 @@ from wormfs.client.renewal import remember_servers, renew_when_due
 from wormfs.client.tls_migration import follow_closing
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
 from wormfs.core.limits import ROOT_INODE
+from wormfs.rpc.native_link import use_threads
 from wormfs.settings.metrics import MetricsConfig
 from wormfs.system.mount_channel import Message, Word, is_connected
 from wormfs.system.mounts import STATE_XATTR, KernelMount, find_kernel_mount, mount_source, unmount
@@ -93,6 +95,7 @@ async def serve_mount(
     successor = supervised if supervised and supervised.takes_over else None
     if successor is None:
         device.check_device()
+    use_threads(settings.options.data_threads)
     tables = KernelTables()
     root = ShareRoot(settings.share, checks_acls="noacl" not in settings.flags)
     kernel = MountKernelCache(tables, settings.point)
@@ -189,7 +192,9 @@ def _raw_handlers(
         SyncHandlers(filesystem),
     ]
     if options.request_reader and native.requests is not None:
-        handlers += [kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickListings)]
+        handlers += [
+            kind(filesystem, tables, operations) for kind in (QuickAnswers, QuickReads, QuickListings)
+        ]
         if not operations.syncs_names:
             handlers.append(QuickChanges(filesystem, tables, operations))
     return handlers

@@ -253,7 +253,7 @@ class Supervised:
         assert self._restored is not None  # the supervisor has the device
         writes, link = self._restored.writes, filesystem.session.link
         if link.awaits_first_session:  # it has no dirty data, and no session to hand over
-            self._exit()
+            self._exit(filesystem)
         writes.keeps_all = True
         try:
             with trio.move_on_after(LEAVE_S):
@@ -265,12 +265,13 @@ class Supervised:
                     raise NotSupportedError(
                         "the master runs an older program; upgrade WormFS on the nodes first"
                     )
-                self._exit()
+                self._exit(filesystem)
             raise DeadlineError(f"the cluster took no dirty data within {LEAVE_S:.0f} s; see `wormfs status`")
         finally:
             writes.keeps_all = False
 
-    def _exit(self) -> NoReturn:
+    def _exit(self, filesystem: FileSystem) -> NoReturn:
+        filesystem.plans.stop()
         self.channel.send(Message(Word.LEFT))
         os._exit(0)
 

@@ -180,7 +180,20 @@ class HeldInodes:
 
     def hold(self, *inodes: int) -> "_Hold":
         """Count these inodes as locked in a `with` block."""
-        return _Hold(self._counts, self._waiters, inodes)
+        return _Hold(self, inodes)
+
+    def add(self, inode: int) -> None:
+        """Count an inode as locked, until `remove`."""
+        self._counts[inode] = self._counts.get(inode, 0) + 1
+        if inode in self._waiters:
+            self._waiters.pop(inode).set()
+
+    def remove(self, inode: int) -> None:
+        """End one hold."""
+        if left := self._counts[inode] - 1:
+            self._counts[inode] = left
+        else:
+            del self._counts[inode]
 
     async def wait_held(self, inode: int) -> None:
         """Wait until a request holds the inode."""
@@ -195,27 +208,18 @@ class HeldInodes:
 
 
 class _Hold:
-    __slots__ = ("_counts", "_inodes", "_waiters")
+    __slots__ = ("_held", "_inodes")
 
-    def __init__(
-        self, counts: dict[int, int], waiters: dict[int, trio.Event], inodes: tuple[int, ...]
-    ) -> None:
-        self._counts = counts
-        self._waiters = waiters
+    def __init__(self, held: HeldInodes, inodes: tuple[int, ...]) -> None:
+        self._held = held
         self._inodes = inodes
 
     def __enter__(self) -> None:
         for inode in self._inodes:
-            self._counts[inode] = self._counts.get(inode, 0) + 1
-            if inode in self._waiters:
-                self._waiters.pop(inode).set()
+            self._held.add(inode)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         for inode in self._inodes:
-            left = self._counts[inode] - 1
-            if left:
-                self._counts[inode] = left
-            else:
-                del self._counts[inode]
+            self._held.remove(inode)

@@ -74,6 +74,17 @@ def others_wait() -> bool:
     return interrupts.is_any_running() or native.requests.is_queued()
 
 
+def serve_again(request: bytes) -> None:
+    """Give pyfuse3 a request that the data threads have not answered."""
+    native.requests.serve_again(request)
+    trio.lowlevel.notify_closing(native.requests.descriptor())  # it stays open; this wakes the worker
+
+
+def has_more() -> bool:
+    """Whether the extension has requests that are not the device's."""
+    return bool(repeated) or (native.requests is not None and native.requests.has_failed_requests())
+
+
 def _read(descriptor: int) -> bool:
     """Answer quick requests; True if there is one for pyfuse3. Never blocks while a pyfuse3 handler works."""
     return native.requests.read(descriptor, 0 if interrupts.is_any_running() else _WAIT_US)
@@ -94,8 +105,12 @@ class _Lowlevel:
         if perf_counter() - self._turn_began < TURN_S and self._is_there(descriptor):
             return
         while True:
-            if not repeated:
-                await trio.lowlevel.wait_readable(descriptor)
+            if not has_more():
+                try:
+                    await trio.lowlevel.wait_readable(descriptor)
+                except trio.ClosedResourceError:
+                    if not has_more():  # else `serve_again` has woken this task
+                        raise
             self._turn_began = perf_counter()
             # Check again: if the caller was killed, the kernel has removed its request. Then a read(2) of
             # pyfuse3 would block the whole process until another request comes.

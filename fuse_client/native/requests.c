@@ -26,6 +26,7 @@
 #define COPIED_MAX_BYTES (64 << 10) /* a handler gets a longer write as a view, and must not keep it */
 #define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
 #define READ_WEIGHT 2 /* a read counts as so many of them: it copies much, or waits for a node */
+#define PLANNED_WAIT_NS 1000000 /* in one call of `read`, for requests that follow an answer of the data threads */
 
 static unsigned char taken[OPCODES];
 static PyObject *receiver; /* called with each request of a taken opcode, see `take` */
@@ -47,6 +48,9 @@ static int is_unanswered; /* the request in `input` has no reply yet, as far as 
 static int is_repeated;   /* an earlier process has read it */
 static int is_offered;    /* Python's handlers are looking at it */
 static PyObject *repeated, *on_repeated; /* see `repeat` */
+static PyObject *failed;                 /* see `serve_again` */
+static int has_failed;                   /* the request in `input` is one of these */
+static int is_planned;                   /* the data threads answer the last request */
 
 static const struct fuse_in_header *header = (void *)own_input;
 
@@ -127,6 +131,15 @@ static void read_input(void)
 
     if (is_unanswered)
         journal_keep_request(device, header);
+    if ((has_failed = PyList_GET_SIZE(failed) > 0)) {
+        request = PyList_GET_ITEM(failed, 0);
+        memcpy(input, PyBytes_AS_STRING(request), input_size = PyBytes_GET_SIZE(request));
+        PySequence_DelItem(failed, 0);
+        is_unanswered = 0; /* the journal has it */
+        /* An interrupt that came meanwhile found no handler. This has the kernel repeat it (see journal.c). */
+        send_answer(header->unique | 1, EAGAIN, NULL, 0);
+        return;
+    }
     do {
         if ((is_repeated = repeated && PyList_GET_SIZE(repeated)))
             request = PyObject_CallMethod(repeated, "pop", "i", 0);
@@ -176,7 +189,7 @@ static int is_taken(void)
     long long began_ns;
     double took_s;
 
-    if (header->opcode >= OPCODES)
+    if (header->opcode >= OPCODES || has_failed)
         return 0;
     if (taken[header->opcode]) {
         returned = PyObject_CallFunction(receiver, "IKKIIIy#", header->opcode, (unsigned long long)header->unique,
@@ -200,6 +213,10 @@ static int is_taken(void)
     Py_XDECREF(arguments[0]);
     Py_XDECREF(arguments[1]);
     took_s = (now_ns() - began_ns) / 1e9;
+    if ((is_planned = returned == Py_Ellipsis)) {
+        Py_DECREF(returned);
+        return 1;
+    }
     if (!is_answered(returned))
         return 0;
     if (!(returned = PyObject_CallFunction(count_answer[header->opcode], "d", took_s)))
@@ -230,10 +247,11 @@ static int wait_for_request(long wait_ns)
 PyDoc_STRVAR(read_doc, "read(descriptor, wait_us)\n\n"
                        "Read requests from the FUSE device and let Python's handlers answer theirs. Returns True when there\n"
                        "is a request for pyfuse3, else False. Blocks for `wait_us` at most, without the global lock; not\n"
-                       "after a read or write for pyfuse3.");
+                       "after a read or write for pyfuse3. After requests for the data threads: up to a millisecond in all.");
 
 static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
+    long long planned_until_ns = now_ns() + PLANNED_WAIT_NS;
     long wait_ns;
     int descriptor, left, ready;
 
@@ -250,8 +268,11 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
     for (left = AT_A_STRETCH; left; left--) {
         read_input();
         if (!input_size && wait_ns && !is_bulk) {
+            long long planned_ns = is_planned ? planned_until_ns - now_ns() : 0;
+
+            is_prompt &= !is_planned; /* the threads need the processor */
             Py_BEGIN_ALLOW_THREADS
-            ready = wait_for_request(wait_ns);
+            ready = wait_for_request(planned_ns > wait_ns ? planned_ns : wait_ns);
             Py_END_ALLOW_THREADS
             if (ready)
                 read_input();
@@ -259,6 +280,7 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
         if (!input_size)
             Py_RETURN_FALSE;
         is_offered = 1;
+        is_planned = 0;
         ready = input_size < 0 || !is_taken();
         is_offered = 0;
         if (ready)
@@ -298,6 +320,7 @@ static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
     header = (void *)input;
     device = -1;
     input_size = 0;
+    PyList_SetSlice(failed, 0, PY_SSIZE_T_MAX, NULL);
     if (size > sizeof operations)
         size = sizeof operations;
     memset(&operations, 0, sizeof operations);
@@ -418,7 +441,7 @@ PyDoc_STRVAR(take_doc, "take(opcodes, receiver, at_once)\n\n"
                        "opcodes. It returns None if it calls `answer` later, or NotImplemented if it does not want the\n"
                        "request. For other requests at_once[opcode] may be a pair of functions. answer(inode, body) returns\n"
                        "the reply's body, an errno, True if the request needs no reply, or None if pyfuse3 must answer.\n"
-                       "Unless it is None, count(took_s) follows the reply.");
+                       "`...`: the data threads answer. Unless it is one of the last two, count(took_s) follows the reply.");
 
 static PyObject *take(PyObject *module, PyObject *arguments)
 {
@@ -488,6 +511,31 @@ PyDoc_STRVAR(asker_doc, "asker()\n\nReturn `unique`, the user and the group of t
 static PyObject *asker(PyObject *module, PyObject *nothing)
 {
     return Py_BuildValue("(KII)", (unsigned long long)header->unique, header->uid, header->gid);
+}
+
+PyDoc_STRVAR(current_doc, "current()\n\nReturn `unique` and all bytes of the request that is being answered at once.");
+
+static PyObject *current(PyObject *module, PyObject *nothing)
+{
+    return Py_BuildValue("(Ky#)", (unsigned long long)header->unique, input, is_offered ? input_size : 0);
+}
+
+PyDoc_STRVAR(serve_again_doc, "serve_again(request)\n\n"
+                              "Let `read` give pyfuse3 a request from `current`, which the data threads have not answered.");
+
+static PyObject *serve_again(PyObject *module, PyObject *request)
+{
+    if (!PyBytes_Check(request) || PyBytes_GET_SIZE(request) < (Py_ssize_t)sizeof *header ||
+        PyBytes_GET_SIZE(request) > INPUT_BYTES)
+        return PyErr_Format(PyExc_ValueError, "this is no request");
+    return PyList_Append(failed, request) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+PyDoc_STRVAR(has_failed_doc, "has_failed_requests()\n\nWhether `read` has requests from `serve_again`.");
+
+static PyObject *has_failed_requests(PyObject *module, PyObject *nothing)
+{
+    return PyBool_FromLong(PyList_GET_SIZE(failed));
 }
 
 PyDoc_STRVAR(offered_doc, "offered()\n\n"
@@ -574,6 +622,9 @@ static PyMethodDef functions[] = {
     {"answer", answer, METH_VARARGS, answer_doc},
     {"caller", caller, METH_NOARGS, caller_doc},
     {"asker", asker, METH_NOARGS, asker_doc},
+    {"current", current, METH_NOARGS, current_doc},
+    {"serve_again", serve_again, METH_O, serve_again_doc},
+    {"has_failed_requests", has_failed_requests, METH_NOARGS, has_failed_doc},
     {"offered", offered, METH_NOARGS, offered_doc},
     {"repeat", repeat, METH_VARARGS, repeat_doc},
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
@@ -593,7 +644,7 @@ PyMODINIT_FUNC PyInit_requests(void)
 {
     PyObject *module = PyModule_Create(&definition);
 
-    if (module && (add_reply_functions(module) < 0 || add_journal_functions(module) < 0))
+    if (module && (!(failed = PyList_New(0)) || add_reply_functions(module) < 0 || add_journal_functions(module) < 0))
         Py_CLEAR(module);
     return module;
 }

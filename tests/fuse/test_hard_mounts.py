@@ -1,6 +1,7 @@
 """Hard mounts under a real kernel, while the whole cluster is down."""
 
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -65,9 +66,11 @@ def one(cluster) -> Iterator[Cluster]:
         run("umount", "--force", point)
 
 
-def mount(one: Cluster, name: str, *flags: str, hard: bool = False) -> Path:
+def mount(one: Cluster, name: str, *flags: str, hard: bool = False, hedge_s: float = 0.3) -> Path:
     config = one.folder / f"{name}.yaml"
-    options = f"options: {{hard: {hard}, deadline: 4s, write_back: 1h, local_reads: false}}\n"
+    options = (
+        f"options: {{hard: {hard}, deadline: 4s, write_back: 1h, local_reads: false, hedge: {hedge_s}s}}\n"
+    )
     config.write_text(one.config.read_text() + options)
     return one.mount(name, "--config", str(config), *flags)
 
@@ -101,6 +104,27 @@ def test_calls_wait_can_be_killed_and_lose_nothing(one: Cluster, monkeypatch: py
         one.start(1)
         assert [name for name, program in started.items() if program.wait(60 * SLOWDOWN)] == []
     assert [name for name in calls if (soft / name / "f").read_bytes() != CONTENT] == []
+
+
+def test_a_read_is_ended_by_a_signal_that_came_while_the_data_threads_had_it(one: Cluster) -> None:
+    point, content = mount(one, "hard", hard=True, hedge_s=2), Random(1).randbytes(12 << 20)
+    (point / "f").write_bytes(content)
+    mapped = (
+        "f = os.open(path, os.O_RDONLY); os.fsync(f); os.posix_fadvise(f, 0, 0, os.POSIX_FADV_DONTNEED); "
+        "m = mmap.mmap(f, 0, prot=mmap.PROT_READ); m.madvise(mmap.MADV_RANDOM); m[0]; import signal; "
+        "signal.signal(signal.SIGTERM, lambda *_: 0); os.set_blocking(1, False); signal.set_wakeup_fd(1)"
+    )
+    with Programs() as programs:
+        program = programs.start(point / "f", mapped, f"assert m[1 << 20] == {content[1 << 20]}")
+        os.kill(one.pid(1), signal.SIGSTOP)
+        try:
+            program.stdin.close()
+            wait_until(lambda: "request_wait" in Path(f"/proc/{program.pid}/wchan").read_text(), "it waits")
+            program.terminate()
+            assert select.select([program.stdout], [], [], 30 * SLOWDOWN)[0], "the signal is not delivered"
+        finally:
+            os.kill(one.pid(1), signal.SIGCONT)
+        assert program.wait(60 * SLOWDOWN) == 0
 
 
 def test_a_flush_that_waits_for_the_cluster_ends_on_sigterm(one: Cluster) -> None:

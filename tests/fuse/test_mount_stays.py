@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -389,3 +390,33 @@ def test_wrong_upgrades_get_one_line(mount, tmp_path):
         assert done.returncode != 0
         assert text in done.stderr
         assert done.stderr.count("\n") == 1
+
+
+@pytest.mark.parametrize("replace", [upgrade, kill])
+def test_direct_reads_that_the_data_threads_answer_see_no_error(mount, other, replace):
+    def read(length_bytes, step_bytes):
+        with mmap.mmap(-1, length_bytes) as buffer, open(os.open(path, os.O_DIRECT), "rb", 0) as file:
+            at = 0
+            while not done.is_set():
+                at = (at + step_bytes) % (len(content) - length_bytes)
+                assert os.preadv(file.fileno(), [buffer], at) == length_bytes
+                assert buffer[:] == content[at : at + length_bytes]
+                reads[length_bytes] += 1
+
+    content, name = os.urandom(40 * MIB), f"direct-{replace.__name__}"
+    (other / name).write_bytes(content)
+    path, done, reads = mount() / name, threading.Event(), Counter()
+    with ThreadPoolExecutor(2) as threads:
+        readers = [threads.submit(read, *each) for each in ((MIB, MIB), (64 << 10, 7 * MIB + (192 << 10)))]
+        try:
+            for is_replaced in (False, True, True):
+                if is_replaced:
+                    replace(path.parent)
+                reads.clear()
+                wait_until(
+                    lambda: min(reads[MIB], reads[64 << 10]) > 20 or any(each.done() for each in readers),
+                    "reads",
+                )
+        finally:
+            done.set()
+        assert [each.result() for each in readers] == [None, None]

@@ -16,6 +16,7 @@ from wormfs.client.content.file_maps import FileMaps
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.file_writer import FileWriter
 from wormfs.client.content.keyring import Keyring
+from wormfs.client.content.read_plans import ReadPlans
 from wormfs.client.content.shared_packs import PackBatcher, PackBuilder, SharedPacks
 from wormfs.client.content.stripe_content import StripeContent
 from wormfs.client.content.stripe_reader import StripeReader
@@ -73,6 +74,7 @@ class FileSystem:
         stripes = StripeReader(self.peers, pool, options)
         self.stripe_content = StripeContent(stripes, keys, pool, nursery, options)
         self.reader = FileReader(self.stripe_content, options)
+        self.plans = ReadPlans(self.peers, stripes, self.reader, options)
         self.maps = FileMaps(session, self.reader, keys)
         self.writer = writer = FileWriter(session, self.maps, pool, nursery, options)
         self.stripe_writer, self.merger, self.commits = writer.stripes, writer.merger, writer.commits
@@ -146,7 +148,7 @@ class FileSystem:
         self, files: OpenFiles, known: KnownAnswers, uploads: UploadPacks, options: ClientOptions
     ) -> None:
         """Operations on the content of open files."""
-        quick = QuickReader(files, options)
+        quick = QuickReader(files, self.plans, options)
         reading = ReadRequests(files)
         writing = WriteRequests(files, options)
         flushing = FlushRequests(files, self.delegated, uploads, options)

@@ -7,8 +7,10 @@ import time
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import MagicMock
 
 from wormfs.client.caches.access_times import AccessTimes
+from wormfs.client.content.read_plans import ReadPlans
 from wormfs.client.filesystem import DirPage, Entry, FileSystem
 from wormfs.client.master.session import ClientSession
 from wormfs.core.errors import ExistsError, NotEmptyError, NotFoundError, NoXattrError, WormError
@@ -50,6 +52,7 @@ class MemoryFileSystem:
         self.locks = None  # lock handlers are created, but never called
         self.inodes = SimpleNamespace(states={})
         self.pages = SimpleNamespace(opened=lambda handle: handle.keep_cache, may_fill=lambda _: True)
+        self.plans = MagicMock(spec=ReadPlans)  # it has none
         self._inodes: dict[int, _Inode] = {}
         self._next = ROOT_INODE
         self._new(stat.S_IFDIR | 0o755, 0, 0)

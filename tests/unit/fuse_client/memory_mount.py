@@ -15,6 +15,7 @@ from fuse_client.inode_handlers import InodeHandlers
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.quick_answers import QuickAnswers
+from fuse_client.quick_reads import QuickReads
 from fuse_client.serving import _serve
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.system.mounts import unmount
@@ -52,7 +53,10 @@ async def mount_memory(
     kernel = MountKernelCache(tables, point)
     operations = MountOperations(made.port, tables, FileSizes(made.port, tables, kernel), flags=flags)
     if answers_at_once:
-        raw_handlers = (*raw_handlers, QuickAnswers(made.port, tables, operations))
+        raw_handlers = (
+            *raw_handlers,
+            *(kind(made.port, tables, operations) for kind in (QuickAnswers, QuickReads)),
+        )
     if statx:
         raw_handlers = (*raw_handlers, InodeHandlers(made.port, tables, operations.sizes))
     device.attach(operations, point, source="wormfs:memory", read_only=False, flags=flags)

@@ -40,7 +40,7 @@ class KnownFileSystem(MemoryFileSystem):
     def known_open(self, inode: int, flags: int) -> MemoryHandle | None:
         return None if flags & os.O_ACCMODE else MemoryHandle(inode, flags)
 
-    def read_now(self, handle: MemoryHandle, offset_bytes: int, length_bytes: int, others_wait) -> bytes:
+    def read_now(self, handle: MemoryHandle, offset_bytes: int, length_bytes: int, *_) -> bytes:
         return bytes(self._inodes[handle.inode].data)[offset_bytes : offset_bytes + length_bytes]
 
     def known_write(self, handle: MemoryHandle, offset_bytes: int, data: memoryview, flags: int) -> bool:

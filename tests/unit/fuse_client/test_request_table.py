@@ -13,13 +13,23 @@ from fuse_client.opcodes import Opcode
 from fuse_client.quick_answers import QuickAnswers
 from fuse_client.quick_changes import QuickChanges
 from fuse_client.quick_listings import QuickListings
+from fuse_client.quick_reads import QuickReads
 
 PAGE = (Path(__file__).parents[3] / "docs/design/mount.md").read_text(encoding="utf-8")
 ROWS = [
     [cell.strip(" `") for cell in line.split("|")[1:-1]]
     for line in re.findall(r"^\| [A-Z_2]+ \|.*", PAGE, re.M)
 ]
-HOLDERS = (HoleHandlers, InodeHandlers, LockHandlers, QuickAnswers, QuickChanges, QuickListings, SyncHandlers)
+HOLDERS = (
+    HoleHandlers,
+    InodeHandlers,
+    LockHandlers,
+    QuickAnswers,
+    QuickChanges,
+    QuickListings,
+    QuickReads,
+    SyncHandlers,
+)
 
 
 def ways_in_code():

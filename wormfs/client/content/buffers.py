@@ -1,5 +1,7 @@
 """Reused memory for stripes: fresh pages cost more than anything else on the data path."""
 
+from collections.abc import Callable
+
 LENGTHS_MAX = 24
 
 
@@ -14,6 +16,8 @@ class BytesPool:
         self._limit_bytes = limit_bytes
         self._idle_bytes = 0
         self._idle: dict[int, list[bytearray]] = {}  # no list is empty
+        self.is_lent: Callable[[bytearray], bool] = lambda _: False
+        """Whether the data threads still read a buffer. It is not reused then."""
 
     def acquire(self, length_bytes: int) -> bytearray:
         """Return a bytearray of exactly that length; its content is arbitrary."""
@@ -31,6 +35,8 @@ class BytesPool:
 
     def release(self, buffer: bytearray) -> None:
         """Take a buffer back. The caller must not use any view of the buffer afterwards."""
+        if self.is_lent(buffer):
+            return
         idle = self._idle[len(buffer)] = self._idle.pop(len(buffer), [])
         idle.append(buffer)
         self._idle_bytes += len(buffer)

@@ -67,10 +67,18 @@ class SegmentReader:
                 Cached(stripe.stripe_id, 0, length, bytearray(data[:length])), self._cache.streams
             )
 
-    def keep(self, inode: int, stripe: types_pb2.Stripe, start: int, data: bytearray) -> None:
-        """Cache bytes of a stripe that a read has fetched by itself. They end at the borders of blocks."""
-        entry = Cached(stripe.stripe_id, start, min(start + len(data), stripe.length_bytes), data)
+    def keep(
+        self,
+        inode: int,
+        stripe: types_pb2.Stripe,
+        start: int,
+        data: bytearray,
+        fetching: trio.Event | None = None,
+    ) -> Cached:
+        """Cache bytes of a stripe that a read fetches by itself. They end at the borders of blocks."""
+        entry = Cached(stripe.stripe_id, start, min(start + len(data), stripe.length_bytes), data, fetching)
         self._add(inode, stripe, entry, self._cache.streams)
+        return entry
 
     def _add(
         self, inode: int, stripe: types_pb2.Stripe, entry: Cached, long_ranges: CacheLimit | None

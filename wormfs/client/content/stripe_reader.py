@@ -28,6 +28,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
+from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import coded_length_bytes
 from wormfs.core.types import ChunkKey
 from wormfs.rpc.v1 import types_pb2
@@ -37,6 +38,7 @@ log = logging.getLogger(__name__)
 
 LONE_CALL_MAX_BYTES = 256 << 10
 """A longer range is hedged instead of asked for again: a slow link would carry it twice."""
+_OVERDUE_MAX = 1024
 
 
 @dataclass(slots=True)
@@ -51,6 +53,7 @@ class _Gather:
     problems: dict[int, WormError] = field(default_factory=dict)
     running: set[int] = field(default_factory=set)
     slow: set[int] = field(default_factory=set)  # no read relies on these
+    is_plain: bool = True  # it fetches only the wanted chunks, and none has failed
     scratch: list[bytearray] = field(default_factory=list)  # for chunks that were not wanted
     changed: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
 
@@ -63,6 +66,11 @@ class StripeReader:
         self._pool = pool
         self._options = options
         self._local = LocalChunks(peers.meter) if options.local_reads else None
+        self._overdue = LruDict[tuple[int, int, int], bool](_OVERDUE_MAX)
+
+    def note_overdue(self, stripe_id: int, chunk: int, start: int) -> None:
+        """A call for this range has waited for `hedge_s` in vain, so `read_range` skips its lone call."""
+        self._overdue.put((stripe_id, chunk, start), True)
 
     async def _read_local(self, inode: int, stripe: types_pb2.Stripe, chunk: int, out: memoryview) -> bool:
         """Fill `out` from a disk of this machine, if it is for a whole chunk. False: ask the node."""
@@ -97,7 +105,8 @@ class StripeReader:
         chunk = self._peers.nearest_copy(stripe, chunk)
         disk, hedge_s = stripe.disks[chunk], self._options.hedge_s
         # The usual case: one call, without a nursery or a scope.
-        if len(out) <= LONE_CALL_MAX_BYTES and self._peers.connection_of_disk(disk):
+        is_overdue = self._overdue.pop((stripe.stripe_id, chunk, start), False)
+        if len(out) <= LONE_CALL_MAX_BYTES and self._peers.connection_of_disk(disk) and not is_overdue:
             try:
                 peer = self._peers.peer_of_disk(disk)
                 await get_chunk(peer, inode, stripe, chunk, start, memoryview(out), timeout_s=hedge_s)
@@ -175,6 +184,7 @@ class StripeReader:
                     start(queue.pop(0))
             if not running:
                 return
+            gather.is_plain = not (impaired or gather.slow)
             if impaired or not queue:
                 hedge_at_s = max(hedge_at_s, trio.current_time() + self._options.hedge_s)
             with trio.move_on_at(hedge_at_s) as scope:
@@ -198,7 +208,8 @@ class StripeReader:
             log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, error.message)
         finally:
             gather.running.discard(chunk)
-            gather.changed.unpark_all()
+            if not (gather.is_plain and gather.running and chunk in gather.have):  # else nothing is to decide
+                gather.changed.unpark_all()
 
     def _kind_of_failure(self, stripe: types_pb2.Stripe, gather: _Gather) -> type[TooFewChunksError]:
         if any(isinstance(error, RefusedError) for error in gather.problems.values()):

@@ -1,6 +1,7 @@
 """Reads without a task: from memory, or a range of one chunk from a fast node or disk.
 
-No other task runs during such a read. So no recall and no write can change the file's map under it.
+No other task runs during such a read. So no recall and no write can change the file's map under it. A mount
+leaves the fetch and the answer to the data threads (content/read_plans.py); other callers wait in place.
 """
 
 import os
@@ -11,7 +12,10 @@ from wormfs.client.content.chunk_calls import get_block_now
 from wormfs.client.content.compressed_stripes import FrameReader
 from wormfs.client.content.entries import Handle
 from wormfs.client.content.fetch_plan import widened
+from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.local_blocks import LocalBlocks
+from wormfs.client.content.read_ahead import Run
+from wormfs.client.content.read_plans import Blocks, ReadPlans
 from wormfs.client.content.stripe_reader import block_range
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.options import ClientOptions
@@ -32,7 +36,8 @@ FRAMES_MAX_BYTES = 2 * CHECKSUM_BLOCK_BYTES
 class QuickReader:
     """The synchronous fast path of reads."""
 
-    def __init__(self, files: OpenFiles, options: ClientOptions) -> None:
+    def __init__(self, files: OpenFiles, plans: ReadPlans, options: ClientOptions) -> None:
+        self._plans = plans
         self._reader = reader = files.maps.reader
         self._peers = files.session.peers
         self._trusted_s = files.maps.trusted_s
@@ -48,12 +53,18 @@ class QuickReader:
         return None if found is None else bytes(found)
 
     def read_now(
-        self, handle: Handle, offset_bytes: int, length_bytes: int, others_wait: Callable[[], bool] | None
+        self,
+        handle: Handle,
+        offset_bytes: int,
+        length_bytes: int,
+        others_wait: Callable[[], bool] | None,
+        unique: int = 0,
     ) -> bytes | memoryview | None:
         """Return bytes as `ReadRequests.read` does, valid until the next await. None: call that.
 
         `others_wait()`: whether the client has other requests. Their reads should then run side by side.
         Without `others_wait`, nothing is fetched.
+        `unique`: the kernel's request. If it is in `plans` afterwards, the data threads answer it.
         """
         state = handle.state
         size = state.stripe_size_bytes
@@ -69,15 +80,14 @@ class QuickReader:
         found = self._reader.in_memory(state, segments)
         if found is None and others_wait is None:
             return None
+        # Before the readahead, which may give the bytes' buffer to another fetch.
+        is_answered = bool(unique) and found is not None and self._plans.answer(unique, state, found)
         run = self._reader.begin(state, handle.pattern, offset_bytes, end - start)
-        # The later reads of a run come side by side, so tasks serve them sooner.
-        if found is None and others_wait and len(segments) == 1 and run.start_bytes == offset_bytes:
-            _, length, stripe, at = segments[0]
-            if isinstance(stripe, types_pb2.Stripe):
-                found = self._fetch(state.inode, stripe, at, at + length, others_wait)
+        if found is None and others_wait and len(segments) == 1:
+            found = self._fetch(state, run, offset_bytes, segments[0], others_wait, unique)
         if found is not None:
             self._reader.end(state, run, segments)
-        return found
+        return None if is_answered else found
 
     def _is_readable(self, handle: Handle, index: int) -> bool:
         """Whether the handle may read, and the map alone tells the content of a stripe's range."""
@@ -89,19 +99,38 @@ class QuickReader:
         return state.has_map(index) and self._trusted_s(state) > 0
 
     def _fetch(
-        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
+        self,
+        state: InodeState,
+        run: Run,
+        offset_bytes: int,
+        segment: MapSegment,
+        others_wait: Callable[[], bool],
+        unique: int,
     ) -> memoryview | None:
-        """Bytes [start, end) of a stripe, if one chunk holds them, or a few blocks hold their frame."""
+        """The bytes of a segment, if one chunk holds them, or a few blocks hold their frame."""
+        _, length, stripe, start = segment
+        if not isinstance(stripe, types_pb2.Stripe) or stripe.seal:
+            return None
+        inode, end = state.inode, start + length
+        # The later reads of a run come side by side. Tasks serve them sooner than a wait in place, and they
+        # fetch only what the cache lacks.
+        is_first = run.start_bytes == offset_bytes
         cached = self._cache.find(stripe.stripe_id, start, end)
-        if stripe.seal or any(each.fetching is not None for each in cached):
+        if cached and (not is_first or any(each.fetching is not None for each in cached)):
             return None
         low, high = widened(stripe, start, end)
+        data = None
         if not stripe.compressed_bytes:
-            data = self._blocks(inode, stripe, low, high, others_wait)
-        elif end - start <= CHECKSUM_BLOCK_BYTES:
+            if (blocks := self._locate(stripe, start, end)) is None:
+                return None
+            data = self._read_local(inode, blocks)
+            if data is None and unique and self._plans.fetch(unique, state, run, segment, blocks):
+                run.missed(offset_bytes, high - low)
+                return None
+            if data is None and is_first:
+                data = self._wait_for(inode, blocks, others_wait)
+        elif is_first and length <= CHECKSUM_BLOCK_BYTES:
             data = self._frames.read_now(stripe, low, high, partial(self._copy, inode, stripe, others_wait))
-        else:
-            return None
         if data is None:
             return None
         self._reader.segments.keep(inode, stripe, low, data)
@@ -121,7 +150,8 @@ class QuickReader:
             return False
         while out:
             at = end - len(out)
-            data = self._blocks(inode, stripe, at, at + 1, others_wait)
+            blocks = self._locate(stripe, at, at + 1)
+            data = blocks and (self._read_local(inode, blocks) or self._wait_for(inode, blocks, others_wait))
             if data is None:
                 return False
             found = memoryview(data)[at % stripe.chunk_length_bytes % CHECKSUM_BLOCK_BYTES :][: len(out)]
@@ -129,26 +159,31 @@ class QuickReader:
             out = out[len(found) :]
         return True
 
-    def _blocks(
-        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, others_wait: Callable[[], bool]
-    ) -> bytearray | None:
-        """The checksum blocks with the bytes [start, end) of the data chunks, if they lie in one chunk."""
-        peers, chunk_bytes = self._peers, stripe.chunk_length_bytes
+    def _locate(self, stripe: types_pb2.Stripe, start: int, end: int) -> Blocks | None:
+        """The blocks with the bytes [start, end) of the data chunks, if they are in one healthy chunk."""
+        chunk_bytes = stripe.chunk_length_bytes
         chunk, within = divmod(start, chunk_bytes)
         if end - start > min(RANGE_MAX_BYTES, chunk_bytes - within):
             return None
-        chunk = peers.nearest_copy(stripe, chunk)
-        disk = stripe.disks[chunk]
-        link = peers.connection_of_disk(disk)
-        if link is None or not self._backoff.allows():
+        chunk = self._peers.nearest_copy(stripe, chunk)
+        link = self._peers.connection_of_disk(stripe.disks[chunk])
+        if link is None:
             return None
-        low, high = block_range(within, within + end - start, chunk_bytes)
-        data = None
-        if self._local is not None and link.opens_chunk_files and high - low <= CHECKSUM_BLOCK_BYTES:
-            block = low // CHECKSUM_BLOCK_BYTES
-            data = self._local.read(peers.disk_paths[disk], peers.cluster_id, inode, stripe, chunk, block)
+        return Blocks(stripe, chunk, *block_range(within, within + end - start, chunk_bytes), link)
+
+    def _read_local(self, inode: int, blocks: Blocks) -> bytearray | None:
+        stripe, chunk, low, high, link = blocks
+        if self._local is None or not link.opens_chunk_files or high - low > CHECKSUM_BLOCK_BYTES:
+            return None
+        path, block = self._peers.disk_paths[stripe.disks[chunk]], low // CHECKSUM_BLOCK_BYTES
+        return self._local.read(path, self._peers.cluster_id, inode, stripe, chunk, block)
+
+    def _wait_for(self, inode: int, blocks: Blocks, others_wait: Callable[[], bool]) -> bytearray | None:
+        if not self._backoff.allows():
+            return None
+        stripe, chunk, low, high, link = blocks
         patience_ms = PATIENCE_MS + (high - low) // BYTES_PER_MS
-        data = data or get_block_now(link, inode, stripe, chunk, low, high - low, patience_ms)
+        data = get_block_now(link, inode, stripe, chunk, low, high - low, patience_ms)
         # Block the event loop more rarely if that was in vain, or has delayed other requests.
         if data is None or others_wait():
             self._backoff.failed()
