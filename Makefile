@@ -26,6 +26,8 @@ help:
 	@echo 'make damage    1,000 bit flips, zeroed sectors and truncations in the files of a server (FAULTS=N SEED=N; root)'
 	@echo 'make storm-sick  one slow or silent disk, server or link at a time (STORM="FAULT ..."; root)'
 	@echo 'make fuzz      send nonsense to the ports of a node for a minute (FUZZ="--seconds 3600"; root)'
+	@echo 'make fuzz-parsers  libFuzzer on the parsers of the data threads (FUZZ="--seconds 3600"; clang); part of make fuzz'
+	@echo 'make sanitize  the tests of the data threads with the address and UB sanitizers (SANITIZER=thread)'
 	@echo 'make bench     figures, beside GlusterFS: bench-results/*.json (root)'
 	@echo 'make bench-peers  three servers and two clients, beside GlusterFS, MooseFS and SeaweedFS (root)'
 	@echo 'make bench-long  a million files, and an hour of changes with snapshots, on modelled spinning disks (root)'
@@ -117,8 +119,17 @@ damage: setup
 storm-sick: setup
 	@$(python) -m tests.storm.sick $(STORM)
 
+.PHONY: fuzz-parsers sanitize
 fuzz: setup
 	@$(python) -m tests.security.fuzz $(FUZZ)
+	@if command -v clang >/dev/null; then $(MAKE) --no-print-directory fuzz-parsers; \
+	else echo 'the parsers in C were not fuzzed: apt-get install clang libclang-rt-dev'; fi
+
+fuzz-parsers:
+	@tests/security/parsers/run.sh $$(sed -nE 's/.*--seconds[ =]([0-9]+).*/\1/p' <<<'$(FUZZ)')
+
+sanitize: setup
+	@scripts/sanitize.sh $(or $(SANITIZER),address) $(PYTEST)
 
 bench: setup
 	@$(python) -m benches.run $(BENCH)
