@@ -1,8 +1,8 @@
 """`make bench-costs`: what work costs three servers and two clients, beside MooseFS. Needs root.
 
 Processor seconds for each GiB, also of plain TLS; disk syncs and inodes for each small file; a commit beside
-a bare put to etcd; and how long eight mounts wait when the master's server dies. Syncs are counted on the
-whole machine, so keep it idle.
+a bare put to etcd; the time of the main threads; and how long eight mounts wait when the master's server
+dies. Syncs are counted on the whole machine, so keep it idle.
 """
 
 import json
@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from benches import fs, results
-from benches.peers import commits, deployed
+from benches.peers import commits, deployed, main_threads
 from benches.peers.host import Host
 from benches.peers.site import Site
 from benches.programs import exit_at_sigterm, run
@@ -44,7 +44,7 @@ def main() -> None:
             with deployed.started(system, folder / system) as (site, _):
                 found[system] = _large_file(site) | _small_files(site, folder)
                 if system == "wormfs":
-                    found[system] |= _commits(site, folder)
+                    found[system] |= _commits(site, folder) | _main_threads(site)
                     found[system]["failover with 8 mounts, s"] = _failover_s(site)
         found["plain TLS"] = _plain_tls(folder)
     lines = [
@@ -72,17 +72,24 @@ def _large_file(site: Site) -> Figures:
                 pass
 
     for what, work, client in (("write", write, writer), ("read", read, reader)):
-        before_s = _main_threads_s(site.servers)
         used_s = _processor_s_of(work, [client], site.servers)
         figures[f"{what} a GiB: client, CPU s"], figures[f"{what} a GiB: servers, CPU s"] = used_s
-        figures[f"{what} a GiB: their main threads, CPU s"] = _main_threads_s(site.servers) - before_s
     return figures
 
 
-def _main_threads_s(hosts: Sequence[Host]) -> float:
-    """The processor time of each process's first thread. More cores do not make that work faster."""
-    paths = [Path(f"/proc/{pid}/task/{pid}/schedstat") for host in hosts for pid in host.pids()]
-    return sum(int(path.read_text().split()[0]) for path in paths) / 1e9
+def _main_threads(site: Site) -> Figures:
+    writer, reader = site.clients
+    (writer.mount / "serial").mkdir()
+    cluster = main_threads.Cluster(
+        writer.mount / "serial",
+        reader.mount / "serial",
+        writer.pids(),
+        reader.pids(),
+        [pid for server in site.servers for pid in server.pids()],
+        _master(site).pids(),
+        1 + deployed.POLICY_M / deployed.POLICY_K,
+    )
+    return {f"main thread of {row}, ms": figure for row, figure in main_threads.measure(cluster).items()}
 
 
 def _processor_s_of(work: Callable[[], None], *groups: Sequence[Host]) -> list[float]:
