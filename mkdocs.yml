@@ -27,5 +27,5 @@ nav:
                 reference/durability.md, reference/posix.md, monitoring/metrics.md, reference/values.md, reference/on-disk-format.md,
                 reference/performance.md, reference/glossary.md]
   - Design: [design/architecture.md, design/internals.md, design/many-servers.md, design/delegated-operations.md, design/mount.md, design/s3.md,
-             design/mirrors.md]
+             design/mirrors.md, design/data-threads.md]
   - Develop: [develop/testing.md, develop/benchmarks.md, develop/releasing.md]
