@@ -10,10 +10,10 @@ unset VIRTUAL_ENV PYTHONPATH PYTHONHOME PYTHONSTARTUP PIP_REQUIRE_VIRTUALENV PIP
 export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 
 packages=(build-essential e2fsprogs fuse3 git iproute2 kmod libfuse3-dev make nftables openssl pkg-config procps rsync
-          python3 python3-dev python3-venv util-linux xfsprogs)
+          util-linux xfsprogs)
 option=${1:-}  # --browser: also the browser, the file servers, the login provider and the S3 clients of `make test`; --all: also what only `make test-all` needs
 [ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter rclone restic)
-[ -z "$option" ] || command -v npm >/dev/null || packages+=(nodejs npm)
+[ "$option" != --all ] || packages+=(libhdf5-dev)  # h5py has no wheel for this Python
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }
 fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
@@ -59,10 +59,10 @@ check_needs() {
   pkg-config --atleast-version=3.14 fuse3 2>/dev/null || needs+=('libfuse 3.14 or newer with its headers (fuse3-devel)')
   has fusermount3 || needs+=('fusermount3 (fuse3)')
   if [ -z "$python" ]; then
-    needs+=('Python 3.11 or newer with its headers (python3-devel)')
+    needs+=("Python $wanted_python or newer with its headers")
   else
     [ -f "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')/Python.h" ] ||
-      needs+=("the headers of $python (python3-devel)")
+      needs+=("the headers of $python")
     "$python" -c 'import ensurepip, venv' 2>/dev/null || needs+=("the modules venv and ensurepip of $python")
   fi
   [ ${#needs[@]} = 0 ] || fail "install these with your package manager, then try again:$(printf '\n  %s' "${needs[@]}")"
@@ -89,7 +89,7 @@ get_test_servers() {
 get_test_provider() {
   local folder=.venv/oidc-provider source=tests/oidc/provider
   [ -n "$option" ] && ! cmp -s $source/package-lock.json $folder/installed || return 0
-  has npm || { say "the tests of OpenID Connect need Node.js and npm"; return 0; }
+  has npm || { say "the tests of OpenID Connect need Node.js 26 and npm"; return 0; }
   mkdir -p $folder
   cp $source/package{,-lock}.json $folder
   (cd $folder && quietly npm ci --ignore-scripts --no-audit --no-fund)
@@ -102,7 +102,7 @@ get_s3_clients() {
   [ "$option" = --all ] || return 0
   wanted=$(cat $source/{package-lock.json,requirements.txt} | sha256sum)
   if [ "$(cat $folder/installed 2>/dev/null)" != "$wanted" ]; then
-    has npm || { say "the tests with S3 clients need Node.js and npm"; return 0; }
+    has npm || { say "the tests with S3 clients need Node.js 26 and npm"; return 0; }
     rm -rf $folder
     mkdir -p $folder
     cp $source/package{,-lock}.json $folder
@@ -120,7 +120,7 @@ get_dask() {
   local folder=.venv/dask-packages source=tests/library/requirements.txt
   [ "$option" = --all ] && ! cmp -s $source $folder/installed || return 0
   rm -rf $folder
-  quietly .venv/bin/python -m pip install --no-deps --target $folder -r $source
+  CFLAGS="-O0 -g0" quietly .venv/bin/python -m pip install --no-deps --target $folder -r $source
   cp $source $folder/installed
 }
 
@@ -134,12 +134,15 @@ build_extensions() {
   quietly .venv/bin/python setup.py build_ext --inplace --force
 }
 
-new_enough() { "$1" -c 'import sys; raise SystemExit(sys.version_info < (3, 11))' 2>/dev/null; }
-python=/usr/bin/python3
-[ -x $python ] && new_enough $python || python=$(command -v python3 || true)
-new_enough "$python" || python=
+wanted_python=$(<.python-version)
+new_enough() { "$1" -c "import sys; raise SystemExit(sys.version_info < (${wanted_python/./, }))" 2>/dev/null; }
+python=
+for name in python3 "python$wanted_python"; do
+  # Not a version manager's link, which may lie in a home folder: nodes and tests also run as other users.
+  ! new_enough "$name" || python=$("$name" -c 'import os, sys; print(os.path.realpath(sys._base_executable))')
+done
 has_apt || check_needs
-[ -n "$python" ] || fail "Python 3.11 or newer is needed, and python3 is not"
+[ -n "$python" ] || fail "Python $wanted_python is needed, which Debian 12 and 13 lack: install it, and put python$wanted_python on the PATH"
 
 # The stamp names all that the environment was made from, the folder too: a venv cannot be moved.
 wanted=$( { pwd -P; "$python" -c 'import sys; print(sys.version)'; pkg-config --modversion fuse3
@@ -154,8 +157,7 @@ if [ "$(cat $stamp 2>/dev/null)" = "$wanted" ] && .venv/bin/python -c 'import wo
   exit 0
 fi
 # A venv of another Python or folder is of no use; one of ours is brought up to date instead.
-if [ -d .venv ] && ! { [ "$(head -1 .venv/bin/pip 2>/dev/null)" = "#!$(pwd -P)/.venv/bin/python3" ] ||
-                       [ "$(head -1 .venv/bin/pip 2>/dev/null)" = "#!$(pwd -P)/.venv/bin/python" ]; }; then
+if [ -d .venv ] && [[ $(head -1 .venv/bin/pip 2>/dev/null) != "#!$(pwd -P)/.venv/bin/python"* ]]; then
   rm -rf .venv
 fi
 # After an upgrade of the system's Python, the venv has no libraries for it.

@@ -5,7 +5,7 @@ import warnings
 
 from wormfs.rpc.v1 import clients_pb2 as wormfs_dot_v1_dot_clients__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
