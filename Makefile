@@ -45,7 +45,6 @@ help:
 	@echo 'make deb       dist/wormfs_*.deb, for apt'
 	@echo 'make image     the container image wormfs:VERSION, with docker or podman'
 	@echo 'make test-release  the wheel in a new venv; upgrade from the last release and back (2 minutes)'
-	@echo 'make test-python  nodes, mounts, a kill and fsck on Python 3.14 (needs micromamba or python3.14)'
 	@echo 'make test-kernels  the FUSE tests and the quick start on the kernels of Debian 12 and 13 (x86-64)'
 	@echo 'make screenshots  pictures of the web page, into docs/screenshots (root)'
 	@echo 'make test-deb  install, use and purge the Debian package, in namespaces (root)'
@@ -172,7 +171,7 @@ bench-etcd: setup
 proto: setup
 	@scripts/make_stubs.sh
 
-.PHONY: wheel deb image test-release test-python test-deb
+.PHONY: wheel deb image test-release test-deb
 wheel: setup
 	@packaging/build_wheel.sh
 
@@ -195,10 +194,6 @@ test-life: deb
 test-release: setup
 	@packaging/install_releases.sh
 	@$(python) scripts/run_tests.py --limit 1200 -- -n 3 --dist loadgroup -rfEsPR tests/release/test_*.py
-
-test-python: setup
-	@packaging/install_newest_python.sh
-	@$(python) scripts/run_tests.py --limit 600 -- tests/release/newest_python.py
 
 KERNELS ?= bookworm trixie
 two_mounts := tests/cluster/test_two_mounts.py

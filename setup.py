@@ -29,7 +29,7 @@ def fuse_flags() -> list[str] | None:
     """
     try:
         return shlex.split(subprocess.check_output(["pkg-config", "--cflags", "fuse3"], text=True))
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
 
 

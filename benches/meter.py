@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from benches import programs
 from benches.peers.site import Site
@@ -14,8 +13,6 @@ from benches.programs import BenchError
 from benches.results import figure
 from benches.rows import Row
 from wormfs.system.durable import fsync_folder
-
-_Item = TypeVar("_Item")
 
 
 class Meter:
@@ -54,7 +51,7 @@ class Meter:
         self.note(name, self.measure(count, unit, work))
 
 
-def in_threads(threads: int, action: Callable[[_Item], object], items: Iterable[_Item]) -> None:
+def in_threads[Item](threads: int, action: Callable[[Item], object], items: Iterable[Item]) -> None:
     """Call `action` with each item. The first error ends the work, and is raised."""
     with ThreadPoolExecutor(threads) as pool:
         list(pool.map(action, items))

@@ -37,7 +37,7 @@ TIMEOUT_S = 60.0
 class PooledBuffer:
     """A reused megabyte, as the chunk store has them."""
 
-    def __init__(self, pool: "list[PooledBuffer]") -> None:
+    def __init__(self, pool: list[PooledBuffer]) -> None:
         self.data = memoryview(bytearray(DATA_BYTES))
         self._pool = pool
 

@@ -34,7 +34,7 @@ def io_size_bytes(mode: int) -> int:
     return _LISTING_BYTES if stat.S_ISDIR(mode) else _IO_SIZE_BYTES
 
 
-def to_kernel(entry: "Entry", atime_ns: int) -> EntryAttributes:
+def to_kernel(entry: Entry, atime_ns: int) -> EntryAttributes:
     """Convert an entry for pyfuse3, with this access time."""
     source = entry.attributes
     made = EntryAttributes()

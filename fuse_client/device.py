@@ -95,7 +95,7 @@ def attach(
 
 
 @contextlib.contextmanager
-def _captured_stderr() -> Iterator["_DeviceReader"]:
+def _captured_stderr() -> Iterator[_DeviceReader]:
     """Capture what C code prints to standard error: libfuse reports its errors only there."""
     # In memory, because a takeover must work with a full system disk, too.
     with os.fdopen(linux.memfd_create("libfuse-errors"), "rb") as caught:
@@ -136,7 +136,7 @@ def max_background(point: Path) -> int:
     mount = find_kernel_mount(point)
     try:
         return int((connection_folder(mount.device) / "max_background").read_bytes()) if mount else 0
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -10,7 +10,7 @@ import logging
 import time
 from collections.abc import Callable, Coroutine
 from time import perf_counter
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from pyfuse3 import FUSEError
 
@@ -19,8 +19,6 @@ from wormfs.core.errors import WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc import hops
 
-_Args = ParamSpec("_Args")
-_Result = TypeVar("_Result")
 _log = logging.getLogger(__name__)
 _AGAIN_S = 60.0
 
@@ -43,15 +41,15 @@ class _Recent:
 _recent = _Recent()
 
 
-def answers_errno(
-    handler: Callable[_Args, Coroutine[Any, Any, _Result]],
-) -> Callable[_Args, Coroutine[Any, Any, _Result]]:
+def answers_errno[**Args, Result](
+    handler: Callable[Args, Coroutine[Any, Any, Result]],
+) -> Callable[Args, Coroutine[Any, Any, Result]]:
     """Make a pyfuse3 handler raise only `FUSEError`, and count it. The cause of an EIO goes to the log."""
     name = handler.__name__
     timing = counters.timings[name]
 
     @functools.wraps(handler)
-    async def answer(*args: _Args.args, **kwargs: _Args.kwargs) -> _Result:
+    async def answer(*args: Args.args, **kwargs: Args.kwargs) -> Result:
         task = interrupts.begin()
         trace = counters.profile.begin() if hops.listener else None
         began_s = perf_counter()

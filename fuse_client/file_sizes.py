@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class FileSizes:
     """Tells the kernel of open files that have grown."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, kernel: MountKernelCache) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, kernel: MountKernelCache) -> None:
         self._filesystem = filesystem
         self._states = filesystem.inodes.states
         self._invalidated = tables.invalidated
@@ -64,7 +64,7 @@ class FileSizes:
         state = self._states.get(inode)
         return state is None or state.kernel_attributes is None or state.kernel_attributes.are_current
 
-    async def getattr(self, inode: int) -> "Entry":
+    async def getattr(self, inode: int) -> Entry:
         """Return attributes for a reply, when the kernel lets programs use their size."""
         entry = await self._filesystem.getattr(inode)
         state = self._states.get(inode)

@@ -56,7 +56,7 @@ class MountOperations(pyfuse3.Operations):
 
     def __init__(
         self,
-        filesystem: "FileSystem",
+        filesystem: FileSystem,
         tables: KernelTables,
         sizes: FileSizes,
         first_pages: FirstPages | None = None,
@@ -91,13 +91,13 @@ class MountOperations(pyfuse3.Operations):
         self.entries_at_once = LISTING_PAGE_DEFAULT
         """A reply to READDIRPLUS has no more entries, even if it has space for many pages."""
 
-    def _given(self, entry: "Entry") -> EntryAttributes:
+    def _given(self, entry: Entry) -> EntryAttributes:
         """Convert an entry for a reply that counts as one more lookup of the inode."""
         interrupts.check_heard()
         self._lookups.add(entry.attributes.inode)
         return self.reads.show(entry)
 
-    async def _named(self, entry: "Entry") -> EntryAttributes:
+    async def _named(self, entry: Entry) -> EntryAttributes:
         """As `_given`, for an inode that has just got a name."""
         await self._sync_names()
         return self._given(entry)
@@ -300,7 +300,7 @@ class MountOperations(pyfuse3.Operations):
         opened.was_cached = given or keeps
         return opened.was_cached
 
-    async def _close_unheard(self, handle: "Handle") -> None:
+    async def _close_unheard(self, handle: Handle) -> None:
         """Close a file that was opened for a caller that a signal interrupted before the reply."""
         if not interrupts.is_heard():
             await self._filesystem.release(handle)

@@ -67,7 +67,7 @@ def _is_of_flags(body: bytes) -> bool:
 class InodeHandlers:
     """One mount's handlers."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, sizes: FileSizes) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, sizes: FileSizes) -> None:
         self._filesystem = filesystem
         self._tables = tables
         self._sizes = sizes
@@ -138,7 +138,7 @@ class InodeHandlers:
             await self._filesystem.setattr(inode, flags=flags)
 
 
-def _pack_statx(entry: "Entry", atime_ns: int) -> bytes:
+def _pack_statx(entry: Entry, atime_ns: int) -> bytes:
     has = entry.attributes
     left_s, left_ns = split_time(entry.cache_s)
     return b"".join(
@@ -170,7 +170,7 @@ def _pack_statx(entry: "Entry", atime_ns: int) -> bytes:
 class HoleHandlers:
     """One mount's handlers."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, kernel: MountKernelCache) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, kernel: MountKernelCache) -> None:
         self._filesystem = filesystem
         self._tables = tables
         self._kernel = kernel
@@ -213,7 +213,7 @@ class HoleHandlers:
         await self._sizes.extend(source.state, drop_pages=True)
         return _COPY_OUT.pack(copied)
 
-    def _may_be_mapped(self, handle: "Handle") -> bool:
+    def _may_be_mapped(self, handle: Handle) -> bool:
         """Whether a program may have a writable mapping of the file: mmap(2) needs O_RDWR for that."""
         pages = handle.state.kernel_pages
         return pages is not None and pages.may_be_mapped

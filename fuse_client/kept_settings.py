@@ -12,7 +12,7 @@ import struct
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 from wormfs.core.errors import ConfigError
 from wormfs.rpc.cluster_map import trusted_nodes, usable_addresses
@@ -20,7 +20,6 @@ from wormfs.rpc.v1.cluster_pb2 import ClusterMap
 from wormfs.security.credentials import find_identity
 from wormfs.settings.client import ClientConfig, identity_folders
 
-_Schema = TypeVar("_Schema")
 _HEADER = struct.Struct("=II")  # length, checksum
 _COPY_BYTES = 1 << 20
 
@@ -93,7 +92,7 @@ class KeptSettings:
         return {}
 
 
-def _from_values(schema: type[_Schema], values: dict[str, Any]) -> _Schema:
+def _from_values[Schema](schema: type[Schema], values: dict[str, Any]) -> Schema:
     made = {}
     for field in dataclasses.fields(schema):  # type: ignore[arg-type]
         if field.name not in values:

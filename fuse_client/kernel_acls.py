@@ -68,7 +68,7 @@ class KernelAcls:
                 await trio.lowlevel.checkpoint()
             self._drop(inode)
 
-    def known_value(self, filesystem: "FileSystem", inode: int, name: bytes) -> bytes | None:
+    def known_value(self, filesystem: FileSystem, inode: int, name: bytes) -> bytes | None:
         """An inline attribute for the kernel; empty if there is none. None: the master must be asked."""
         state = filesystem.inodes.states.get(inode)
         if state is not None and name == CAPABILITY:
@@ -90,7 +90,7 @@ class KernelAcls:
             self._tell(has.inode, _acls_of(has), cache_s)
         return has.inline_xattrs and inline_values(has).get(name, b"")
 
-    def shown(self, entry: "Entry") -> None:
+    def shown(self, entry: Entry) -> None:
         """Keep attributes while their lease lasts. The reply to a later change may have overtaken them."""
         has, now_s = entry.attributes, trio.current_time()
         old = self._shown.get(has.inode)

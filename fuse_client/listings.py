@@ -108,7 +108,7 @@ class OpenDirectory:
     slot: int = 0  # in the journal
     later_slots: list[int] = field(default_factory=list)  # of `names`
     gives_cookies: bool = False  # instead of these offsets
-    on_load: Callable[["OpenDirectory"], None] = lambda _: None
+    on_load: Callable[[OpenDirectory], None] = lambda _: None
 
     def keep_in(self, journal: Journal, number: int) -> None:
         """Add the directory to the journal, and from now on the names that it gives."""
@@ -118,7 +118,7 @@ class OpenDirectory:
     @classmethod
     def restored(
         cls, journal: Journal, records: list[JournalRecord]
-    ) -> list[tuple[JournalRecord, "OpenDirectory"]]:
+    ) -> list[tuple[JournalRecord, OpenDirectory]]:
         """The open directories of earlier processes."""
         found = {
             each.key: cls(each.value, journal=journal, number=each.key, slot=each.slot) for each in records
@@ -278,7 +278,7 @@ class Cookies:
         """The name of a recent cookie."""
         return self._recent.get(cookie) or self._older.get(cookie)
 
-    async def find(self, cookie: int, listing: OpenDirectory, filesystem: "FileSystem") -> bytes:
+    async def find(self, cookie: int, listing: OpenDirectory, filesystem: FileSystem) -> bytes:
         """The name of any cookie. Empty if it is both forgotten and removed.
 
         The listing then begins again: it repeats names, but leaves none out.

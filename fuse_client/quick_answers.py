@@ -43,7 +43,7 @@ Answer = bytes | memoryview | int | None
 class QuickAnswers:
     """The quick answers of one mount."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
         self._pack = ReplyPacker(filesystem.access_times)
         self._lacks = filesystem.known_missing

@@ -36,7 +36,7 @@ _S_NS = 1_000_000_000
 class QuickChanges:
     """The quick changes of one mount."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
         self._delegated = filesystem.delegated
         self._commands = filesystem.session.delegated

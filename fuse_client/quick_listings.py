@@ -29,7 +29,7 @@ _THROUGH_PYFUSE3 = 8
 class QuickListings:
     """The fast path of READDIRPLUS."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
         self._pack = ReplyPacker(filesystem.access_times)
         self._reads = operations.reads

@@ -22,7 +22,7 @@ _READ_IN = struct.Struct("=QQI")  # fh, offset, size; more follows
 class QuickReads:
     """The handler of one mount."""
 
-    def __init__(self, filesystem: "FileSystem", tables: KernelTables, operations: MountOperations) -> None:
+    def __init__(self, filesystem: FileSystem, tables: KernelTables, operations: MountOperations) -> None:
         self._filesystem = filesystem
         self._plans = filesystem.plans
         self._may_fill = filesystem.pages.may_fill

@@ -40,7 +40,6 @@ _INTERRUPT = struct.Struct("=Q")  # struct fuse_interrupt_in: `unique` of the re
 Handler = Callable[["RawRequest"], Coroutine[Any, Any, bytes]]
 Watcher = Callable[[int, bytes], None]
 _Quick = TypeVar("_Quick", bound=Callable[[Any, int, bytes], bytes | memoryview | int | EllipsisType | None])
-_Task = TypeVar("_Task", bound=Callable[[Any], Coroutine[Any, Any, None]])
 _Watcher = TypeVar("_Watcher", bound=Callable[[Any, int, bytes], None])
 _Method = TypeVar("_Method", bound=Callable[[Any, "RawRequest"], Coroutine[Any, Any, bytes]])
 
@@ -101,7 +100,7 @@ def answers_at_once(opcode: Opcode, *more: Opcode) -> Callable[[_Quick], _Quick]
     return mark
 
 
-def runs_beside(method: _Task) -> _Task:
+def runs_beside[Task: Callable[[Any], Coroutine[Any, Any, None]]](method: Task) -> Task:
     """Mark a method that runs while the mount is served: `async def name(self)`."""
     setattr(method, _TASK, True)
     return method

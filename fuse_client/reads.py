@@ -29,7 +29,7 @@ class Reads:
 
     def __init__(
         self,
-        filesystem: "FileSystem",
+        filesystem: FileSystem,
         drop_attributes: Callable[[int], None],
         uncached: Container[int],
         acls: KernelAcls,
@@ -46,7 +46,7 @@ class Reads:
         self._filesystem = filesystem
         self._drop_attributes = drop_attributes
 
-    def show(self, entry: "Entry") -> EntryAttributes:
+    def show(self, entry: Entry) -> EntryAttributes:
         """Convert an entry for the kernel. The access time includes reads not reported to the master yet."""
         shown = to_kernel(entry, self._filesystem.access_times.of(entry.attributes))
         self._acls.shown(entry)
@@ -92,12 +92,12 @@ class FirstPages:
     `store(inode, content)` fills the inode's pages from offset 0; False if it failed.
     """
 
-    def __init__(self, filesystem: "FileSystem", store: Callable[[int, bytes], bool]) -> None:
+    def __init__(self, filesystem: FileSystem, store: Callable[[int, bytes], bool]) -> None:
         self._filesystem = filesystem
         self._store = store
         self._opened: set[int] = set()  # inodes opened since the kernel learned of them
 
-    def give(self, handle: "Handle") -> bool:
+    def give(self, handle: Handle) -> bool:
         """Store the content of a file that was just opened, if possible. True if the kernel has all of it."""
         inode = handle.inode
         if inode in self._opened:

@@ -89,7 +89,7 @@ def _may_change(user: User, found: Owned) -> bool:
     return False
 
 
-async def take_set_id(filesystem: "FileSystem", inode: int, caller: Caller | None = None) -> None:
+async def take_set_id(filesystem: FileSystem, inode: int, caller: Caller | None = None) -> None:
     """Remove the set-id bits that a change of a file's content removes. `caller`: as `mode_after_write`."""
     if caller is None or caller.uid != 0:
         mode = mode_after_write((await filesystem.getattr(inode)).attributes, caller)

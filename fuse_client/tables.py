@@ -4,7 +4,6 @@ import os
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Generic, TypeVar
 
 import trio
 
@@ -15,40 +14,39 @@ from wormfs.client.journal.records import Journal, JournalKind, JournalRecord
 from wormfs.core.errors import BadHandleError
 from wormfs.core.model.inode_flags import APPEND_ONLY
 
-_Open = TypeVar("_Open", "OpenFile", "OpenDirectory")
 _TAKE_SET_ID = 1 << 32  # in the journal, above the open flags
 _IS_DIRECT = 1 << 33
 
 
-class OpenTable(Generic[_Open]):
+class OpenTable[Open: ("OpenFile", "OpenDirectory")]:
     """Open files or directories by the number the kernel has for them. Numbers are never used twice."""
 
     def __init__(self) -> None:
-        self._open: dict[int, _Open] = {}
+        self._open: dict[int, Open] = {}
         self._next = 1
         self._journal: Journal | None = None
 
-    def keep_in(self, journal: Journal, left: Iterable[tuple[JournalRecord, _Open]]) -> None:
+    def keep_in(self, journal: Journal, left: Iterable[tuple[JournalRecord, Open]]) -> None:
         """Use the journal from now on. `left`: what earlier processes have opened."""
         self._journal = journal
         self._next = journal.first_number + 1
         for record, opened in left:
             self._put(record.key, opened)
 
-    def _put(self, number: int, opened: _Open) -> None:
+    def _put(self, number: int, opened: Open) -> None:
         self._open[number] = opened
 
     def has(self, number: int) -> bool:
         """Whether something is open under this number."""
         return number in self._open
 
-    def __iter__(self) -> Iterator[_Open]:
+    def __iter__(self) -> Iterator[Open]:
         return iter(self._open.values())
 
     def __len__(self) -> int:
         return len(self._open)
 
-    def add(self, opened: _Open) -> int:
+    def add(self, opened: Open) -> int:
         """Add an open file or directory. Returns its number."""
         number = self._next
         self._next += 1
@@ -57,14 +55,14 @@ class OpenTable(Generic[_Open]):
             opened.keep_in(self._journal, number)
         return number
 
-    def get(self, number: int) -> _Open:
+    def get(self, number: int) -> Open:
         """Return an open file or directory. Raises BadHandleError if there is none with this number."""
         try:
             return self._open[number]
         except KeyError:
             raise BadHandleError(f"handle {number} is not open") from None
 
-    def remove(self, number: int) -> _Open:
+    def remove(self, number: int) -> Open:
         """Remove a file or directory that was closed. Raises BadHandleError if it was not open."""
         opened = self.get(number)
         del self._open[number]
@@ -126,7 +124,7 @@ class OpenFile:
     later_slots = ()
 
     @classmethod
-    def opened_by(cls, uid: int, handle: Handle) -> "OpenFile":
+    def opened_by(cls, uid: int, handle: Handle) -> OpenFile:
         """A file that this user has just opened.
 
         The kernel neither knows the flags of chattr nor reports mmap. So a handle through which a program
@@ -148,7 +146,7 @@ class OpenFile:
         self.slot = journal.keep(JournalKind.FILE, number, flags, journal.current_request(), attributes)
 
     @classmethod
-    def restored(cls, record: JournalRecord, handle: Handle) -> "OpenFile":
+    def restored(cls, record: JournalRecord, handle: Handle) -> OpenFile:
         """The open file of an earlier process."""
         handle.flags &= ~(_TAKE_SET_ID | _IS_DIRECT)
         return cls(
@@ -178,7 +176,7 @@ class HeldInodes:
         """The number of holds on all inodes."""
         return sum(self._counts.values())
 
-    def hold(self, *inodes: int) -> "_Hold":
+    def hold(self, *inodes: int) -> _Hold:
         """Count these inodes as locked in a `with` block."""
         return _Hold(self, inodes)
 

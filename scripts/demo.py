@@ -67,7 +67,7 @@ def _showing(show: Callable[[], None]) -> None:
     """A terminal or a pipe that is gone ends nothing (rich exits when a pipe breaks)."""
     try:
         show()
-    except (OSError, SystemExit):
+    except OSError, SystemExit:
         nowhere = os.open(os.devnull, os.O_WRONLY)
         os.dup2(nowhere, sys.stdout.fileno())
         os.close(nowhere)
@@ -348,7 +348,7 @@ class Demo:
         if self.mounted:
             try:
                 wormfs("umount", self.mount)
-            except (DemoError, subprocess.TimeoutExpired):
+            except DemoError, subprocess.TimeoutExpired:
                 lazily = ["fusermount3", "-u", "-z"]
                 subprocess.run([*lazily, self.mount], capture_output=True, timeout=20, check=False)
         if self.cluster.exists():

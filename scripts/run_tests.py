@@ -71,7 +71,7 @@ def _interrupted(number: int, frame: FrameType | None) -> NoReturn:
     raise KeyboardInterrupt
 
 
-def _wait(child: "subprocess.Popen[bytes]", limit_s: float) -> int:
+def _wait(child: subprocess.Popen[bytes], limit_s: float) -> int:
     """Its exit code; past the limit it is interrupted (so that it prints where it stood), then killed."""
     try:
         return _shell_code(child.wait(limit_s))
@@ -83,7 +83,7 @@ def _wait(child: "subprocess.Popen[bytes]", limit_s: float) -> int:
     child.send_signal(signal.SIGINT)
     try:
         child.wait(60)
-    except (subprocess.TimeoutExpired, KeyboardInterrupt):
+    except subprocess.TimeoutExpired, KeyboardInterrupt:
         child.kill()
         child.wait()
     return 124 if limit_s else 130

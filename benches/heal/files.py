@@ -78,7 +78,7 @@ def check_all(mount: Path, files: list[File]) -> None:
         list(threads.map(lambda file: file.check(mount), files))
 
 
-def _work(mount: Path, scale: float, rounds: "Synchronized[int]") -> None:
+def _work(mount: Path, scale: float, rounds: Synchronized[int]) -> None:
     os.setsid()  # as the daemons: Linux divides the processors between sessions
     (large, small), random = files_of(scale), Random(1)
     (mount / "own").mkdir()
@@ -93,7 +93,7 @@ def _work(mount: Path, scale: float, rounds: "Synchronized[int]") -> None:
 class User:
     """A program that never pauses. In each round it reads a file of each size, and writes and syncs one."""
 
-    def __init__(self, rounds: "Synchronized[int]") -> None:
+    def __init__(self, rounds: Synchronized[int]) -> None:
         self._rounds = rounds
         self._since = (time.monotonic(), 0)
 

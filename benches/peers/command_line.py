@@ -8,13 +8,11 @@ import tempfile
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from benches import programs
 from benches.peers.site import HDD, SSD, Hardware
 from benches.peers.spinning_disks import MEMORY_BYTES
-
-_Number = TypeVar("_Number", int, float)
 
 
 class Parser(argparse.ArgumentParser):
@@ -55,10 +53,10 @@ def hardware_of(options: argparse.Namespace) -> Hardware:
     return Hardware(options.disks, options.round_trip_ms)
 
 
-def within(least: _Number, most: _Number) -> Callable[[str], _Number]:
+def within[Number: (int, float)](least: Number, most: Number) -> Callable[[str], Number]:
     """The type of an option whose value is a number in this range."""
 
-    def number(text: str) -> _Number:
+    def number(text: str) -> Number:
         value = type(least)(text)
         if not least <= value <= most:
             raise argparse.ArgumentTypeError(f"{text} is not between {least:,} and {most:,}")

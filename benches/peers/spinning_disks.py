@@ -33,7 +33,7 @@ class Counts(NamedTuple):
     read_bytes: float = 0
     written_bytes: float = 0
 
-    def since(self, earlier: "Counts") -> "Counts":
+    def since(self, earlier: Counts) -> Counts:
         """The work between two readings."""
         return Counts(*(now - then for now, then in zip(self, earlier, strict=True)))
 

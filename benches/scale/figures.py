@@ -5,15 +5,14 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 Figures: TypeAlias = dict[str, float]
 """By "name, unit"."""
 MIB = 1 << 20
-T = TypeVar("T")
 
 
-def time_each(action: Callable[[T], object], items: Iterable[T]) -> list[float]:
+def time_each[T](action: Callable[[T], object], items: Iterable[T]) -> list[float]:
     """Call `action` with each item; the seconds of each call."""
     times_s = []
     for item in items:

@@ -24,7 +24,7 @@ class KnownFiles:
     digests: dict[Path, str]
 
     @classmethod
-    def write(cls, folder: Path, random: Random, counts: dict[int, int]) -> "KnownFiles":
+    def write(cls, folder: Path, random: Random, counts: dict[int, int]) -> KnownFiles:
         """Write and fsync `counts` (size in bytes -> number of files) into `folder`."""
         known = cls({})
         for size, count in counts.items():

@@ -25,13 +25,13 @@ def status_of(cluster: Cluster) -> cluster_pb2.StatusReply:
     return call(cluster.local(1), m.CLUSTER_GET_STATUS, cluster_pb2.GetStatusRequest(), timeout_s=10)
 
 
-def end(process: "subprocess.Popen[str]") -> tuple[int, str]:
+def end(process: subprocess.Popen[str]) -> tuple[int, str]:
     """Exit code and log of a node that ends by itself."""
     _, errors = process.communicate(timeout=30)
     return process.returncode, errors
 
 
-def start_node(*arguments: str | Path) -> "subprocess.Popen[str]":
+def start_node(*arguments: str | Path) -> subprocess.Popen[str]:
     apart = ("--set", "home=", "--set", "security.enforce=false")
     return subprocess.Popen([NODE, *map(str, arguments), *apart], stderr=subprocess.PIPE, text=True)
 

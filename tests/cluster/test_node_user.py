@@ -48,7 +48,7 @@ def of_others(server: Path) -> list[str]:
 
 
 @pytest.fixture
-def node(server: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def node(server: Path) -> Iterator[subprocess.Popen[bytes]]:
     if not all(folder.stat().st_mode & 1 for folder in Path(__file__).parents):
         pytest.skip("other users cannot read this working copy")
     with subprocess.Popen(with_user(server, f"{WORMFS}-node", "--config", server / "node.yaml")) as process:
@@ -59,7 +59,7 @@ def node(server: Path) -> Iterator["subprocess.Popen[bytes]"]:
             process.terminate()
 
 
-def test_the_node_gives_up_root_and_owns_all_its_files(server: Path, node: "subprocess.Popen[bytes]") -> None:
+def test_the_node_gives_up_root_and_owns_all_its_files(server: Path, node: subprocess.Popen[bytes]) -> None:
     status = Path(f"/proc/{node.pid}/status").read_text()
     assert f"Uid:\t{UID}\t{UID}\t{UID}\t{UID}\n" in status
     assert f"Groups:\t{UID} \n" in status
@@ -79,7 +79,7 @@ def test_the_node_gives_up_root_and_owns_all_its_files(server: Path, node: "subp
     assert of_others(server) == ["lost+found"]
 
 
-def test_root_adds_disks_that_the_node_could_not_write(server: Path, node: "subprocess.Popen[bytes]") -> None:
+def test_root_adds_disks_that_the_node_could_not_write(server: Path, node: subprocess.Popen[bytes]) -> None:
     """A new one, and one whose files have the uid of another server's user."""
     new, secret = server / "new", server / "secret"
     new.mkdir(mode=0o700)

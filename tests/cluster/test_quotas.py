@@ -14,6 +14,7 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.support.clusters.harness import Cluster, run, run_well, wait_until
+from tests.support.files.copy_range import copy_file_range
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
 
@@ -119,7 +120,7 @@ def test_every_way_to_grow_meets_the_quota(site: Site, tmp_path: Path) -> None:
         assert_refused(lambda: os.posix_fallocate(second.fileno(), 0, 4 * MIB))
         assert_refused(lambda: second.truncate(4 * MIB))
     with outside.open("rb") as source, (folder / "second").open("wb") as second:
-        assert_refused(lambda: os.copy_file_range(source.fileno(), second.fileno(), 4 * MIB))
+        assert_refused(lambda: copy_file_range(source.fileno(), second.fileno(), 4 * MIB))
     assert_refused(lambda: outside.rename(folder / "third"))
     assert_refused(lambda: (folder / "third").hardlink_to(folder / "first"))
     (tmp_path / "local").write_bytes(data)

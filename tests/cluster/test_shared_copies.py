@@ -1,6 +1,5 @@
 """Copies that share their stripes' chunks with the original, on a mount over real disks."""
 
-import os
 import subprocess
 from random import Random
 
@@ -10,6 +9,7 @@ from tests.cluster.files import LONG_BYTES, KnownFiles, digest
 from tests.conftest import ClusterFactory
 from tests.support.clusters.harness import Cluster, wait_until
 from tests.support.clusters.live_files import chunks_under
+from tests.support.files.copy_range import copy_file_range
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 BIG_BYTES = 21_000_017  # six stripes of 4+2, the last one short
@@ -45,7 +45,7 @@ def test_a_copy_outlives_its_original_and_two_disks(cluster: ClusterFactory) -> 
     one.fsck()
 
     with (mount / "copy-of-the-copy").open("r+b") as changed:  # a reflink's copy on write
-        os.copy_file_range(changed.fileno(), changed.fileno(), 1 << 22, 0, 1 << 23)
+        copy_file_range(changed.fileno(), changed.fileno(), 1 << 22, 0, 1 << 23)
     known.digests[mount / "copy-of-the-copy"] = digest(mount / "copy-of-the-copy")
     for disk in (2, 5):
         one.lose_disk(1, disk)

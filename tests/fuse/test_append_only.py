@@ -13,6 +13,7 @@ import pytest
 
 from tests.fuse.test_inodes import APPEND_ONLY, IMMUTABLE, errno_of, set_flags
 from tests.support.clusters.harness import wait_until
+from tests.support.files.copy_range import copy_file_range
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 OLD = b"old " * 3000
@@ -51,7 +52,7 @@ def refusals(descriptor, source):
         changes = (
             lambda: os.pwrite(descriptor, b"new", 0),
             lambda: os.pwrite(descriptor, b"across the end", len(OLD) - 1),
-            lambda: os.copy_file_range(other.fileno(), descriptor, 3, 0, 0),
+            lambda: copy_file_range(other.fileno(), descriptor, 3, 0, 0),
             lambda: os.sendfile(descriptor, other.fileno(), 0, 3),
             lambda: allocate(descriptor, PUNCH_HOLE),
             lambda: allocate(descriptor, ZERO_RANGE),

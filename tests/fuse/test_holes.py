@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
+from tests.support.files.copy_range import copy_file_range
 from tests.support.files.sparse import (
     COLLAPSE,
     INSERT,
@@ -141,12 +142,12 @@ def test_copy_file_range_keeps_holes_and_clears_what_was_there(mounts: tuple[Pat
             content[5 * MIB] = mapped[5 * MIB] = 7
             copied = 0
             while copied < len(content):
-                copied += os.copy_file_range(source, target, 2**30, copied, copied)
-        assert os.copy_file_range(source, target, 1, copied, copied) == 0
+                copied += copy_file_range(source, target, 2**30, copied, copied)
+        assert copy_file_range(source, target, 1, copied, copied) == 0
         assert os.pread(target, 2 * len(content), 0) == content
         assert data_ranges(target) == [(5 * MIB, 5 * MIB + BLOCK), (9 * MIB, 10 * MIB)]
         with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
-            os.copy_file_range(target, target, MIB, 0, 100)
+            copy_file_range(target, target, MIB, 0, 100)
     finally:
         os.close(source)
         os.close(target)
@@ -164,7 +165,7 @@ def test_a_copy_reaches_the_end_that_another_mount_has_written_since_the_open(
             assert os.pread(source.fileno(), MIB, 0) == old
         with (mounts[0] / name).open("ab") as appended:
             appended.write(new)
-        while os.copy_file_range(source.fileno(), target.fileno(), MIB):
+        while copy_file_range(source.fileno(), target.fileno(), MIB):
             pass
         assert os.pread(source.fileno(), MIB, 0) == old + new
     assert (mounts[0] / f"{name}.copy").read_bytes() == old + new

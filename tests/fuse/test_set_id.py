@@ -1,5 +1,6 @@
 """Set-id bits end up as on the local file system; and each mount flag that is offered works."""
 
+import inspect
 import itertools
 import os
 import stat
@@ -8,6 +9,7 @@ import sys
 
 import pytest
 
+from tests.support.files import copy_range
 from wormfs.cli.mount import KERNEL_FLAGS
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -35,7 +37,7 @@ for name in os.listdir():
         if change == "truncate": os.truncate(name, 1)
         if change == "ftruncate": os.ftruncate(file, 1)
         if change == "fallocate": os.posix_fallocate(file, 0, 4096)
-        if change == "copy": os.copy_file_range(source, file, 1, 0)
+        if change == "copy": copy_file_range(source, file, 1, 0)
         if change == "chgrp": os.chown(name, -1, os.getgid())
         if change == "chown" and os.getuid() in (0, os.stat(name).st_uid): os.chown(name, -1, -1)
     except PermissionError:
@@ -61,7 +63,13 @@ def modes_after_changes(top):
             file.write_bytes(b"content")
             os.chown(file, OWNER, GROUP)
             file.chmod(int(file.name.partition("-")[2], 8))
-        command = [sys.executable, "-S", "-c", CHANGE, *map(str, (uid, gid, *groups))]
+        command = [
+            sys.executable,
+            "-S",
+            "-c",
+            inspect.getsource(copy_range) + CHANGE,
+            *map(str, (uid, gid, *groups)),
+        ]
         subprocess.run(command, cwd=folder, check=True, timeout=200)
         found |= {(user, file.name): f"{stat.S_IMODE(file.stat().st_mode):o}" for file in files}
     return found

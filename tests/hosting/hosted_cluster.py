@@ -34,7 +34,7 @@ class HostedNode:
     folder: Path
     address: str
     command: list[str]
-    process: "subprocess.Popen[bytes]" = field(init=False)
+    process: subprocess.Popen[bytes] = field(init=False)
 
     @property
     def credentials(self) -> TlsCredentials:

@@ -219,7 +219,7 @@ def restored(cluster: HostedCluster, meanwhile: Callable[[], None]) -> Iterator[
     config.write_text(json.dumps(settings | {"security": {"folder": str(server.folder / "security")}}))
     run_well("metadata", "restore", server.folder / "backup", "--node-config", config)
 
-    def is_back(process: "subprocess.Popen[bytes]") -> bool:
+    def is_back(process: subprocess.Popen[bytes]) -> bool:
         text, host = server.log.read_text("utf-8"), cluster.hosts[ENEMY]
         assert process.poll() is None, text
         assert host.process.poll() is None, host.log

@@ -60,7 +60,7 @@ class Boot:
     disks_s: dict[str, float]
 
     @classmethod
-    def draw(cls, chance: random.Random, disks: tuple[str, ...], after_s: float) -> "Boot":
+    def draw(cls, chance: random.Random, disks: tuple[str, ...], after_s: float) -> Boot:
         def delay_s() -> float:
             return chance.choice((0, chance.randint(1, DELAY_MAX_S)))
 

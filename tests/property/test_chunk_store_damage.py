@@ -81,7 +81,7 @@ def test_reads_are_right_or_refused(
     for offset, count in ranges:
         try:
             chunk, answer = open_and_read(disk, key, offset, count, POOL)
-        except (ChunkError, InvalidError):
+        except ChunkError, InvalidError:
             continue
         for _ in range(2):
             start, end = answer.offset_bytes, answer.offset_bytes + len(answer.data)

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
 from tests.conftest import ClusterFactory
+from tests.support.files.copy_range import copy_file_range
 from tests.support.files.sparse import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, data_ranges, fallocate
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(900)]
@@ -293,7 +294,7 @@ def copy_whole(source: int, target: int, offset: int, to_offset: int, length: in
     """copy_file_range(2) until it is done: how much one call copies is the file system's choice."""
     copied = 0
     while copied < length:
-        count = os.copy_file_range(source, target, length - copied, offset + copied, to_offset + copied)
+        count = copy_file_range(source, target, length - copied, offset + copied, to_offset + copied)
         if not count:
             break
         copied += count

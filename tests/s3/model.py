@@ -19,7 +19,7 @@ def try_put(boto, **arguments):
     """The status of a PutObject. None: a fault left its outcome unknown."""
     try:
         boto.put_object(**arguments)
-    except (ConnectionError, HTTPClientError):
+    except ConnectionError, HTTPClientError:
         return None
     except ClientError as error:
         status = error.response["ResponseMetadata"]["HTTPStatusCode"]

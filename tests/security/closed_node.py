@@ -28,7 +28,7 @@ class ClosedNode:
     """The running node, in a folder of its own."""
 
     folder: Path
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     streams: str
     """`host:port` of the stream server."""
     grpc: str

@@ -77,7 +77,7 @@ async def attack_once(node: ClosedNode, attack: Attack, member: ssl.SSLContext) 
                         pass
             finally:
                 await trio.aclose_forcefully(stream)
-        except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+        except OSError, trio.BrokenResourceError, trio.ClosedResourceError:
             pass  # the node sent the stranger away
 
 

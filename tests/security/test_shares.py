@@ -20,7 +20,7 @@ BYTES = os.urandom(3 << 20)
 
 
 @pytest.fixture(scope="module")
-def node(short_folder: "object") -> Iterator[ClosedNode]:
+def node(short_folder: object) -> Iterator[ClosedNode]:
     """A closed node with the share /photos, and a file outside."""
     with closed_node(short_folder(), disks=3, local=False) as node:  # type: ignore[operator]
         admin(node, "mkdir", "/photos")

@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
-from typing import TypeVar
 
 import yaml
 
@@ -33,7 +32,6 @@ CHUNK_SIZE_BYTES = 64 << 10
 _IMPATIENT = {"repair_after": "2s", "fold_after": "5s", "dedup_after": "3s", "pack_after": "8s"}
 _MOUNT_OPTIONS = {"local_reads": False, "cache": "8MiB", "overlay_min": "64KiB"}
 _DIALS = struct.Struct("qqq")  # dials.c
-_Cluster = TypeVar("_Cluster", bound="BridgedCluster")
 
 
 class _DialledHosts(NetHosts):
@@ -174,7 +172,7 @@ class StormCluster(BridgedCluster):
 
 
 @contextmanager
-def running(cluster: _Cluster) -> Iterator[_Cluster]:
+def running[Cluster: "BridgedCluster"](cluster: Cluster) -> Iterator[Cluster]:
     """Run a cluster. Moves this process into the bridge's network, and into a mount table of its own.
 
     The disks end with the mount table; the logs stay in the cluster's folder.

@@ -17,6 +17,7 @@ from pathlib import Path
 from random import Random
 
 from tests.storm.model import ABSENT, BrokenPromiseError, Version
+from tests.support.files.copy_range import copy_file_range
 
 FILES = 80
 _SIZES_BYTES = ((1, 60_000), (70_000, 250_000), (70_000, 250_000), (260_000, 1_300_000))
@@ -190,7 +191,7 @@ class Load:
             copy = self._new_name(held, name.partition("/")[0])
             with self._changing({copy: content}), _synced(mount / copy, os.O_WRONLY | os.O_CREAT) as target:
                 with (mount / name).open("rb") as source:
-                    while way and os.copy_file_range(source.fileno(), target, len(content)):
+                    while way and copy_file_range(source.fileno(), target, len(content)):
                         pass
                 _write(target, b"" if way else content, 0)
         with self._lock:

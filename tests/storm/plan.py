@@ -9,7 +9,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from random import Random
-from typing import TypeVar
 
 K, M = 4, 2
 NODES = tuple(range(1, 9))
@@ -19,8 +18,6 @@ MASTER = 0
 """As a victim: the node that is master when the wave begins."""
 CHUNK_FAULTS = 100
 """In each wave."""
-
-_Card = TypeVar("_Card")
 
 
 class Kind(StrEnum):
@@ -109,6 +106,6 @@ def waves(seed: int) -> Iterator[Wave]:
         )
 
 
-def _dealt(random: Random, cards: Sequence[_Card]) -> Iterator[_Card]:
+def _dealt[Card](random: Random, cards: Sequence[Card]) -> Iterator[Card]:
     while True:
         yield from random.sample(cards, len(cards))

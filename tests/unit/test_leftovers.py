@@ -29,7 +29,7 @@ def test_bad(tmp_path):
 """
 
 
-def _run_pytest(folder: Path, content: str, *options: str) -> "subprocess.CompletedProcess[str]":
+def _run_pytest(folder: Path, content: str, *options: str) -> subprocess.CompletedProcess[str]:
     test = folder / "test_inner.py"
     test.write_text(content.format(path=str(folder / "told")), encoding="utf-8")
     command: list[str | Path] = [

@@ -70,7 +70,7 @@ def read_line(line: bytes) -> dict[str, Any] | None:
         sound = (
             isinstance(fields, dict) and isinstance(fields["number"], int) and len(fields["previous"]) == 64
         )
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     return fields if sound else None
 

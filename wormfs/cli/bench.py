@@ -26,7 +26,7 @@ from wormfs.system.mounts import kernel_mounts
 BLOCK_BYTES = 1 << 20
 SMALL_BYTES = 4096
 _SHIFT_BYTES = 8
-Steps = Generator[None, None, None]
+Steps = Generator[None]
 """A workload of one thread. It yields after each operation."""
 
 

@@ -6,13 +6,11 @@ tests/unit/cli/test_habits.py holds every command to these habits.
 import argparse
 import sys
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from wormfs.cli.output import print_json
 from wormfs.cli.parsing import OLDER
 from wormfs.core.errors import InvalidError, UnavailableError, WormError
 
-Id = TypeVar("Id", str, int)
 SEE_API = "for programs; the fields are in docs/reference/api.md"
 """The help of `--json` where the reference has the fields."""
 
@@ -54,7 +52,7 @@ def report(arguments: argparse.Namespace, plain: object, *lines: str) -> int:
     return 0
 
 
-def for_each(ids: Iterable[Id], act: Callable[[Id], object]) -> int:
+def for_each[Id: (str, int)](ids: Iterable[Id], act: Callable[[Id], object]) -> int:
     """Call `act` once for each id. Returns the exit code 0, or raises the errors of all ids as one.
 
     As with rm(1), a refused id does not stop the others, so an interrupted command can be run again.
@@ -75,14 +73,14 @@ def for_each(ids: Iterable[Id], act: Callable[[Id], object]) -> int:
     return 0
 
 
-def report_each(
+def report_each[Id: (str, int)](
     arguments: argparse.Namespace, ids: Iterable[Id], act: Callable[[Id], str], key: str = "removed"
 ) -> int:
     """As `for_each`, and print the text that `act` returns. With --json: `{key: [the ids that worked]}`."""
     return report_results(arguments, ids, lambda each: (each, act(each)), key)
 
 
-def report_results(
+def report_results[Id: (str, int)](
     arguments: argparse.Namespace, ids: Iterable[Id], act: Callable[[Id], tuple[object, str]], key: str
 ) -> int:
     """As `report_each`, but `act` returns what --json lists in place of the id, and the text."""

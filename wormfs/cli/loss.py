@@ -73,7 +73,7 @@ def lost_file_text(file: pb.LostFile) -> str:
     return f"{name}: {'; '.join(notes + ['accepted'] * file.is_accepted)}"
 
 
-def data_loss_text(loss: "DataLoss") -> str:
+def data_loss_text(loss: DataLoss) -> str:
     """What `members recover` says about the files."""
     without = f"the {counted(loss.disk_count, 'disk')} of {escaped(', '.join(loss.nodes))}"
     if not loss.file_count:

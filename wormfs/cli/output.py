@@ -20,7 +20,7 @@ def time_text(ns: int) -> str:
     seconds = unpack_time(ns) // 10**9
     try:
         return datetime.fromtimestamp(seconds, UTC).astimezone().strftime("%Y-%m-%d %H:%M:%S")
-    except (ValueError, OverflowError):  # Python supports the years 1 to 9999 only
+    except ValueError, OverflowError:  # Python supports the years 1 to 9999 only
         return f"year {1970 + seconds // 31_556_952}"
 
 

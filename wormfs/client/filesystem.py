@@ -171,7 +171,7 @@ class FileSystem:
 
     async def run(
         self,
-        prepare: Callable[["FileSystem"], Awaitable[None]] | None = None,
+        prepare: Callable[[FileSystem], Awaitable[None]] | None = None,
         *,
         task_status: trio.TaskStatus[None],
     ) -> None:

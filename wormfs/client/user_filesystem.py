@@ -254,7 +254,7 @@ class UserFileSystem:
     async def _may_list(self, directory: int) -> bool:
         try:
             rules.check_access(self._user, (await self._all.getattr(directory)).attributes, READ | SEARCH)
-        except (AccessDeniedError, NotFoundError, NotPermittedError, StaleError):
+        except AccessDeniedError, NotFoundError, NotPermittedError, StaleError:
             return False
         return True
 

@@ -240,7 +240,7 @@ def get_codec(codec: int, k: int, m: int) -> StripeCodec:
     try:
         number = Codec(codec)
         coder = _CODERS[number]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise InvalidError(f"unknown codec number {codec}") from None
     if number not in available_codecs():
         raise InvalidError(f"codec {number.name} is not available here: install the pyeclib wheel")

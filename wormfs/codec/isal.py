@@ -55,7 +55,7 @@ def library() -> ctypes.CDLL | None:
         try:
             loaded = ctypes.CDLL(str(candidate))
             _declare(loaded)
-        except (OSError, AttributeError):
+        except OSError, AttributeError:
             continue
         return loaded
     return None

@@ -66,7 +66,7 @@ APPLY: dict[type[ev.Event], Apply[Any]] = {
 """By kind of event, the function that applies it. Filled by the decorator below."""
 
 
-def _applies(kind: type[E]) -> Callable[[Apply[E]], Apply[E]]:
+def _applies[E: ev.Event](kind: type[E]) -> Callable[[Apply[E]], Apply[E]]:
     """Register the decorated function: it applies events of this kind."""
 
     def add(function: Apply[E]) -> Apply[E]:

@@ -401,7 +401,7 @@ class S3Error(InvalidError):
     """A refusal that has a code in the S3 API. The message begins with this code."""
 
     @classmethod
-    def of(cls, code: str, reason: str) -> "S3Error":
+    def of(cls, code: str, reason: str) -> S3Error:
         """`code`: such as NoSuchKey."""
         return cls(f"{code}: {reason}")
 

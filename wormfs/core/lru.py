@@ -2,7 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -22,7 +22,7 @@ class LruDict(OrderedDict[K, V]):
         return self.popitem(last=False)[1] if len(self) > self.limit else None
 
 
-class SizedLru(Generic[K, V]):
+class SizedLru[K, V]:
     """An LruDict whose values have `limit_bytes` together. The size of a value must not change."""
 
     def __init__(self, limit_bytes: int, size_of: Callable[[V], int], limit: int = 1 << 62) -> None:

@@ -2,7 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 BUSY_BYTES_S = 1 << 20
 """Below this speed of the users' reads and writes, background work does not rest."""
@@ -13,7 +13,6 @@ REPAIR_SHARE = 1 / 3
 REST_MAX_S = 10.0
 """The longest rest. Then the background work checks again whether users are busy."""
 WINDOW_S = 60.0
-_Item = TypeVar("_Item")
 
 
 def rest_s(worked_s: float, users_bytes_s: float, share: float = SHARE) -> float:
@@ -49,11 +48,11 @@ class BatchLimit(NamedTuple):
     length_bytes: int
 
 
-def batches(
-    items: Iterable[_Item], bytes_of: Callable[[_Item], int], limit: BatchLimit
-) -> Iterator[list[_Item]]:
+def batches[Item](
+    items: Iterable[Item], bytes_of: Callable[[Item], int], limit: BatchLimit
+) -> Iterator[list[Item]]:
     """The items in their order, in batches."""
-    batch: list[_Item] = []
+    batch: list[Item] = []
     length_bytes = 0
     for item in items:
         batch.append(item)

@@ -189,7 +189,7 @@ class ContentView(Protocol):
 class ContentTable(ContentView, Protocol):
     """What files hold, as `apply` may change it."""
 
-    on_change: Callable[["ContentChange"], None] | None
+    on_change: Callable[[ContentChange], None] | None
     """Gets each change of a file's content after it is made."""
 
     def put_stripe(self, inode: int, stripe: Stripe) -> None:

@@ -43,7 +43,7 @@ class Policy:
     is_cold: bool = False
     """It is what `cooled` returns. Only files have such a policy."""
 
-    def cooled(self) -> "Policy":
+    def cooled(self) -> Policy:
         """The policy of cold files; this one if it names none."""
         if (cold := self.cold) is None:
             return self

@@ -12,9 +12,9 @@ from typing import TypeAlias, TypeVar, cast
 
 T = TypeVar("T")
 
-Visit = Generator["Visit", None, None]
+Visit = Generator["Visit"]
 """The work on one directory. It yields a visit where a recursive function would call itself."""
-Search: TypeAlias = Generator["Search[T]" | T, None, None]
+Search: TypeAlias = Generator["Search[T]" | T]
 """A visit that also yields items, for a caller that works on them. That caller may await in between."""
 
 
@@ -27,7 +27,7 @@ def walk(top: Visit) -> None:
         pass
 
 
-def items_of(top: Search[T]) -> Iterator[T]:
+def items_of[T](top: Search[T]) -> Iterator[T]:
     """As `walk`, and gives the items in the order in which they are yielded."""
     stack = [top]
     failure: Exception | None = None

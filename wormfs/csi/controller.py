@@ -7,7 +7,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TypeVar
 
 from wormfs.client.calls import Target
 from wormfs.core.auth.identities import client_name
@@ -21,7 +20,6 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import csi_pb2 as pb
 from wormfs.rpc.v1 import enrollment_pb2, shares_pb2, snapshots_pb2
 
-T = TypeVar("T")
 _DEFAULT_BYTES = 1 << 30
 _SNAPSHOT_ID = re.compile(rf"csi:{ID.pattern}@({ID.pattern})")
 """The snapshot's own name, and its volume."""
@@ -193,7 +191,7 @@ def _source_of(source: pb.ContentSource) -> tuple[str, str]:
     return volume, snapshot
 
 
-def _page(
+def _page[T](
     request: pb.ListVolumesRequest | pb.ListSnapshotsRequest,
     ids: Iterable[str],
     find: Callable[[str], T | None],

@@ -86,7 +86,7 @@ class NodeKey:
         """The token of NodeId.encrypt. Raises RefusedError."""
         try:
             return parse_token(_SUITE.decrypt(bytes.fromhex(text), self._key, _PURPOSE).decode())
-        except (ValueError, InvalidTag):
+        except ValueError, InvalidTag:
             raise RefusedError(
                 "this node has no identity, and the volume brought no join token for it: see "
                 "'Giving a node a new identity' in docs/deploy/kubernetes.md"

@@ -120,7 +120,7 @@ class Volumes:
         try:
             home = self._tree.resolve(self._home(volume, snapshot), follow=False)
             stored = json.loads(self._tree.run(self._tree.backend.getxattr, home.inode, _RECORD))
-        except (NotFoundError, NoXattrError):
+        except NotFoundError, NoXattrError:
             return None
         return VolumeRecord(**{field.name: stored[field.name] for field in fields(VolumeRecord)})
 
@@ -140,7 +140,7 @@ class Volumes:
             note = json.loads(taken.note)
             parameters = {"encrypted": "true"} if note["encrypted"] else {}
             return VolumeRecord(int(note["capacity_bytes"]), parameters, is_ready=True)
-        except (ValueError, KeyError, TypeError):  # somebody else took it
+        except ValueError, KeyError, TypeError:  # somebody else took it
             return None
 
     def snapshots(self, prefix: str) -> list[snapshots_pb2.Snapshot]:

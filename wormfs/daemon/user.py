@@ -87,7 +87,7 @@ def _node_user(config: NodeConfig) -> pwd.struct_passwd | None:
     try:
         user = pwd.getpwnam(USER_NAME)
         return user if config.home.stat().st_uid == user.pw_uid else None
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return None
 
 

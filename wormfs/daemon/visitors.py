@@ -101,7 +101,7 @@ class Visitor:
         return method.reply.FromString(found.reply)
 
     @asynccontextmanager
-    async def at_master(self) -> AsyncIterator["MasterCalls"]:
+    async def at_master(self) -> AsyncIterator[MasterCalls]:
         """A connection to the master, for calls that take long or have many replies."""
         known = await self.node.call(m.CLUSTER_GET_CLUSTER_MAP, cluster_pb2.GetClusterMapRequest())
         addresses = addresses_of_master(known)

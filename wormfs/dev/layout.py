@@ -89,7 +89,7 @@ class DevNode:
         """
         try:
             pid = int(self.pid_file.read_text(encoding="ascii"))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
         process = find_process(pid)
         if process is None:

@@ -7,7 +7,7 @@ local member: a small transaction takes 0.6 ms (median), 0.1 ms more than withou
 
 import contextlib
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 import grpc
 import trio
@@ -44,7 +44,7 @@ _DIRECT_PAUSE_S = 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class EtcdMethod(Generic[Reply]):
+class EtcdMethod[Reply: Message]:
     """A call of etcd's API. `repeatable`: doing it twice does no harm.
 
     `needs_leader`: a member that knows no leader refuses the call at once, and ends its streams.
@@ -272,7 +272,7 @@ class EtcdEndpoint:
                     header_block(self.address, method.path, token, secure=bool(self.tls)), raw
                 )
                 return method.reply.FromString(reply)
-            except (DirectCallError, DecodeError):
+            except DirectCallError, DecodeError:
                 return None
             finally:
                 if link is not None:
@@ -288,7 +288,7 @@ class EtcdEndpoint:
             del self._direct[link]
             link.close()
 
-    def watch(self, request: etcd_pb2.EtcdWatchRequest, token: str) -> "WatchStream":
+    def watch(self, request: etcd_pb2.EtcdWatchRequest, token: str) -> WatchStream:
         """Open a stream of replies to one watch. Raises only UnavailableError, when the client is closed."""
         # The stream of requests ends after this one; etcd goes on with the watch.
         stub = self._channel.unary_stream(WATCH.path, _serialize, WATCH.reply.FromString)

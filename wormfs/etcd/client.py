@@ -93,7 +93,7 @@ class EtcdClient:
         self._options = options
         self._endpoints = EtcdEndpoints(options)
 
-    async def __aenter__(self) -> "EtcdClient":
+    async def __aenter__(self) -> EtcdClient:
         return self
 
     async def __aexit__(
@@ -110,7 +110,7 @@ class EtcdClient:
         """As they are now."""
         return self._options
 
-    def twin(self) -> "EtcdClient":
+    def twin(self) -> EtcdClient:
         """A client with the same options, for another thread. Raises ConfigError."""
         made = EtcdClient(self._options)
         made.avoid(self._endpoints.avoided)

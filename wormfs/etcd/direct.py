@@ -80,7 +80,7 @@ class DirectLink:
         self._unread = b""
 
     @classmethod
-    async def connect(cls, address: str, tls: TlsFiles | None) -> "DirectLink":
+    async def connect(cls, address: str, tls: TlsFiles | None) -> DirectLink:
         """The caller holds the deadline. Raises DirectCallError."""
         host, _, port = address.rpartition(":")
         host = host.strip("[]")

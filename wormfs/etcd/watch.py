@@ -47,7 +47,7 @@ class EtcdWatch:
         self._parts: list[etcd_pb2.EtcdEvent] = []  # of a revision that has not come whole yet
         self._pause_s = _PAUSE_MIN_S
 
-    def __enter__(self) -> "EtcdWatch":
+    def __enter__(self) -> EtcdWatch:
         return self
 
     def __exit__(
@@ -55,7 +55,7 @@ class EtcdWatch:
     ) -> None:
         self.close()
 
-    def __aiter__(self) -> "EtcdWatch":
+    def __aiter__(self) -> EtcdWatch:
         return self
 
     async def __anext__(self) -> EtcdEvents:

@@ -58,7 +58,7 @@ class AsyncFile:
         inode: int,
         name: str,
         flags: int,
-        closed: Callable[["AsyncFile"], None],
+        closed: Callable[[AsyncFile], None],
     ) -> None:
         self.owner = owner
         self._backend = backend
@@ -125,7 +125,7 @@ class AsyncFile:
         self.position += len(data)
         return data
 
-    async def readinto(self, buffer: "WriteableBuffer") -> int:
+    async def readinto(self, buffer: WriteableBuffer) -> int:
         """Fill a buffer from the current position. Returns the number of bytes; fewer only at the end."""
         filled = 0
         with memoryview(buffer) as whole, whole.cast("B") as view:
@@ -138,7 +138,7 @@ class AsyncFile:
             self.position += await self._read_steps(self.position, len(view), take)
         return filled
 
-    async def pwrite(self, data: "ReadableBuffer", offset: int) -> int:
+    async def pwrite(self, data: ReadableBuffer, offset: int) -> int:
         """Write all bytes at an offset, or at the end in append mode. Returns their number."""
         self._check(self.writable(), offset)
         with memoryview(data) as whole, whole.cast("B") as view, os_errors(self.name):
@@ -148,7 +148,7 @@ class AsyncFile:
                 self._writes += 1
             return len(view)
 
-    async def write(self, data: "ReadableBuffer") -> int:
+    async def write(self, data: ReadableBuffer) -> int:
         """As `pwrite`, at the current position."""
         count = await self.pwrite(data, self.position)
         self.position = (await self.stat()).st_size if self.flags & os.O_APPEND else self.position + count

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Literal, Self, TypeVar, overload
 from weakref import WeakSet, WeakValueDictionary
 
 from wormfs.fs import at_exit
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from _typeshed import OpenBinaryMode, OpenTextMode
 
 T = TypeVar("T")
-P = ParamSpec("P")
 _CLOSED = "I/O operation on a closed WormFS connection"
 
 
@@ -41,13 +40,13 @@ class _Connection:
     files: WeakValueDictionary[int, Any] = field(default_factory=WeakValueDictionary)
 
 
-def _blocking(
+def _blocking[**P, T](
     method: Callable[Concatenate[AsyncFileSystem, P], Awaitable[T]],
-) -> Callable[Concatenate["BlockingFileSystem", P], T]:
+) -> Callable[Concatenate[BlockingFileSystem, P], T]:
     """The blocking form of a method, with its signature and its docstring."""
 
     @wraps(method, assigned=("__name__", "__doc__"))
-    def call(self: "BlockingFileSystem", /, *arguments: P.args, **named: P.kwargs) -> T:
+    def call(self: BlockingFileSystem, /, *arguments: P.args, **named: P.kwargs) -> T:
         return self._call(partial(method, self._loop().value, *arguments, **named))
 
     return call
@@ -68,7 +67,7 @@ class BlockingFileSystem:
         self._connections: dict[int, _Connection] = {}
         self.closed = False
 
-    def __reduce__(self) -> tuple[Callable[[ConnectOptions], "BlockingFileSystem"], tuple[ConnectOptions]]:
+    def __reduce__(self) -> tuple[Callable[[ConnectOptions], BlockingFileSystem], tuple[ConnectOptions]]:
         return _unpickled, (self._options,)
 
     def __enter__(self) -> Self:
@@ -120,7 +119,7 @@ class BlockingFileSystem:
     def open(
         self,
         path: PathLike,
-        mode: "OpenTextMode" = "r",
+        mode: OpenTextMode = "r",
         buffering: int = -1,
         encoding: str | None = None,
         errors: str | None = None,
@@ -130,11 +129,11 @@ class BlockingFileSystem:
     ) -> TextFile: ...
     @overload
     def open(  # type: ignore[overload-overlap]
-        self, path: PathLike, mode: "OpenBinaryMode", buffering: Literal[0], *, permissions: int = 0o666
+        self, path: PathLike, mode: OpenBinaryMode, buffering: Literal[0], *, permissions: int = 0o666
     ) -> RawFile: ...
     @overload
     def open(
-        self, path: PathLike, mode: "OpenBinaryMode", buffering: int = -1, *, permissions: int = 0o666
+        self, path: PathLike, mode: OpenBinaryMode, buffering: int = -1, *, permissions: int = 0o666
     ) -> BinaryFile: ...
     def open(
         self,
@@ -298,7 +297,7 @@ class BlockingFileSystem:
 @dataclass(slots=True)
 class _Shared:
     filesystem: BlockingFileSystem
-    users: WeakSet["SharedFileSystem"] = field(default_factory=WeakSet)
+    users: WeakSet[SharedFileSystem] = field(default_factory=WeakSet)
     stays: bool = False
 
 

@@ -43,7 +43,7 @@ class PickledFile:
         return file
 
 
-def _reduced(outer: Any, raw: "RawFile") -> tuple[Any, ...]:
+def _reduced(outer: Any, raw: RawFile) -> tuple[Any, ...]:
     """How to pickle a file, which is `raw` or a layer above it."""
     if raw.reopen is None or raw.writable():
         raise TypeError(f"cannot pickle {raw.name}, which is open for writing: pass its path")
@@ -148,10 +148,10 @@ class RawFile(io.RawIOBase):
     def readall(self) -> bytes:
         return self.read()
 
-    def readinto(self, buffer: "WriteableBuffer") -> int:
+    def readinto(self, buffer: WriteableBuffer) -> int:
         return self._call_at_position(AsyncFile.readinto, buffer)
 
-    def write(self, data: "ReadableBuffer") -> int:
+    def write(self, data: ReadableBuffer) -> int:
         if self._file.flags & os.O_APPEND:
             return self._append(memoryview(data).tobytes())
         return self._call_at_position(AsyncFile.write, data)
@@ -197,7 +197,7 @@ class RawFile(io.RawIOBase):
         """Read a range without using the position. Threads can do that side by side."""
         return self._call(AsyncFile.pread, size, offset)
 
-    def pwrite(self, data: "ReadableBuffer", offset: int) -> int:
+    def pwrite(self, data: ReadableBuffer, offset: int) -> int:
         """Write at an offset without using the position."""
         return self._call(AsyncFile.pwrite, data, offset)
 
@@ -270,7 +270,7 @@ class _Buffered:
 class _Writing(_Buffered):
     """The writers of `io` do not pass `flush` on to their raw file."""
 
-    def write(self, data: "ReadableBuffer", /) -> int:
+    def write(self, data: ReadableBuffer, /) -> int:
         if self.raw is not None:
             self.raw.check_own_writer()
         return super().write(data)  # type: ignore[misc,no-any-return]

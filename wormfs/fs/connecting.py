@@ -64,7 +64,7 @@ class ConnectOptions:
         config: str | os.PathLike[str] | None,
         share: str,
         direct: bool | None,
-    ) -> "ConnectOptions":
+    ) -> ConnectOptions:
         """Options that mean the same in a child process with another working directory."""
         addresses = cluster if cluster is None or isinstance(cluster, str) else ",".join(cluster)
         return cls(addresses, None if config is None else Path(config).absolute(), share, direct)

@@ -9,13 +9,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
 from queue import Empty, SimpleQueue
 from time import perf_counter
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 import trio
 
 from wormfs.core.errors import UnavailableError
 
-T = TypeVar("T")
 R = TypeVar("R")
 DEFERRED_S = 0.02
 NEXT_CALL_S = 0.0002
@@ -72,7 +71,7 @@ def has_other_calls() -> bool:
     return nursery is not None and len(nursery.child_tasks) > 1
 
 
-class EventLoopThread(Generic[T]):
+class EventLoopThread[T]:
     """Enters an async context manager in a new thread, and stays inside until `close`. Safe in threads."""
 
     def __init__(self, opener: Callable[[], AbstractAsyncContextManager[T]]) -> None:

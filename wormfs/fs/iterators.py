@@ -3,7 +3,6 @@
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Generic, TypeVar
 
 from wormfs.core import errors
 from wormfs.fs.async_file import os_errors
@@ -12,7 +11,6 @@ from wormfs.fs.namespace import DirectoryReader, Namespace
 from wormfs.fs.ownership import Owner, owned
 from wormfs.fs.watching import Change, Watcher
 
-T = TypeVar("T")
 PathLike = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 
 
@@ -25,7 +23,7 @@ def encoded_path(path: PathLike) -> bytes:
 
 
 @owned
-class Pages(ABC, Generic[T]):
+class Pages[T](ABC):
     """An async iterator that fetches its items a page at a time."""
 
     def __init__(self, owner: Owner) -> None:
@@ -45,7 +43,7 @@ class Pages(ABC, Generic[T]):
         """Keep the next page. So a caller in another loop loses none if it is cancelled meanwhile."""
         self._items = iter(await self.next_page())
 
-    def __aiter__(self) -> "Pages[T]":
+    def __aiter__(self) -> Pages[T]:
         return self
 
     async def __anext__(self) -> T:

@@ -6,9 +6,8 @@ import os
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
-from typing import Any, TypeVar
+from typing import Any
 
-C = TypeVar("C", bound=type)
 Bridge = Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]]
 """Runs a function in the connection's loop, for a caller in another loop."""
 
@@ -26,7 +25,7 @@ class Owner:
         return self.pid != os.getpid()
 
 
-def owned(cls: C) -> C:
+def owned[C: type](cls: C) -> C:
     """Make the public async methods of a class run in the loop of the object's `owner`.
 
     In a forked child they raise OSError at once, but `aclose` does nothing.

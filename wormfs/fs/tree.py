@@ -183,7 +183,7 @@ class Tree:
 
     def read_file(
         self, inode: int, size_bytes: int, *, holes: bool = False, offset: int = 0
-    ) -> Generator[Piece, None, None]:
+    ) -> Generator[Piece]:
         """A file from `offset` on in pieces, in order; up to the size or the end, whichever comes first.
 
         `holes`: find them, instead of reading their zeros.

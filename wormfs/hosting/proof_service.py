@@ -43,7 +43,7 @@ async def _answer(store: ChunkStore, node: str, asked: pb.ChunkChallenge) -> pb.
         key = key_from(asked.chunk)
         store.forget(asked.disk, key)  # only a chunk that outlives this process counts
         found = await store.get(asked.disk, key, *wanted)
-    except (ChunkError, NotFoundError, InvalidError):  # the last: it is too short
+    except ChunkError, NotFoundError, InvalidError:  # the last: it is too short
         return pb.ChunkAnswer()
     try:
         if is_whole:

@@ -119,7 +119,7 @@ class ChangeFeed:
     def _cached(self, after: int) -> _FeedPage | None:
         return next((each for each in self._batches if each.after <= after < each.through), None)
 
-    def _page(self, batch: _FeedPage, top: "_Watched", after: int, last: int) -> pb.ReadChangesReply:
+    def _page(self, batch: _FeedPage, top: _Watched, after: int, last: int) -> pb.ReadChangesReply:
         reply, through, size_bytes = pb.ReadChangesReply(), batch.through, 0
         for logged, change, following in _below(batch.changes, top, after):
             # An entry may have several changes. Resuming within it repeats them, and loses none.
@@ -171,7 +171,7 @@ class ChangeFeed:
 
 
 def _below(
-    changes: list[LoggedChange], top: "_Watched", after: int
+    changes: list[LoggedChange], top: _Watched, after: int
 ) -> Iterator[tuple[LoggedChange, pb.Change, int]]:
     """The changes below a directory, each with the entry of the next one.
 

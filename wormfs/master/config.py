@@ -29,7 +29,7 @@ class StoredConfig:
             for each in stored.values():
                 try:
                     made.values.add(name=each.name, value=self._text_of(each))
-                except (NoKeyError, ConfigError):
+                except NoKeyError, ConfigError:
                     made.unreadable.append(each.name)
             if stored:  # from the encrypted secrets, so that it does not help to guess them
                 content = repr((list(stored.values()), list(made.unreadable)))

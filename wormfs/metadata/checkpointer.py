@@ -104,7 +104,7 @@ class Checkpointer:
                 database = state_files.state_path(self._keeper.disk)
                 disks = [self._keeper.disk, *self._log.used_disks()]
                 taken = await self._log.guard.in_thread(disks, take, database, self._folders(), self._log_end)
-            except (sqlite3.Error, OSError, WormError):
+            except sqlite3.Error, OSError, WormError:
                 self._log.drop(joining, "no checkpoint could be stored")
                 raise
             self._stored(taken, joining)

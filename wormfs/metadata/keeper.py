@@ -268,7 +268,7 @@ class StateKeeper:
         """Workers go on after a bug, so a state that the body has left half written must not stay."""
         try:
             yield
-        except (sqlite3.Error, DiskHangError, WormError):
+        except sqlite3.Error, DiskHangError, WormError:
             raise
         except Exception as error:
             self.rebuild_state(repr(error))

@@ -82,7 +82,7 @@ class MetadataMover:
             await self._drop_copies(plan)
             self.watch_lone_copy()
             await self._empty_others(plan)
-        except (OSError, sqlite3.Error, WormError):  # each try copies the state
+        except OSError, sqlite3.Error, WormError:  # each try copies the state
             self._rest_until_s = time.monotonic() + max(RETRY_S, 4 * (time.monotonic() - began_s))
             raise
 

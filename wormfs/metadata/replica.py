@@ -86,7 +86,7 @@ class Replica:
         has_peers: bool = False,
         standby: Sequence[Path] = (),
         guard: DiskGuard | None = None,
-    ) -> "Replica":
+    ) -> Replica:
         """Recover the replica on these disk folders and on `places.fast`, or begin an empty one.
 
         `has_peers`: give up what is damaged beyond repair here; `catch_up` then gets it from others.

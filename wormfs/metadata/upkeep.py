@@ -105,7 +105,7 @@ async def care(keeper: StateKeeper) -> None:
         return  # the open connection keeps the state until a disk is back
     try:
         keeper.check_state()
-    except (WormError, OSError, sqlite3.Error):
+    except WormError, OSError, sqlite3.Error:
         keeper.log.drop(joining, "the metadata state is in trouble")  # they join in a later round
         raise
     try:
@@ -114,7 +114,7 @@ async def care(keeper: StateKeeper) -> None:
         await keeper.mover.mind()
         await keeper.move_wal()
         await keeper.checkpointer.store_changes()
-    except (WormError, OSError, sqlite3.Error):  # the disk may be full
+    except WormError, OSError, sqlite3.Error:  # the disk may be full
         await keeper.space.mind()
         raise
     await keeper.space.mind()

@@ -26,7 +26,7 @@ class MetricsPage:
     def __init__(self) -> None:
         self._families: dict[str, Metric] = {}
 
-    def _family(self, name: str, text: str, kind: str) -> "Metric":
+    def _family(self, name: str, text: str, kind: str) -> Metric:
         if name not in self._families:
             from prometheus_client import Metric  # noqa: PLC0415
 
@@ -63,7 +63,7 @@ class MetricsPage:
             text = "Ended by an I/O error, or for lack of space."
             self.counter(f"{prefix}_failures_total", text, timing.failures, **labels)
 
-    def collect(self) -> Iterable["Metric"]:
+    def collect(self) -> Iterable[Metric]:
         """For prometheus-client."""
         return self._families.values()
 

@@ -185,7 +185,7 @@ class _Node:
                 services.cancel()
                 nursery.cancel_scope.cancel()
 
-    async def _tell_ready(self, listening: "_ListenStatus") -> None:
+    async def _tell_ready(self, listening: _ListenStatus) -> None:
         until = trio.current_time() + READY_S
         await listening.event.wait()
         await tell_when_served(lambda: self.parts.store.cluster_id if self.parts.store else None, until)

@@ -129,7 +129,7 @@ class NodeParts:
             self.log_members = LogMembers(config.metadata)
             self.log_members.register(self.registry)
 
-    def renewed(self) -> "NodeParts":
+    def renewed(self) -> NodeParts:
         """The end of a role also ends its servers and the store's tasks; the disks are still open."""
         return NodeParts(
             self.config, self.watched, self.credentials, self.trail, self.hosting, self.membership, self.s3

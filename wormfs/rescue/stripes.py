@@ -22,7 +22,7 @@ class Shape(NamedTuple):
     chunk_length_bytes: int
 
     @classmethod
-    def of(cls, header: ChunkHeader) -> "Shape":
+    def of(cls, header: ChunkHeader) -> Shape:
         """As a chunk's header says."""
         return cls(header.codec, header.k, header.m, header.chunk_length_bytes)
 

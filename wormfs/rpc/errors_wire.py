@@ -112,7 +112,7 @@ def _read_fields_from_text(error: WormError) -> WormError:
     return error
 
 
-def status_of(error: WormError) -> "grpc.StatusCode":
+def status_of(error: WormError) -> grpc.StatusCode:
     """The gRPC status code of an error."""
     import grpc  # noqa: PLC0415 - see the module's docstring
 

@@ -59,7 +59,7 @@ class GrpcClient:
             secured = channel_credentials(credentials)
             self._channel = grpc.secure_channel(address, secured, options=_OPTIONS + CHANNEL_OPTIONS)
 
-    def __enter__(self) -> "GrpcClient":
+    def __enter__(self) -> GrpcClient:
         return self
 
     def __exit__(
@@ -82,7 +82,7 @@ class GrpcClient:
 
     def replies(
         self, method: Method[Request, Reply], request: Request, *, timeout_s: float
-    ) -> Generator[Reply, None, None]:
+    ) -> Generator[Reply]:
         """The replies of a server-streaming method, as they come; closing the iterator cancels the call.
 
         `timeout_s` limits the node's time for each reply. The caller's time between two replies does not

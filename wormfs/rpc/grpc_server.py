@@ -182,7 +182,7 @@ class _Bridge:
         context: grpc.ServicerContext,
         principal: Principal,
         timeout_s: float,
-    ) -> "Future[T]":
+    ) -> Future[T]:
         """Run an async function as a trio task, which ends when the call does."""
         future: Future[T] = Future()
         call = _ServedCall(principal, timeout_s)
@@ -192,7 +192,7 @@ class _Bridge:
             future.set_exception(UnavailableError("the node is stopping"))
         return future
 
-    def _start(self, function: Callable[[], Awaitable[T]], future: "Future[T]", call: _ServedCall) -> None:
+    def _start(self, function: Callable[[], Awaitable[T]], future: Future[T], call: _ServedCall) -> None:
         call.scope.deadline = trio.current_time() + call.timeout_s
         if self.nursery is None or self._stopped:
             future.set_exception(UnavailableError("the node is stopping"))
@@ -201,9 +201,7 @@ class _Bridge:
         else:
             self.nursery.start_soon(self._task, function, future, call)
 
-    async def _task(
-        self, function: Callable[[], Awaitable[T]], future: "Future[T]", call: _ServedCall
-    ) -> None:
+    async def _task(self, function: Callable[[], Awaitable[T]], future: Future[T], call: _ServedCall) -> None:
         self._calls.add(call)
         self._admission.admitted.add(call)
         try:
@@ -370,7 +368,7 @@ class _Served:
             self._abort(context, error)
             raise
 
-    async def _run_client_stream(self, requests: "_Requests", principal: Principal) -> bytes:
+    async def _run_client_stream(self, requests: _Requests, principal: Principal) -> bytes:
         try:
             answer = await self._entry.handler(RequestContext(None, "grpc", principal), requests)
         finally:
@@ -406,7 +404,7 @@ class _Replies:
         self._waiting: list[Future[bytes | None]] = []
         self._over = False
 
-    def pull(self) -> "Future[bytes | None]":
+    def pull(self) -> Future[bytes | None]:
         """Ask for the next reply; None if there is no more. Runs in gRPC's thread."""
         future: Future[bytes | None] = Future()
         with self._lock:
@@ -418,11 +416,11 @@ class _Replies:
             self.ended(None)
         return future
 
-    def _pass_on(self, future: "Future[bytes | None]") -> None:
+    def _pass_on(self, future: Future[bytes | None]) -> None:
         with contextlib.suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             self._send.send_nowait(future)
 
-    async def produce(self, handler: Callable[[], AsyncGenerator[Message, None]]) -> None:
+    async def produce(self, handler: Callable[[], AsyncGenerator[Message]]) -> None:
         """Run the handler's generator, in one task."""
         async with self._pulls, self._send, contextlib.aclosing(handler()) as replies:
             async for future in self._pulls:
@@ -471,7 +469,7 @@ class _Requests:
         self._receive.close()
         self._send.close()
 
-    def __aiter__(self) -> "_Requests":
+    def __aiter__(self) -> _Requests:
         return self
 
     async def __anext__(self) -> Message:

@@ -13,7 +13,7 @@ class LinkMeter:
     sent_bytes: int = 0
     received_bytes: int = 0
 
-    def move_to(self, other: "LinkMeter") -> None:
+    def move_to(self, other: LinkMeter) -> None:
         """Add the counts to another meter, and begin again at zero."""
         other.sent_bytes += self.sent_bytes
         other.received_bytes += self.received_bytes

@@ -22,7 +22,7 @@ def raise_mmap_threshold(threshold_bytes: int = _THRESHOLD_BYTES) -> bool:
     """
     try:
         mallopt = ctypes.CDLL(None).mallopt
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False
     mallopt.argtypes = (ctypes.c_int, ctypes.c_int)
     mallopt.restype = ctypes.c_int

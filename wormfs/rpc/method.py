@@ -2,7 +2,7 @@
 
 import zlib
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -16,7 +16,7 @@ def number_of(name: str) -> int:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Method(Generic[Request, Reply]):
+class Method[Request: Message, Reply: Message]:
     """One method: `name` is `service/method` as in a gRPC path, without the first slash."""
 
     name: str

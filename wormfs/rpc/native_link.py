@@ -80,11 +80,11 @@ class NativeLink:
             self._enqueue_data(bytes(unsent.buffers[0]), unsent.buffers[1:], unsent)
 
     @property
-    def native(self) -> "library.Link":
+    def native(self) -> library.Link:
         """For plans, which send their requests themselves."""
         return self._native
 
-    def serve_reads(self, server: "library.ChunkServer", principal: Principal) -> None:
+    def serve_reads(self, server: library.ChunkServer, principal: Principal) -> None:
         """Let the threads answer this client's GetChunk. The caller has checked its permissions."""
         identity = None if principal.grants is None else principal.short
         self._native.serve_reads(server, identity, tuple(principal.grants or ()))

@@ -7,11 +7,9 @@ os.fsencode gives them back.
 
 import os
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
-
-_M = TypeVar("_M", bound=Message)
 
 
 def to_plain(message: Message) -> dict[str, Any]:
@@ -34,7 +32,7 @@ def _plain_value(field: Any, value: Any) -> Any:
     return os.fsdecode(value) if isinstance(value, bytes) else value
 
 
-def from_plain(kind: type[_M], plain: Mapping[str, Any]) -> _M:
+def from_plain[M: Message](kind: type[M], plain: Mapping[str, Any]) -> M:
     """The reverse of `to_plain`, for messages without bytes. Numbers of 64 bits may be strings.
 
     Leaves out the fields and enum values that only a newer program knows.

@@ -4,7 +4,7 @@ import logging
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, Protocol, overload
+from typing import Any, Literal, Protocol, overload
 
 import trio
 from google.protobuf.message import Message
@@ -87,7 +87,7 @@ class RequestContext:
 
 
 @dataclass(slots=True)
-class Answer(Generic[Reply]):
+class Answer[Reply: Message]:
     """A reply with raw data. On a stream it follows the message, over gRPC in `message.data`.
 
     `release` is called once, when the buffers of `data` are no longer needed.
@@ -139,7 +139,7 @@ class Registry:
         """The entry of the method with this full name."""
         return self.by_number.get(number_of(name))
 
-    def set_role(self, role: "Registry") -> None:
+    def set_role(self, role: Registry) -> None:
         """Replace the handlers of the role before by those of `role`. Requests under way continue."""
         if self._role is not None:
             for number in self._role.by_number:

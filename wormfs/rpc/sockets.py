@@ -227,7 +227,7 @@ def traffic_of(sock: LinkSocket) -> Traffic:
         with socket.socket(fileno=os.dup(sock.fileno())) as same:
             info = same.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         return Traffic(*_TCP_INFO.unpack(info))
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return Traffic()
 
 
@@ -235,7 +235,7 @@ def unsent_bytes(sock: LinkSocket) -> int:
     """What the kernel has taken and not sent yet; 0 unless this is a TCP connection."""
     try:
         return int.from_bytes(fcntl.ioctl(sock.fileno(), _SIOCOUTQNSD, bytes(4)), sys.byteorder)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

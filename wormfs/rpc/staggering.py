@@ -1,14 +1,11 @@
 """Starts attempts to connect one after the other, and lets them run side by side (RFC 8305, section 5)."""
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 import trio
 
-Target = TypeVar("Target")
 
-
-async def start_staggered(
+async def start_staggered[Target](
     nursery: trio.Nursery,
     attempt: Callable[[Target, trio.Event], Awaitable[None]],
     targets: Iterable[Target],

@@ -15,7 +15,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
 from time import perf_counter
-from typing import Any, Generic, cast
+from typing import Any, cast
 
 import outcome
 import trio
@@ -66,7 +66,7 @@ IN_PLACE_MS = 2
 
 
 @dataclass(slots=True)
-class CallReply(Generic[Reply]):
+class CallReply[Reply: Message]:
     """The reply to a call."""
 
     message: Reply
@@ -328,12 +328,12 @@ class StreamConnection:
             self.meter.sent_bytes += len(frame)
             self.meter.received_bytes += HEADER_BYTES + len(found[0]) + len(found[1])
             return method.reply.FromString(found[0]), found[1]
-        except (WormError, DecodeError):
+        except WormError, DecodeError:
             return None
 
     def prepare_call(
         self, method: Method[Request, Reply], request: Request, timeout_s: float
-    ) -> "tuple[library.Link, int, bytes] | None":
+    ) -> tuple[library.Link, int, bytes] | None:
         """For a call that the data threads make by themselves: the link, the request's id, and its frame.
 
         None: use `call`. The caller keeps the deadline (`cancel_prepared`), and counts the reply's bytes.

@@ -360,7 +360,7 @@ class ServerConnection:
         self._answer(request_id, reply, began_s, waited=waited)
         return waited
 
-    def _answer(self, request_id: int, reply: "_Reply | WormError", began_s: float, *, waited: bool) -> None:
+    def _answer(self, request_id: int, reply: _Reply | WormError, began_s: float, *, waited: bool) -> None:
         # The reader's replies leave together, when nothing more is there to read.
         now = waited and not self._in_flight
         try:
@@ -401,7 +401,7 @@ class ServerConnection:
         message = to_reply(error).SerializeToString()
         self._link.send(pack_frame(KIND_ERROR, 0, request_id, took_us, message, 0), now=now)
 
-    def _answer_data(self, reply: "_Reply") -> None:
+    def _answer_data(self, reply: _Reply) -> None:
         try:
             self._link.send_data(reply.frame, reply.data, reply.release)
         except UnavailableError:

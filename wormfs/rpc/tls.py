@@ -22,7 +22,7 @@ _HANDSHAKES = trio.lowlevel.RunVar[trio.CapacityLimiter]("handshakes")
 """One for each event loop: a program may use the library from several threads, and after a fork."""
 _LEAVING_S = 2.0
 _DISCARDED_BYTES = 16 * 1024
-_native: "WeakKeyDictionary[ssl.SSLSocket, native_records.Records]" = WeakKeyDictionary()
+_native: WeakKeyDictionary[ssl.SSLSocket, native_records.Records] = WeakKeyDictionary()
 """For the sockets that `wrap` has made, until they become TlsSockets."""
 
 

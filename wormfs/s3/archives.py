@@ -45,7 +45,7 @@ class ArchiveEntry(NamedTuple):
 
 
 def _inflated(
-    pieces: Iterator[bytes], new_stream: Callable[[], "zlib._Decompress | bz2.BZ2Decompressor"]
+    pieces: Iterator[bytes], new_stream: Callable[[], zlib._Decompress | bz2.BZ2Decompressor]
 ) -> Iterator[bytes]:
     """GzipFile is not used: it reads names and padding byte by byte, which holds up all other requests."""
     stream, count = new_stream(), 1
@@ -94,7 +94,7 @@ class _Unpacked:
         if not self._rest:
             try:
                 self._rest = memoryview(await trio.to_thread.run_sync(next, self._pieces, b""))
-            except (OSError, EOFError, zlib.error):
+            except OSError, EOFError, zlib.error:
                 raise _damaged("it cannot be decompressed") from None
             self._size_bytes += len(self._rest)
             if self._size_bytes > UNPACKED_MAX_BYTES:
@@ -151,7 +151,7 @@ class Archive:
         await self._bytes.skip(self._content.left_bytes + self._padding_bytes)
         try:
             header, records = await self._next_header()
-        except (tarfile.HeaderError, ValueError):
+        except tarfile.HeaderError, ValueError:
             raise _damaged(f"the header of entry {self._count + 1} is damaged, or no UTF-8") from None
         if header is None:
             return None

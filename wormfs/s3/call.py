@@ -109,7 +109,7 @@ class Call:
         return self.exchange.account
 
     @contextmanager
-    def about(self, key: str, headers: dict[str, str]) -> Iterator["Call"]:
+    def about(self, key: str, headers: dict[str, str]) -> Iterator[Call]:
         """A request of the same caller about another key of the bucket. It has no body and no response."""
         other = copy(self)
         other.target, other.headers, other.reply_headers = self.target._replace(key=key), headers, {}

@@ -42,7 +42,7 @@ class FoundVersion(NamedTuple):
         return self.reply.attributes.size_bytes
 
 
-async def allow(call: Call, action: str, *, fresh: bool = False) -> "Permit":
+async def allow(call: Call, action: str, *, fresh: bool = False) -> Permit:
     """Check an action on what the request's path names. Raises S3Error.
 
     `fresh`: needed if the handler answers from the bucket's configuration, without asking the master.

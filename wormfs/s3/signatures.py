@@ -66,7 +66,7 @@ class Signature(NamedTuple):
                 return
         raise mismatch()
 
-    def chained(self, kind: str, hashes: str, value: str) -> "Signature":
+    def chained(self, kind: str, hashes: str, value: str) -> Signature:
         """The signature of the next chunk (`kind` PAYLOAD), or of the TRAILER."""
         text = f"{V4}-{kind}\n{self.stamp}\n{self.scope}\n{self.value}\n{hashes}"
         return self._replace(value=value, texts=lambda: (text,))
@@ -174,7 +174,7 @@ def parse_http_date(text: str) -> int | None:
     try:
         found = datetime.fromisoformat(text) if _STAMP.fullmatch(text) else parsedate_to_datetime(text)
         return int(found.replace(tzinfo=found.tzinfo or UTC).timestamp())
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

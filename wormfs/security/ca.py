@@ -350,7 +350,7 @@ def is_issued_by(certificate: x509.Certificate, ca_pem: bytes) -> bool:
     """Whether this CA has issued the certificate."""
     try:
         certificate.verify_directly_issued_by(load_certificate(ca_pem))
-    except (InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError):
+    except InvalidSignature, UnsupportedAlgorithm, ValueError, TypeError:
         return False
     return True
 

@@ -32,7 +32,7 @@ class ClusterKeys:
         self._keys: dict[int, bytes] = {}
 
     @classmethod
-    def given(cls, printed: Iterable[str]) -> "ClusterKeys":
+    def given(cls, printed: Iterable[str]) -> ClusterKeys:
         """Keys that are only in memory, each as `printed` shows it. Raises InvalidError."""
         keys = cls(None)
         keys._keys = dict(map(_parse, printed))

@@ -27,7 +27,7 @@ def is_password(password: str, password_hash: str) -> bool:
     """Whether this is the password. Takes as long for the empty hash, which no password has."""
     try:
         found = _HASHER.verify(password_hash or _NOBODYS, _same(password[: LENGTH_MAX + 1]))
-    except (Argon2Error, InvalidHashError):
+    except Argon2Error, InvalidHashError:
         return False
     return found and bool(password_hash)
 

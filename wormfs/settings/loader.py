@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 
@@ -20,7 +20,6 @@ from wormfs.core.errors import ConfigError
 from wormfs.core.values.lists import split_commas
 from wormfs.settings.kinds import ValueKind
 
-Schema = TypeVar("Schema")
 _KIND = "wormfs.kind"
 _REQUIRED = "wormfs.required"
 _SECTION = "wormfs.section"
@@ -110,7 +109,7 @@ class _Sources:
         return (f"{self.file}:{line}" if line else self.file) or "settings"
 
 
-def load(
+def load[Schema](
     schema: type[Schema],
     *,
     file: Path | None,
@@ -206,7 +205,7 @@ def parsed(schema: type[Any], name: str, value: object) -> Any:
         raise ConfigError(f"{name}: {kind.complaint(value, error)}") from None
 
 
-def overlaid(
+def overlaid[Schema](
     config: Schema, values: Mapping[str, object], path: tuple[str, ...] = ()
 ) -> tuple[Schema, list[str]]:
     """A copy with some results of `parsed`, by dotted name, and the problems.
@@ -385,7 +384,7 @@ def _read_environment(
             sources.problem(f"environment {variable}", f"names no setting{hint}")
 
 
-def _build(schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Schema | None:
+def _build[Schema](schema: type[Schema], path: tuple[str, ...], sources: _Sources) -> Schema | None:
     values: dict[str, Any] = {}
     sound = True
     for item in _fields(schema):

@@ -83,7 +83,7 @@ def load_membership(config: NodeConfig) -> EtcdMembership:
         if not config.metadata.automatic:  # node.yaml is enough, for example for a user who checks it
             return EtcdMembership()
         raise ConfigError(f"{file} cannot be read: {error.strerror}") from None
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         raise ConfigError(f"{file} is damaged: run `wormfs join TOKEN` on this server") from None
 
 

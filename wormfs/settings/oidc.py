@@ -71,7 +71,7 @@ def _rule(group: object, given: object) -> GroupRule:
 def _rules(value: object) -> tuple[GroupRule, ...]:
     try:
         groups = yaml.safe_load(value) if isinstance(value, str) else value  # text: of a variable or flag
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         groups = None
     if not isinstance(groups, dict) or len(groups) > GROUPS_MAX:
         raise ValueError

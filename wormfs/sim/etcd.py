@@ -232,7 +232,7 @@ class SimEtcdWatch(EtcdWatch):
         self._end = range_end
         self._next = revision
 
-    def __enter__(self) -> "SimEtcdWatch":
+    def __enter__(self) -> SimEtcdWatch:
         return self
 
     def __exit__(
@@ -240,7 +240,7 @@ class SimEtcdWatch(EtcdWatch):
     ) -> None:
         """Nothing is open."""
 
-    def __aiter__(self) -> "SimEtcdWatch":
+    def __aiter__(self) -> SimEtcdWatch:
         return self
 
     async def __anext__(self) -> EtcdEvents:

@@ -43,7 +43,7 @@ T = TypeVar("T")
 class MountProcess(SimulatedProcess):
     """One life of a mount."""
 
-    mount: "SimMount"
+    mount: SimMount
 
 
 class _Events:
@@ -78,7 +78,7 @@ class _FileSystem(FileSystem):
             self.session.set_owner(cast("SessionOwner", _Events(self.session.owner)))
 
 
-def _mount() -> "SimMount":
+def _mount() -> SimMount:
     process = current_process()
     assert isinstance(process, MountProcess)
     return process.mount

@@ -9,7 +9,6 @@ long time, with growing pauses.
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
-from typing import Generic, TypeVar
 
 import trio
 
@@ -17,7 +16,6 @@ from wormfs.core.errors import WormError
 from wormfs.sim.signals import Signal
 from wormfs.sim.trace import RunTrace
 
-T = TypeVar("T")
 HELD_SHARE = 0.4
 """The share of packets without a stream that a cut link delays. The others are lost."""
 RESEND_S = 0.2
@@ -41,7 +39,7 @@ class Weather:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     """Where an answer arrives; the first one counts."""
 
     arrived: trio.Event = field(default_factory=trio.Event)
@@ -133,7 +131,7 @@ class Network:
     def _hold(self, source: str, target: str, arrive: Arrive) -> None:
         self._held.setdefault((source, target), []).append((trio.current_time(), arrive))
 
-    def stream(self, source: str, target: str) -> "Stream":
+    def stream(self, source: str, target: str) -> Stream:
         """One direction of a new connection."""
         return Stream(self, source, target)
 

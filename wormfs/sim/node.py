@@ -68,7 +68,7 @@ class SimNode:
         clock: MachineClock,
         *,
         nursery: trio.Nursery,
-        failed: Callable[["SimNode", Exception], None],
+        failed: Callable[[SimNode, Exception], None],
     ) -> None:
         self.name = f"node-{number}"
         self.address = f"{self.name}:{PORT}"

@@ -45,7 +45,7 @@ class Size:
     trash: bool = False  # removed names stay in the trash for some seconds
 
     @classmethod
-    def of(cls, seed: int) -> "Size":
+    def of(cls, seed: int) -> Size:
         """High seeds have one subject each: see the constants above."""
         if SAVING_FROM <= seed < OVERLAYS_FROM:
             return cls(

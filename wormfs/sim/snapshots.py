@@ -43,7 +43,7 @@ class SnapshotAdmin:
             try:
                 async with open_filesystem(self._addresses, label="snapshots", options=OPTIONS) as fs:
                     await self._step(fs)
-            except (UnavailableError, NoSpaceError, DataLossError):  # too many nodes are away
+            except UnavailableError, NoSpaceError, DataLossError:  # too many nodes are away
                 continue
 
     async def compare_all(self) -> None:
@@ -53,7 +53,7 @@ class SnapshotAdmin:
                 async with open_filesystem(self._addresses, label="snapshots", options=OPTIONS) as fs:
                     for name in self._shown:
                         await self._compare(fs, name)
-            except (UnavailableError, NoSpaceError, DataLossError):
+            except UnavailableError, NoSpaceError, DataLossError:
                 await trio.sleep(PAUSE_S)
             else:
                 return

@@ -47,7 +47,7 @@ class SimSocket:
 
     family = socket.AF_INET
 
-    def __init__(self, sockets: "SimSockets", process: SimulatedProcess, peer: str) -> None:
+    def __init__(self, sockets: SimSockets, process: SimulatedProcess, peer: str) -> None:
         self.process = process
         self.peer_name = peer
         self.other: SimSocket
@@ -173,7 +173,7 @@ class SimSocket:
 class SimListener:
     """With the methods of wormfs.rpc.sockets.Listener."""
 
-    def __init__(self, sockets: "SimSockets", process: SimulatedProcess, address: TcpAddress) -> None:
+    def __init__(self, sockets: SimSockets, process: SimulatedProcess, address: TcpAddress) -> None:
         self.address = address
         self.process = process
         self._sockets = sockets

@@ -176,7 +176,7 @@ class World:
                 nodes[-1].inline_buffer_bytes = 32 << 10
         return nodes
 
-    def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> "_Mounts":
+    def _make_mounts(self, sockets: SimSockets, addresses: list[str]) -> _Mounts:
         def make(kind: type[M], count: int, history: CallHistory) -> list[M]:
             return [
                 kind(
@@ -224,7 +224,7 @@ class World:
         await trio.sleep(RESTART_S)
         await node.start()
 
-    async def _prepare(self, addresses: list[str], mounts: "_Mounts") -> None:
+    async def _prepare(self, addresses: list[str], mounts: _Mounts) -> None:
         """Make the directories and the file that the mounts share."""
         while True:
             try:
@@ -244,14 +244,14 @@ class World:
                     if mounts.owners():
                         self._small.directory = await _made_directory(fs, top, b"small")
                     break
-            except (UnavailableError, NoSpaceError):  # the nodes are not all there yet
+            except UnavailableError, NoSpaceError:  # the nodes are not all there yet
                 await trio.sleep(RESTART_S)
         for mount in (*mounts.names, mounts.reader):
             mount.directories = directories
         for files in mounts.files:
             files.inode, files.originals = content, originals
 
-    async def _happen(self, etcd: SimEtcd, network: Network, nodes: list[SimNode], mounts: "_Mounts") -> None:
+    async def _happen(self, etcd: SimEtcd, network: Network, nodes: list[SimNode], mounts: _Mounts) -> None:
         with trio.move_on_after(PROGRESS_S) as patience, owned_by(SimulatedProcess("maker", self._clock())):
             await self._prepare([node.address for node in nodes], mounts)
         if patience.cancelled_caught:
@@ -304,7 +304,7 @@ class World:
             await trio.sleep(LOOK_S)
         run.cancel()
 
-    async def _finish(self, mounts: "_Mounts") -> None:
+    async def _finish(self, mounts: _Mounts) -> None:
         for mount in mounts.all():
             mount.hurry.set()
         for mount in mounts.all():

@@ -29,7 +29,7 @@ class ChunkBuffer:
 
     __slots__ = ("_is_owned", "_memory", "_pool", "data", "length_bytes")
 
-    def __init__(self, pool: "BufferPool | None", memory: memoryview, length_bytes: int) -> None:
+    def __init__(self, pool: BufferPool | None, memory: memoryview, length_bytes: int) -> None:
         """`memory`: HEADROOM_BYTES, and then whole pages. Without a pool it goes with its last reference."""
         self._pool = pool
         self._is_owned = True

@@ -152,7 +152,7 @@ class Disk:
         *,
         cluster_id: str = "",
         reserve_bytes: int | None = None,
-    ) -> "Disk":
+    ) -> Disk:
         """Open the disk at `path`. An empty or missing folder becomes a new disk (number 0).
 
         `cluster_id`: the disk's cluster, which a new disk gets at once; "" accepts any. `reserve_bytes` stay

@@ -23,7 +23,7 @@ def completed(device: int) -> Completed | None:
     try:
         with open(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat", "rb", buffering=0) as file:
             reads, _, read_sectors, _, writes, _, written_sectors, *_ = map(int, file.read().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return Completed(reads, writes, (read_sectors + written_sectors) * _SECTOR_BYTES)
 

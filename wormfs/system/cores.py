@@ -38,6 +38,6 @@ def core_wait_s(root: Path = Path("/")) -> float:
     """For how long this thread has waited for a core. 0 on kernels that do not count that."""
     try:
         _, waited_ns, _ = (root / "proc/thread-self/schedstat").read_bytes().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0
     return int(waited_ns) / 1e9

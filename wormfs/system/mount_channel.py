@@ -53,7 +53,7 @@ class Message:
     is_hard: bool = False
 
     @classmethod
-    def of_error(cls, error: WormError) -> "Message":
+    def of_error(cls, error: WormError) -> Message:
         """The message FAILED."""
         return cls(Word.FAILED, error.message[:_TEXT_MAX], type(error).__name__)
 
@@ -85,7 +85,7 @@ class Channel:
             return Message(
                 **{each.name: given[each.name] for each in dataclasses.fields(Message) if each.name in given}
             )
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return None
 
 

@@ -222,7 +222,7 @@ def read_record(point: Path) -> MountRecord | None:
     """The record of a mount point, if a whole one is there."""
     try:
         return MountRecord(**json.loads(_record_path(point).read_text(encoding="utf-8")))
-    except (FileNotFoundError, ValueError, TypeError):
+    except FileNotFoundError, ValueError, TypeError:
         return None
 
 

@@ -91,7 +91,7 @@ def _wait_while(holds: Callable[[], bool], timeout_s: float) -> bool:
 def _stat_fields(pid: int) -> list[str] | None:
     try:
         text = Path(f"/proc/{pid}/stat").read_text(encoding="ascii", errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     return text[text.rindex(")") + 2 :].split()  # the name, in brackets, may hold anything
 
@@ -133,7 +133,7 @@ def command_line(pid: int) -> list[str]:
     """The arguments the process was started with; empty when it is gone."""
     try:
         raw = Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return [os.fsdecode(part) for part in raw.split(b"\0")[:-1]]
 
@@ -142,7 +142,7 @@ def resident_bytes(pid: int) -> int:
     """Resident memory of a process; 0 when it is gone."""
     try:
         pages = int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1])
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     return pages * os.sysconf("SC_PAGE_SIZE")
 

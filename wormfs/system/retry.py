@@ -4,16 +4,14 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
 from wormfs.core.errors import UnavailableError
 
-T = TypeVar("T")
 
-
-async def retry(
+async def retry[T](
     call: Callable[[], Awaitable[T]],
     *,
     pause_s: float,

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from inspect import isawaitable
 from math import inf
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias
 
 import trio
 
@@ -38,9 +38,8 @@ FAILED_ITEMS_MAX = 1000
 ErrorTypes: TypeAlias = tuple[type[Exception], ...]
 Seconds: TypeAlias = float | Callable[[], float]
 """A time, or a function for one that may change."""
-T = TypeVar("T")
-_listed: ContextVar[tuple[dict[str, "Worker"], ...]] = ContextVar("workers", default=())
-_current: ContextVar["Worker | None"] = ContextVar("worker", default=None)
+_listed: ContextVar[tuple[dict[str, Worker], ...]] = ContextVar("workers", default=())
+_current: ContextVar[Worker | None] = ContextVar("worker", default=None)
 
 
 class _Failure(NamedTuple):
@@ -57,7 +56,7 @@ class _Failure(NamedTuple):
 
 
 @contextmanager
-def listing_workers(workers: dict[str, "Worker"]) -> Iterator[None]:
+def listing_workers(workers: dict[str, Worker]) -> Iterator[None]:
     """Put each worker that is made or run in this block, or in a task that it starts, into `workers`."""
     token = _listed.set((workers, *listings()))
     try:
@@ -66,7 +65,7 @@ def listing_workers(workers: dict[str, "Worker"]) -> Iterator[None]:
         _listed.reset(token)
 
 
-def listings() -> tuple[dict[str, "Worker"], ...]:
+def listings() -> tuple[dict[str, Worker], ...]:
     """The dictionaries of all `listing_workers` blocks around this task, the innermost first."""
     return _listed.get()
 
@@ -326,7 +325,7 @@ def is_due(key: Hashable) -> bool:
     return worker is None or not worker.skips(key)
 
 
-def due(items: Iterable[T], key: Callable[[T], Hashable] = lambda each: each) -> Iterator[T]:
+def due[T](items: Iterable[T], key: Callable[[T], Hashable] = lambda each: each) -> Iterator[T]:
     """The items from which the worker of this round does not back off."""
     return (each for each in items if is_due(key(each)))
 

@@ -6,7 +6,7 @@ too. Enum values are small letters without their prefix. Names of files are text
 
 from collections.abc import Iterable, Mapping
 from functools import cache
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
@@ -34,7 +34,6 @@ from wormfs.web.typed_values import (
     policy_fields,
 )
 
-M = TypeVar("M", bound=Message)
 Int64 = Annotated[int, PlainSerializer(str), WithJsonSchema({"type": "string", "pattern": "^-?[0-9]+$"})]
 """In replies."""
 Count = Annotated[
@@ -174,7 +173,7 @@ def _json_value(field: Any, value: Any) -> Any:
     return name_text(value) if isinstance(value, bytes) else value
 
 
-def to_message(kind: type[M], values: Mapping[str, Any]) -> M:
+def to_message[M: Message](kind: type[M], values: Mapping[str, Any]) -> M:
     """A message from the values of its request model."""
     return kind(**_fields(kind.DESCRIPTOR, values))
 

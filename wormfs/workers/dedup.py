@@ -231,7 +231,7 @@ class Dedup:
                     digest = await _digest(fs, FileStripe(tail.inode, tail.pack), data)
                     for each in self._with_twin(tail, row, digest):
                         await self._unpack(each, work)
-        except (NotFoundError, StaleError):
+        except NotFoundError, StaleError:
             pass  # a program removed or changed the file
         except (DataLossError, NoKeyError, NoSpaceError) as error:  # merging stripes needs no space
             work.skip(tail.inode, error.message)

@@ -121,7 +121,7 @@ class Fsck:
             "CREATE TABLE names (inode INTEGER, path BLOB, PRIMARY KEY (inode, path)) WITHOUT ROWID;"
         )
 
-    async def run(self) -> AsyncGenerator[cluster_pb2.FsckReply, None]:
+    async def run(self) -> AsyncGenerator[cluster_pb2.FsckReply]:
         """Check everything. Raises ScratchError, and other WormErrors when the metadata cannot be read."""
         try:
             for line in await self._machine.check_namespace_apart():

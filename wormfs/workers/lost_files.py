@@ -90,7 +90,7 @@ class LostFiles:
         index = state.stripe_index
         return index.counts().used_bytes().keys() - self._available if index.is_complete else None
 
-    async def files(self) -> AsyncGenerator[list[LostFile], None]:
+    async def files(self) -> AsyncGenerator[list[LostFile]]:
         """The lost names and versions of each file that was counted."""
         if not self._scratch.run("SELECT 1 FROM files LIMIT 1"):
             return

@@ -106,7 +106,7 @@ class ChunkMover:
         offline = self._nodes.offline()
         try:
             data = await self.copier.read(inode, stripe, offline, damaged)
-        except (TooFewChunksError, DecryptionError):
+        except TooFewChunksError, DecryptionError:
             if self._machine.content.is_owned(each):
                 raise
             return False  # a program overwrote or removed it, and the collector deleted its chunks

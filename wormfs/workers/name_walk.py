@@ -50,7 +50,7 @@ class NameWalk:
             request = filesystem_pb2.ReadDirRequest(inode=directory, after=after, limit=PAGE)
             try:
                 page = cast("filesystem_pb2.ReadDirReply", self._machine.execute(request).reply)
-            except (NotFoundError, NotDirectoryError, StaleError):
+            except NotFoundError, NotDirectoryError, StaleError:
                 continue  # removed meanwhile
             if not page.end and page.entries:
                 self._left.append((directory, path, page.entries[-1].name))

@@ -108,7 +108,7 @@ class SpaceWork(NamedTuple):
         *,
         gently: bool = False,
         is_urgent: Callable[[], bool] = bool,
-    ) -> AsyncIterator["Shift"]:
+    ) -> AsyncIterator[Shift]:
         """A pass; for a job with its `tally`. The block ends early once `goes_on` returns False.
 
         `gently`: nobody waits for the work, so it always rests as if users were busy. It does not rest while

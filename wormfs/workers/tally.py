@@ -20,7 +20,7 @@ class JobTally:
     speed: Speed = field(default_factory=Speed)
 
     @classmethod
-    def of(cls, job: Job) -> "JobTally":
+    def of(cls, job: Job) -> JobTally:
         """The counts that an earlier master stored."""
         return cls(job.done_bytes, job.left_bytes, job.found, (job.cursor, job.cursor_index))
 

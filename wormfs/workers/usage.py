@@ -62,7 +62,7 @@ class UsageTally:
     compressed_to_bytes: float = 0
     snapshots_bytes: float = 0
 
-    def add(self, other: "UsageTally") -> None:
+    def add(self, other: UsageTally) -> None:
         """Add the sums of other files."""
         for name in _SUMS:
             setattr(self, name, getattr(self, name) + getattr(other, name))

@@ -1,7 +1,7 @@
 """The one way to go through stripes: page by page, so that other tasks of the master run in between."""
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from typing import Generic, Self, TypeAlias, TypeVar
+from typing import Self, TypeAlias
 
 import trio
 
@@ -21,10 +21,9 @@ WORK_MAX_S = 0.05
 """What the loop does about a page counts up to this time: beyond it the loop has waited, not worked."""
 Page: TypeAlias = Sequence[FileStripe]
 Task: TypeAlias = Callable[[], Awaitable[object]]
-T = TypeVar("T")
 
 
-class _Walk(Generic[T]):
+class _Walk[T]:
     """Pages about the stripes, with a rest after each.
 
     The loop raises UnavailableError while there is no state. (No async generator: those must be closed when a

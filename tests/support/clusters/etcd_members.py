@@ -81,7 +81,7 @@ class EtcdMembers:
         """host:port of each member, for clients."""
         return tuple(f"127.0.0.1:{member.client_port}" for member in self._members)
 
-    def __enter__(self) -> "EtcdMembers":
+    def __enter__(self) -> EtcdMembers:
         try:
             for left in reversed(range(_STARTS_MAX)):
                 self._make()
@@ -239,7 +239,7 @@ def _healthy(port: int) -> bool:
         try:
             connection.request("GET", "/health")
             reply: dict[str, str] = json.loads(connection.getresponse().read())
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             return False
     return reply.get("health") == "true"
 

@@ -150,7 +150,7 @@ class Cluster:
         engine: str = "embedded",
         admin: bool = False,
         zones: int = 0,
-    ) -> "Cluster":
+    ) -> Cluster:
         """Make the cluster, or start what is down of it."""
         size: tuple[str | Path, ...] = (
             () if self.config.exists() else ("--nodes", str(nodes), "--disks", str(disks))

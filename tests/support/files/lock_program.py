@@ -123,7 +123,7 @@ class LockProgram:
         """Interrupt the call in which the process waits, by a signal."""
         os.kill(self.pid, signal.SIGALRM)
 
-    def __enter__(self) -> "LockProgram":
+    def __enter__(self) -> LockProgram:
         return self
 
     def __exit__(

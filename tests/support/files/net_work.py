@@ -32,7 +32,7 @@ class RecordedWork:
         self.history: list[Operation] = []
         self.problems: Counter[str] = Counter()
 
-    def __enter__(self) -> "RecordedWork":
+    def __enter__(self) -> RecordedWork:
         (self._mounts[0] / self._name).mkdir()
         names = [f"{number}{letter}" for number, _ in enumerate(self._mounts, 1) for letter in "ab"]
         for name in names:
@@ -126,7 +126,7 @@ def synced_write_s(path: Path) -> float:
     return time.monotonic() - begun_s
 
 
-def start_synced_write(path: Path) -> "subprocess.Popen[bytes]":
+def start_synced_write(path: Path) -> subprocess.Popen[bytes]:
     """Begin to write a new file with fsync, in a process of its own.
 
     A thread would not do. Each program that the test starts would inherit the open file and close it, and

@@ -85,7 +85,7 @@ class NetCluster:
 
     # --- life ---------------------------------------------------------------------------------
 
-    def up(self) -> "NetCluster":
+    def up(self) -> NetCluster:
         """Make it, and wait until all nodes are online."""
         self.hosts.make()
         self._identify()

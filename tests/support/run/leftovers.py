@@ -95,7 +95,7 @@ def records_under(folders: tuple[Path, ...], records: Path, key: str) -> list[tu
     for file in records.glob("*.json"):
         try:
             path = Path(json.loads(file.read_text(encoding="utf-8"))[key])
-        except (OSError, ValueError, KeyError):
+        except OSError, ValueError, KeyError:
             continue  # removed meanwhile, or not a record of WormFS
         if any(path.is_relative_to(folder) for folder in folders):
             found.append((file, path))

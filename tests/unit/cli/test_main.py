@@ -204,8 +204,8 @@ def _environment(tmp_path: Path) -> dict[str, str]:
 
 
 @pytest.fixture
-def run(tmp_path: Path) -> Callable[..., "subprocess.CompletedProcess[str]"]:
-    def start(*arguments: str) -> "subprocess.CompletedProcess[str]":
+def run(tmp_path: Path) -> Callable[..., subprocess.CompletedProcess[str]]:
+    def start(*arguments: str) -> subprocess.CompletedProcess[str]:
         command = [sys.executable, "-m", "wormfs.cli.main", *arguments]
         return subprocess.run(
             command, capture_output=True, text=True, check=False, timeout=60, env=_environment(tmp_path)
@@ -217,7 +217,7 @@ def run(tmp_path: Path) -> Callable[..., "subprocess.CompletedProcess[str]"]:
 @pytest.mark.process
 @pytest.mark.parametrize("command", [["ls"], ["status"], ["fsck"], ["get", "/a", "b"], ["locate", "/a"]])
 def test_no_cluster_named_is_said_with_what_to_do(
-    command: list[str], run: Callable[..., "subprocess.CompletedProcess[str]"]
+    command: list[str], run: Callable[..., subprocess.CompletedProcess[str]]
 ) -> None:
     done = run(*command)
     assert done.returncode == 2
@@ -227,7 +227,7 @@ def test_no_cluster_named_is_said_with_what_to_do(
 
 @pytest.mark.process
 def test_a_cluster_that_is_not_there_is_code_3(
-    run: Callable[..., "subprocess.CompletedProcess[str]"],
+    run: Callable[..., subprocess.CompletedProcess[str]],
 ) -> None:
     done = run("ls", "--cluster", "127.0.0.1:1")
     assert done.returncode == 3, done.stderr

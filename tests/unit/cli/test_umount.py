@@ -46,7 +46,7 @@ def mounted(point: Path, monkeypatch: pytest.MonkeyPatch) -> list[KernelMount]:
 
 
 @pytest.fixture
-def process(point: Path, tmp_path: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def process(point: Path, tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
     """`python -m fuse_client POINT --log-file ...`, in a folder with a `fuse_client` of its own."""
     package = tmp_path / "fuse_client"
     package.mkdir()
@@ -63,7 +63,7 @@ def process(point: Path, tmp_path: Path) -> Iterator["subprocess.Popen[bytes]"]:
 def test_umount_waits_for_a_process_without_a_record(
     point: Path,
     mounted: list[KernelMount],
-    process: "subprocess.Popen[bytes]",
+    process: subprocess.Popen[bytes],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -80,7 +80,7 @@ def test_umount_waits_for_a_process_without_a_record(
     assert process.wait(10) == 0
 
 
-def test_a_process_is_found_by_its_mount_point(point: Path, process: "subprocess.Popen[bytes]") -> None:
+def test_a_process_is_found_by_its_mount_point(point: Path, process: subprocess.Popen[bytes]) -> None:
     """Its log too; no other mount point's process is taken for it."""
     record = record_of_process(point)
     assert record is not None

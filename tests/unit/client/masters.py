@@ -214,7 +214,7 @@ class Masters:
         own_answers: bool = True,
         root: ShareRoot | None = None,
         overlays: bool = True,
-    ) -> AsyncIterator["Mount"]:
+    ) -> AsyncIterator[Mount]:
         """A client that knows all nodes, and saves bytes only on request."""
         options = ClientOptions(
             connect_s=2.0,

@@ -42,7 +42,7 @@ class Network:
 
     async def connect(
         self, _: trio.Nursery, addresses: Sequence[str], *, timeout_s: float, **__
-    ) -> "Connection":
+    ) -> Connection:
         for address in addresses:
             needed_s, share_s = self.other_connect_s.get(address, self.connect_s), timeout_s / len(addresses)
             await trio.sleep(min(max(0, needed_s), share_s))

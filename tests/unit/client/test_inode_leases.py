@@ -107,7 +107,7 @@ class World:
         state = self.leases
         return self, state.write, state.base_change, state.read
 
-    def then(self, **changes: object) -> "World":
+    def then(self, **changes: object) -> World:
         return replace(self, leases=copy(self.leases), **changes)  # type: ignore[arg-type]
 
 

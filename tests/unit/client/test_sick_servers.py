@@ -53,7 +53,7 @@ class Cluster:
         self._writer = StripeWriter(self.peers, self, BytesPool(0), options)
         self._reader = StripeReader(self.peers, BytesPool(0), options)
 
-    async def connect(self, _: trio.Nursery, addresses: Sequence[str], **__: float) -> "Connection":
+    async def connect(self, _: trio.Nursery, addresses: Sequence[str], **__: float) -> Connection:
         return Connection(self, addresses[0])
 
     async def command(self, _: object, request: metadata_pb2.AllocateStripesRequest) -> CallReply[Any]:

@@ -150,7 +150,7 @@ WRITES = """
 import mmap, os, sys
 descriptor = os.open(sys.argv[1], os.O_CREAT | os.O_RDWR | os.O_APPEND)
 os.write(descriptor, bytes(2_000_000))  # large writes take another way through libfuse
-os.pwritev(descriptor, [b"durable"], 0, os.RWF_DSYNC)
+os.pwritev(descriptor, [b"durable"], 0, 2)  # RWF_DSYNC
 with mmap.mmap(descriptor, 0) as mapped:
     mapped[0] = 1
     mapped.flush()

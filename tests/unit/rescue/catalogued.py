@@ -26,7 +26,7 @@ class Catalogued:
     folder: Path
     catalog: Catalog = field(init=False)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    _numbers: "itertools.count[int]" = field(default_factory=itertools.count)
+    _numbers: itertools.count[int] = field(default_factory=itertools.count)
 
     def start(self) -> None:
         """Begin a catalog, as a new master does; the one before ends."""

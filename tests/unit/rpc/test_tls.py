@@ -183,8 +183,8 @@ async def test_an_open_cluster_takes_plain_connections_too(
     node: TlsCredentials, laptop: TlsCredentials
 ) -> None:
     async with serving(Admission(node, enforced=lambda: False)) as server:
-        for tls, identity in ((None, ""), (laptop.client_context(), str(laptop.identity))):
-            async with open_connection(server.addresses, timeout_s=LIMIT_S, tls=tls) as connection:
+        for context, identity in ((None, ""), (laptop.client_context(), str(laptop.identity))):
+            async with open_connection(server.addresses, timeout_s=LIMIT_S, tls=context) as connection:
                 await connection.call(ECHO, ASK, timeout_s=LIMIT_S)
             assert server.asked_by is not None
             assert server.asked_by.identity == identity

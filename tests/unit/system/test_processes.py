@@ -26,7 +26,7 @@ _IGNORE_TERM = (
 
 
 @pytest.fixture
-def child() -> Iterator["subprocess.Popen[bytes]"]:
+def child() -> Iterator[subprocess.Popen[bytes]]:
     with subprocess.Popen([sys.executable, "-c", _IGNORE_TERM], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == b"ready\n"
@@ -34,7 +34,7 @@ def child() -> Iterator["subprocess.Popen[bytes]"]:
         process.kill()
 
 
-def test_process_is_found_and_runs(child: "subprocess.Popen[bytes]") -> None:
+def test_process_is_found_and_runs(child: subprocess.Popen[bytes]) -> None:
     process = find_process(child.pid)
     assert process is not None
     assert process.running
@@ -42,14 +42,14 @@ def test_process_is_found_and_runs(child: "subprocess.Popen[bytes]") -> None:
     assert resident_bytes(child.pid) > 0
 
 
-def test_another_start_time_is_another_process(child: "subprocess.Popen[bytes]") -> None:
+def test_another_start_time_is_another_process(child: subprocess.Popen[bytes]) -> None:
     stranger = Process(child.pid, start_ticks=1)
     assert not stranger.running
     stranger.send(signal.SIGKILL)
     assert child.poll() is None
 
 
-def test_end_kills_what_ignores_sigterm(child: "subprocess.Popen[bytes]") -> None:
+def test_end_kills_what_ignores_sigterm(child: subprocess.Popen[bytes]) -> None:
     process = find_process(child.pid)
     assert process is not None
     process.end(timeout_s=0.1)
@@ -70,7 +70,7 @@ def test_spawned_process_has_its_own_session_and_log(tmp_path: Path) -> None:
     assert log.read_text(encoding="utf-8") == "hello\n"
 
 
-def test_pid_file_of_a_stranger_is_no_node(tmp_path: Path, child: "subprocess.Popen[bytes]") -> None:
+def test_pid_file_of_a_stranger_is_no_node(tmp_path: Path, child: subprocess.Popen[bytes]) -> None:
     node = DevNode(1, tmp_path)
     node.pid_file.write_text(f"{child.pid}\n", encoding="ascii")
     assert node.process() is None

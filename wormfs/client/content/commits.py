@@ -136,7 +136,7 @@ class Commits:
         request.sync = state.wants_sync
         try:
             reply = await self._session.command(METADATA_COMMIT_WRITE, request)
-        except (UnavailableError, trio.Cancelled):
+        except UnavailableError, trio.Cancelled:
             state.unanswered[request.caller.operation] = request.mtime_ns
             raise
         attributes = reply.message.attributes

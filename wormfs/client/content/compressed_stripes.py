@@ -4,7 +4,6 @@ from array import array
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from functools import partial
 from itertools import starmap
-from typing import TypeVar
 
 from wormfs.client.content.computing import compute
 from wormfs.client.content.stripe_cache import Cached, StripeCache
@@ -16,13 +15,12 @@ from wormfs.rpc.v1 import types_pb2
 IN_LOOP_MAX_BYTES = 2 * FRAME_BYTES
 """Longer stripes go to a thread. For shorter ones the way there and back would cost as much as the work."""
 
-T = TypeVar("T")
 ReadPayload = Callable[[int, int, memoryview], Awaitable[None]]
 """Copies bytes [start, end) of a compressed stripe, decrypted if need be."""
 _Wanted = tuple[int, int, memoryview]  # the arguments of such a read
 
 
-async def _run(length_bytes: int, work: Callable[[], T]) -> T:
+async def _run[T](length_bytes: int, work: Callable[[], T]) -> T:
     return work() if length_bytes <= IN_LOOP_MAX_BYTES else await compute(work)
 
 

@@ -2,15 +2,13 @@
 
 import os
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 
-T = TypeVar("T")
 _limiter = trio.lowlevel.RunVar[trio.CapacityLimiter | None]("computing threads", default=None)
 
 
-async def compute(work: Callable[[], T]) -> T:
+async def compute[T](work: Callable[[], T]) -> T:
     """Call `work` in a thread, or here if none can be started.
 
     A cancellation waits for the thread, so the caller's buffers are free afterwards.

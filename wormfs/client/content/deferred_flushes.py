@@ -33,7 +33,7 @@ class Deferral:
 
     def __init__(
         self,
-        flushes: "DeferredFlushes",
+        flushes: DeferredFlushes,
         inode: int,
         size_bytes: int,
         kind: PackKind | None,

@@ -38,7 +38,7 @@ class DirPage:
     end: bool
 
     @classmethod
-    def of(cls, entries: Sequence[tuple[bytes, Entry]], end: bool) -> "DirPage":
+    def of(cls, entries: Sequence[tuple[bytes, Entry]], end: bool) -> DirPage:
         """Make a page of names with their entries."""
         names, found = [name for name, _ in entries], [entry for _, entry in entries]
         return cls(names, [each.attributes for each in found], [each.cache_s for each in found], end)

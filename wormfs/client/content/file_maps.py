@@ -88,7 +88,7 @@ class FileMaps:
             if not attributes.share:
                 return inline_records(inline[:])
             return self.keys.decrypted(inline[:], attributes.stripe_size_bytes)
-        except (NoKeyError, InlineChecksumError):
+        except NoKeyError, InlineChecksumError:
             return None
 
     async def ensure(self, state: InodeState, index: int, untrusted_tries: int = MAP_UNTRUSTED_TRIES) -> None:

@@ -76,7 +76,7 @@ class KernelPages:
     A file gets one at its first open for reading and writing.
     """
 
-    on_leftovers: Callable[["KernelPages"], None]  # has the pages dropped, and `leftovers` set to 0
+    on_leftovers: Callable[[KernelPages], None]  # has the pages dropped, and `leftovers` set to 0
     _handles: list[_OpenFile] = field(default_factory=list)
     _waiting: list[tuple[int, int]] = field(default_factory=list)  # ranges of reads that wait for the lease
     _changed: trio.Event | None = None  # made by the task that waits for it

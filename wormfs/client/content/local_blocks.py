@@ -126,7 +126,7 @@ class LocalBlocks:
                 chunk = _Chunk(chunk.path, header.checksums)
                 self._chunks.put((disk_path, key), chunk)
             data = read_cached(descriptor, header_bytes + start, length, PATIENCE_S)
-        except (OSError, WormError):
+        except OSError, WormError:
             data = None
         finally:
             os.close(descriptor)

@@ -57,7 +57,7 @@ class LocalChunks:
 
         try:
             await trio.to_thread.run_sync(read_in_thread, abandon_on_cancel=True, limiter=self._threads)
-        except (OSError, WormError):
+        except OSError, WormError:
             backoff.failed()
             return False
         except BaseException:

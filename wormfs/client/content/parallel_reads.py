@@ -1,17 +1,14 @@
 """Runs the requests of one read at the same time."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from wormfs.core.errors import WormError
 from wormfs.system.nurseries import plain_nursery
 
-T = TypeVar("T")
-
 READS_AT_ONCE = 8
 
 
-async def read_each(read: Callable[[T], Awaitable[None]], parts: Sequence[T]) -> None:
+async def read_each[T](read: Callable[[T], Awaitable[None]], parts: Sequence[T]) -> None:
     """Call `read` for each part. The first WormError cancels the others, and is raised."""
     if len(parts) <= 1:
         if parts:

@@ -31,9 +31,9 @@ class CacheLimit:
     limit_bytes: int
     least: int = 0  # so many entries stay, whatever the limit
     used_bytes: int = 0
-    entries: "OrderedDict[Cached, None]" = field(default_factory=OrderedDict)
+    entries: OrderedDict[Cached, None] = field(default_factory=OrderedDict)
     spent_bytes: int = 0
-    spent: "OrderedDict[Cached, None]" = field(default_factory=OrderedDict)  # these are evicted first
+    spent: OrderedDict[Cached, None] = field(default_factory=OrderedDict)  # these are evicted first
     was_read: bool = False
 
 

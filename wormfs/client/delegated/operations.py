@@ -147,7 +147,7 @@ class DelegatedOperations:
         granted = changes.Granted(number, directory.policy)
         try:
             decision = changes.decide_make_node(self._view, at, granted=granted, **fields)
-        except (WormError, NotHeldError):
+        except WormError, NotHeldError:
             return None
         fields["exclusive"], fields["open"] = True, opens
         row = self._perform(decision, at, make_node=fields, made=granted.inode, policy=granted.policy)
@@ -391,7 +391,7 @@ class DelegatedOperations:
         at = At(0, self._now_ns())
         try:
             decision = rule(self._view, at, **fields)
-        except (WormError, NotHeldError):
+        except WormError, NotHeldError:
             return None
         return self._perform(decision, at, **{kind: fields})
 

@@ -35,7 +35,7 @@ class LeftLease(NamedTuple):
     has_stale_pages: bool = False
 
     @classmethod
-    def of(cls, record: JournalRecord) -> "LeftLease":
+    def of(cls, record: JournalRecord) -> LeftLease:
         """Read a record LEASE."""
         return cls(record.value, *_DATA.unpack_from(record.data))
 

@@ -177,7 +177,7 @@ class SessionLink:
         request.session_id = self.session_id
         try:
             return (await self.ask(link, method, request, deadline_s)).message
-        except (UnavailableError, trio.Cancelled):
+        except UnavailableError, trio.Cancelled:
             self.unlink(link)
             raise
 

@@ -159,7 +159,7 @@ class ClientSession:
             if self._commands is not None:
                 slot = self._commands.begin(method, request)
             reply = await self._call(method, request, caller, self._options.patience_s)
-        except (UnavailableError, CallerGoneError, trio.Cancelled):
+        except UnavailableError, CallerGoneError, trio.Cancelled:
             if method is METADATA_COMMIT_WRITE:
                 self._operations.keep(operation)
             raise

@@ -195,7 +195,7 @@ class CopyRequests:
                     continue
                 except NotFoundError as error:
                     raise StaleError(error.message) from error
-                except (NotSupportedError, RefusedError):  # older programs, or a source in a foreign share
+                except NotSupportedError, RefusedError:  # older programs, or a source in a foreign share
                     return None
             gaps = [Span(gap.offset_bytes, gap.length_bytes) for gap in reply.gaps]
             return reply.attributes.size_bytes, gaps

@@ -102,7 +102,7 @@ class Principal:
     """Set by `resolve`."""
     grants: Mapping[int, ShareGrant] | None = None
     """The shares that it may use, by number. None: all files. Set by `resolve`."""
-    through: "Principal | None" = None
+    through: Principal | None = None
     """The connection over which a program showed an API key. The other fields are the key's then."""
 
     def __str__(self) -> str:

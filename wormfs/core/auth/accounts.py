@@ -44,7 +44,7 @@ class Account(NamedTuple):
         """
         return hash_secret(f"{self.made_ns} {self.password_hash}")[:16]
 
-    def with_new_mark(self) -> "Account":
+    def with_new_mark(self) -> Account:
         """The account with a new mark, which ends its sharing links.
 
         The count lies in `made_ns`, so that every release stores it, and computes the same mark. Nothing but

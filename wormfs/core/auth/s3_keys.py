@@ -125,7 +125,7 @@ def claimed_session(access_key: str, token: str, now_s: float) -> S3Session:
     if len(token) <= _TOKEN_MAX and token.startswith(_FORMAT) and session_access_key(token) == access_key:
         try:
             fields = json.loads(urlsafe_b64decode(token.removeprefix(_FORMAT).encode("ascii") + b"=="))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             fields = None
     match fields:
         case [str(parent), int(until_s), str(policy), str(nonce)] if token.isascii():

@@ -8,15 +8,14 @@ master and for all readers. The idea of one record type is that of JuiceFS (pkg/
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from wormfs.core.model.patches import newest, visible
 
-Source = TypeVar("Source", covariant=True)  # noqa: PLC0105
 _END = attrgetter("end_bytes")
 
 
-class Segment(NamedTuple, Generic[Source]):
+class Segment[Source](NamedTuple):
     """Consecutive bytes of a file that are consecutive in one stripe, overlay or inline range, or zeros."""
 
     offset_bytes: int
@@ -39,11 +38,7 @@ class _InlineRange(Protocol):
     def end_bytes(self) -> int: ...
 
 
-S = TypeVar("S", bound=_Stripe)
-E = TypeVar("E", bound=_InlineRange)
-
-
-def resolve_range(
+def resolve_range[S: _Stripe, E: _InlineRange](
     stripe: S | None,
     patches: bytes,
     overlay_of: Callable[[int], S | None],
@@ -85,7 +80,7 @@ def resolve_range(
     return _laid_over(found, inline) if inline else found
 
 
-def _between_holes(stripe: S, start_bytes: int, end_bytes: int) -> list[Segment[S]]:
+def _between_holes[S: _Stripe](stripe: S, start_bytes: int, end_bytes: int) -> list[Segment[S]]:
     holes = [(hole.offset_bytes, hole.length_bytes) for hole in stripe.holes]
     found = []
     for offset, length in (*holes, (stripe.valid_bytes, 0)):
@@ -95,7 +90,9 @@ def _between_holes(stripe: S, start_bytes: int, end_bytes: int) -> list[Segment[
     return found
 
 
-def _laid_over(lower: list[Segment[Source]], upper: Sequence[Segment[Source]]) -> list[Segment[Source]]:
+def _laid_over[Source](
+    lower: list[Segment[Source]], upper: Sequence[Segment[Source]]
+) -> list[Segment[Source]]:
     """`lower` has no gaps, and reaches at least as far as `upper` on both sides."""
     position, end = lower[0].offset_bytes, lower[-1].offset_bytes + lower[-1].length_bytes
     found: list[Segment[Source]] = []

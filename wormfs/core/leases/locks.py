@@ -32,11 +32,11 @@ class RangeLock(NamedTuple):
     exclusive: bool
     pid: int = 0
 
-    def overlaps(self, other: "RangeLock") -> bool:
+    def overlaps(self, other: RangeLock) -> bool:
         """Whether the two locks have a byte in common."""
         return self.start <= other.end and other.start <= self.end
 
-    def meets(self, other: "RangeLock") -> bool:
+    def meets(self, other: RangeLock) -> bool:
         """Whether the two locks conflict."""
         return (
             (self.exclusive or other.exclusive)

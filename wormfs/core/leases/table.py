@@ -28,13 +28,10 @@ message is newer.
 import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from wormfs.core.leases.holdings import ExclusiveLeases, ReadLeases, SessionsByInode, ShownLeases
 from wormfs.core.model.snapshot_inodes import MADE_UP
 from wormfs.core.state import Touch
-
-_Key = TypeVar("_Key")
 
 
 def first_recall_of(epoch: int) -> int:
@@ -627,7 +624,7 @@ class LeaseTable:
             session.reads.grant((inode,), session.opens)
 
 
-def _forget(recalls: dict[_Key, set[int]], key: _Key, recall_id: int) -> None:
+def _forget[Key](recalls: dict[Key, set[int]], key: Key, recall_id: int) -> None:
     owed = recalls[key]
     owed.discard(recall_id)
     if not owed:

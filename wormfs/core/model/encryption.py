@@ -125,7 +125,7 @@ class EncryptedBytes:
     def __len__(self) -> int:
         return self.length_bytes
 
-    def __getitem__(self, part: slice) -> "EncryptedBytes | bytes":
+    def __getitem__(self, part: slice) -> EncryptedBytes | bytes:
         start, end, _ = part.indices(self.length_bytes)
         if start >= end:
             return b""

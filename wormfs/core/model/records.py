@@ -63,13 +63,13 @@ class Inode(NamedTuple):
         """Of a symlink; else empty."""
         return self.target if self.mode & 0o170000 == stat.S_IFLNK else b""
 
-    def changed(self, parent: int, nlink: int, mtime_ns: int, ctime_ns: int, change: int) -> "Inode":
+    def changed(self, parent: int, nlink: int, mtime_ns: int, ctime_ns: int, change: int) -> Inode:
         """A copy with the fields that changes of names set. Much faster than `_replace`."""
         row = list(self)
         row[1], row[3], row[10], row[11], row[12] = parent, nlink, mtime_ns, ctime_ns, change
         return tuple.__new__(Inode, row)
 
-    def written(self, size_bytes: int, allocated_bytes: int, mtime_ns: int, change: int) -> "Inode":
+    def written(self, size_bytes: int, allocated_bytes: int, mtime_ns: int, change: int) -> Inode:
         """A copy after a write. The ctime follows the mtime: the mount showed both before its commit."""
         row = list(self)
         row[7], row[8], row[10], row[12] = size_bytes, allocated_bytes, mtime_ns, change

@@ -50,12 +50,12 @@ class Shown(NamedTuple):
         """The made-up number."""
         return MADE_UP | self.depth << 58 | self.slot << 44 | self.inode
 
-    def child(self, inode: int, *, is_directory: bool) -> "Shown":
+    def child(self, inode: int, *, is_directory: bool) -> Shown:
         """An entry of this directory. Depths repeat after 14 levels, but never as 0."""
         depth = BY_TIME if self.depth == BY_TIME else self.depth % _DEPTHS + 1
         return Shown(inode, self.slot, depth if is_directory else 0)
 
-    def parent(self, inode: int) -> "Shown":
+    def parent(self, inode: int) -> Shown:
         """The directory above this one. `inode`: the real one, which the top of a snapshot does not show."""
         if self.depth == BY_TIME:
             return self._replace(inode=inode)

@@ -28,7 +28,7 @@ class SnapshotSet(NamedTuple):
     limit: int = 0  # of a share; 0: the default
     by_time: tuple[Snapshot, ...] = ()  # differs from `in_order` if the clock was set back
 
-    def holding(self, snapshots: list[Snapshot]) -> "SnapshotSet":
+    def holding(self, snapshots: list[Snapshot]) -> SnapshotSet:
         """A copy with these snapshots, the oldest first."""
         return self._replace(
             by_name={each.name: each for each in snapshots},

@@ -23,7 +23,7 @@ class Totals(NamedTuple):
     directories: int = 0  # without the directory itself
     changed_ns: int = 0  # the newest ctime, packed (core.times); it never goes back
 
-    def plus(self, other: "Totals") -> "Totals":
+    def plus(self, other: Totals) -> Totals:
         """The totals of both."""
         return Totals(
             self.bytes + other.bytes,

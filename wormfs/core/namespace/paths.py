@@ -8,7 +8,7 @@ import stat
 from collections import deque
 from collections.abc import Callable
 from enum import Enum, auto
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from wormfs.core.errors import InvalidError, NotDirectoryError, NotFoundError, SymlinkLoopError
 
@@ -27,9 +27,6 @@ class FoundInode(Protocol):
         """Its type and permission bits."""
 
 
-F = TypeVar("F", bound=FoundInode)
-
-
 class Follow(Enum):
     """Which symbolic links a resolution follows."""
 
@@ -45,7 +42,7 @@ def split_path(path: bytes) -> list[bytes]:
     return [name for name in path.split(b"/") if name not in (b"", b".")]
 
 
-class PathWalk(Generic[F]):
+class PathWalk[F: FoundInode]:
     """One resolution. Call `next_name`, look that name up in `current`, and pass the result to `found`."""
 
     def __init__(self, path: bytes, root: F, follow: Follow = Follow.NONE, *, beneath: bool = False) -> None:
@@ -127,7 +124,7 @@ class PathWalk(Generic[F]):
             raise InvalidError("`..` or a symbolic link leads out of the share")
 
 
-def resolve_plain(path: bytes, root: F, lookup: Callable[[F, bytes], F | None]) -> F | None:
+def resolve_plain[F: FoundInode](path: bytes, root: F, lookup: Callable[[F, bytes], F | None]) -> F | None:
     """The inode at a path, without following symbolic links; None if there is none. Raises as `lookup`."""
     walk = PathWalk(path, root)
     while not walk.is_missing and (name := walk.next_name()) is not None:

@@ -127,7 +127,7 @@ class Draft:
         self.events += events
         self._touched += touched
 
-    def merge(self, child: "Draft") -> None:
+    def merge(self, child: Draft) -> None:
         """Add all of a draft that was made on top of this one."""
         self.inodes.rows |= child.inodes.rows
         self.inodes.xattrs |= child.inodes.xattrs

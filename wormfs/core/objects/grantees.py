@@ -40,7 +40,7 @@ class Grantees(NamedTuple):
     """By name, the ids that differ from it."""
 
     @classmethod
-    def of(cls, names: Iterable[str], marked_ids: Iterable[str]) -> "Grantees":
+    def of(cls, names: Iterable[str], marked_ids: Iterable[str]) -> Grantees:
         """`marked_ids`: the `id_after` each removal."""
         return cls(frozenset(names), {name_in(each): each for each in marked_ids})
 

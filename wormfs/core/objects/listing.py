@@ -12,7 +12,7 @@ from enum import IntEnum
 from heapq import heappop, heappush
 from itertools import count, islice
 from stat import S_ISREG
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from wormfs.core.auth.permissions import READ, SEARCH
 from wormfs.core.errors import AccessDeniedError
@@ -50,7 +50,6 @@ Briefs = Callable[[int, bytes, bytes], Iterator[tuple[bytes, int, int, int, int,
 Brief = tuple[bytes, int, int, str, str, int]
 """An object's key, size, mtime, ETag and owner. A plain tuple: a page has 1,000."""
 PAGE_MAX = 1000
-T = TypeVar("T")
 
 
 class KeyCandidate(NamedTuple):
@@ -260,7 +259,7 @@ class Listed(NamedTuple):
     position: bytes = b""  # orders the versions of a key, also the null version
 
 
-class ListingPage(NamedTuple, Generic[T]):
+class ListingPage[T](NamedTuple):
     """Items and prefixes are both in order, and count against one limit."""
 
     items: list[T]

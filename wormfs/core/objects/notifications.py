@@ -135,5 +135,5 @@ def unpack_rules(cluster_id: str, packed: bytes | None) -> tuple[NotificationRul
             for each in found["rules"][:RULES_MAX]
         )
         return tuple(each for each in rules if _ARN.fullmatch(each.arn))
-    except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError, S3Error):
+    except ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError, S3Error:
         return ()

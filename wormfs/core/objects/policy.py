@@ -356,7 +356,7 @@ def split_aliases(stored: str) -> tuple[str, ShareAliases]:
         root = json.loads(stored)
         found = root.pop(ALIASES, {})
         by_share = {int(share): tuple(map(str, names)) for share, names in found.get("shares", {}).items()}
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         raise malformed_policy(f"its {ALIASES} cannot be read") from None
     return _compact(root), ShareAliases(by_share, bool(found.get("mirrored")))
 

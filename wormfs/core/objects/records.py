@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from wormfs.core.errors import S3Error
 from wormfs.core.limits import NUMBER_MAX
@@ -104,7 +104,6 @@ class BucketRecord(NamedTuple):
     """The name for which its policy was written. Releases up to 0.6.0 store neither of these two."""
 
 
-R = TypeVar("R", ObjectRecord, BucketRecord)
 NO_RECORD = ObjectRecord()
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 _PLAIN_HEAD = re.compile(
@@ -147,7 +146,7 @@ def pack_record(record: ObjectRecord | BucketRecord) -> bytes:
     ).encode()
 
 
-def _unpack(kind: type[R], packed: bytes) -> R:
+def _unpack[R: (ObjectRecord, BucketRecord)](kind: type[R], packed: bytes) -> R:
     defaults = kind._field_defaults
     try:
         found: dict[str, Any] = _decode(packed.decode())[0]
@@ -159,7 +158,7 @@ def _unpack(kind: type[R], packed: bytes) -> R:
             if type(value) is type(defaults.get(name, ...))
             and (type(value) is not dict or all(type(each) is str for each in value.values()))
         }
-    except (ValueError, AttributeError, RecursionError):
+    except ValueError, AttributeError, RecursionError:
         fields = {}
     return kind(**fields)
 

@@ -26,7 +26,7 @@ class Strength(NamedTuple):
     servers: int
     zones: int = 0
 
-    def reaches(self, other: "Strength") -> bool:
+    def reaches(self, other: Strength) -> bool:
         """Whether it is as strong as `other` in all respects."""
         return self.disks >= other.disks and self.servers >= other.servers and self.zones >= other.zones
 

@@ -67,7 +67,7 @@ class Danger:
         if not spare:
             self.needed_disks.update({disk: times for disk in stripe.disks if disk in node_of})
 
-    def remove(self, part: "Danger") -> None:
+    def remove(self, part: Danger) -> None:
         """Take back stripes that were counted with all disks online. `disks` and `servers` stay."""
         self.stripes = max(0, self.stripes - part.stripes)
         self.at_the_edge = max(0, self.at_the_edge - part.at_the_edge)

@@ -30,7 +30,7 @@ class FailureDomains(NamedTuple):
     """The figures of `servers` by zone; empty while zones do not count."""
 
     @classmethod
-    def of(cls, disks: Iterable[Located], m: int = 0) -> "FailureDomains":
+    def of(cls, disks: Iterable[Located], m: int = 0) -> FailureDomains:
         """The domains of these disks. With `m`, of those that one stripe can use together (drives.py)."""
         disks = list(disks)
         if limit := drive_limit(disks, m):

@@ -8,7 +8,7 @@ it uses all disks. hardware.py finds out which disks share a drive.
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import accumulate
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 
 class OnDrive(Protocol):
@@ -21,9 +21,6 @@ class OnDrive(Protocol):
     @property
     def drive(self) -> int:
         """Equal for the disks of one drive; 0 if it shares its drive with no other."""
-
-
-Disk = TypeVar("Disk", bound=OnDrive)
 
 
 def drives_outlived(drives: Iterable[int], spare: int) -> int:
@@ -58,7 +55,7 @@ def drive_limit(disks: Sequence[OnDrive], m: int) -> int:
     return limit if outlived else 0
 
 
-def within_limit(disks: Iterable[Disk], limit: int) -> list[Disk]:
+def within_limit[Disk: OnDrive](disks: Iterable[Disk], limit: int) -> list[Disk]:
     """The first `limit` disks of each drive; all if it is 0.
 
     A drive that several servers share counts for each, so that their figures do not depend on the order.

@@ -40,7 +40,7 @@ class CountedStripe(NamedTuple):
     disks: Sequence[int]
 
     @classmethod
-    def of(cls, stripe: Stripe) -> "CountedStripe":
+    def of(cls, stripe: Stripe) -> CountedStripe:
         """The layout of a stripe."""
         return cls(
             stripe.policy,

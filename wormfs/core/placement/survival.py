@@ -29,7 +29,7 @@ class Tolerance(NamedTuple):
     @classmethod
     def of(
         cls, disks: Sequence[int], m: int, servers: Mapping[int, int], zones: Mapping[int, int]
-    ) -> "Tolerance":
+    ) -> Tolerance:
         """Of a stripe on these disks. `servers` and `zones`: by disk, as in Topology."""
         on_servers = [servers.get(disk, -disk) for disk in disks]
         return cls(
@@ -37,13 +37,13 @@ class Tolerance(NamedTuple):
         )
 
     @classmethod
-    def of_new(cls, domains: FailureDomains, k: int, m: int) -> "Tolerance":
+    def of_new(cls, domains: FailureDomains, k: int, m: int) -> Tolerance:
         """What placement guarantees to a stripe of k+m chunks."""
         limit = domains.zone_limit(k, m)
         zones = servers_outlived(domains.chunks_in_each_zone(k + m, limit), m) if limit else 0
         return cls(zones, servers_outlived(domains.chunks_on_each(k + m, limit), m))
 
-    def first(self) -> "Tolerance":
+    def first(self) -> Tolerance:
         """The same for the first loss alone."""
         return Tolerance(min(1, self.zones), min(1, self.servers))
 

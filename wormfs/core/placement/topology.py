@@ -143,7 +143,7 @@ class Topology:
         """Those that have an owner. They may lie, and they come and go all the time."""
 
     @classmethod
-    def of(cls, cluster: Inventory) -> "Topology":
+    def of(cls, cluster: Inventory) -> Topology:
         """The topology of a cluster map."""
         return cls(cluster.nodes, cluster.disks)
 
@@ -155,7 +155,7 @@ class Topology:
         """A node as it registered."""
         return self._nodes.get(number) or KnownNode(number)
 
-    def counts_like(self, other: "Topology", disks: Collection[int]) -> bool:
+    def counts_like(self, other: Topology, disks: Collection[int]) -> bool:
         """Whether both divide these disks into the same drives, servers and zones, by whatever numbers."""
         pairs = [
             {(self.drive_of(disk), other.drive_of(disk)) for disk in disks},

@@ -147,7 +147,7 @@ class Growth:
         borrowed_bytes = 0 if node.homes else self._promises.loans.borrowed_bytes.get(inode, 0)
         return max(node.size_bytes, self._promises.reserved_bytes(inode), borrowed_bytes)
 
-    def add_promises(self, inodes: Iterable[int]) -> "Growth":
+    def add_promises(self, inodes: Iterable[int]) -> Growth:
         """Add what these files weigh beyond the totals: their reservations, and all if they have no name."""
         for inode in inodes:
             if (node := self._node(inode)) is not None:
@@ -158,7 +158,7 @@ class Growth:
         self._deduct_loans(self._promises.loans.by_lender, 1)
         return self
 
-    def add_events(self, events: Iterable[ev.Event]) -> "Growth":
+    def add_events(self, events: Iterable[ev.Event]) -> Growth:
         """Add the effect of one decision. Later events may build on earlier ones."""
         for event in events:
             match event:

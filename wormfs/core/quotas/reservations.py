@@ -36,7 +36,7 @@ class QuotaSpace(NamedTuple):
     bytes: float
     files: float
 
-    def minus(self, amount: Amount) -> "QuotaSpace":
+    def minus(self, amount: Amount) -> QuotaSpace:
         """What is left after an amount. Limits may pass the precision of floats, so ints stay ints."""
         return QuotaSpace(self.bytes - amount.bytes, self.files - amount.files)
 

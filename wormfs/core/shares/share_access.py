@@ -54,7 +54,7 @@ def may_use(view: StateView, grants: Mapping[int, ShareGrant], inode: int, *, wr
     """Whether an identity may use an inode, and change it if `writes`. Raises UnavailableError."""
     try:
         grant = grant_for(view, grants, inode)
-    except (RefusedError, StaleError):
+    except RefusedError, StaleError:
         return False
     return grant is not None and not (writes and grant.read_only)
 

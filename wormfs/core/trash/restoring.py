@@ -63,7 +63,7 @@ def may_see(asker: Asker, entry: TrashRow, row: Inode) -> bool:
     )
     try:
         rules.check_remove(asker.user, then, row)
-    except (AccessDeniedError, NotPermittedError):
+    except AccessDeniedError, NotPermittedError:
         return False
     return row.uid == asker.user.uid or asker.may(then, rules.READ)
 

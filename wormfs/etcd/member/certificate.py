@@ -133,7 +133,7 @@ def _is_good(
             and found.not_valid_before_utc <= now < found.not_valid_after_utc - _RENEWED
             and _names(found, addresses)
         )
-    except (OSError, ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.ExtensionNotFound):
+    except OSError, ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.ExtensionNotFound:
         return False  # the file is damaged
 
 

@@ -206,7 +206,7 @@ def _complaint(line: str) -> str:
         if fields["level"] in ("debug", "info"):
             return ""
         return ": ".join(str(fields[name]) for name in ("msg", "error") if fields.get(name))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ""
 
 

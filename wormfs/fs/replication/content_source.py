@@ -48,7 +48,7 @@ class ContentSource:
 
     async def records(
         self, change: pb.PathChange, place: StreamPlace, base: int
-    ) -> AsyncGenerator[StreamRecord, None]:
+    ) -> AsyncGenerator[StreamRecord]:
         """From `place` on. `base`: the inode whose bytes the receiver has; 0 if there is none."""
         async with AsyncExitStack() as stack:
             new = SnapshotFile(self._fs, stack, change.new.inode, self._short_file)
@@ -64,7 +64,7 @@ class ContentSource:
 
     async def _steps(
         self, change: pb.PathChange, start_bytes: int, base: int
-    ) -> AsyncGenerator[list[_Piece], None]:
+    ) -> AsyncGenerator[list[_Piece]]:
         """What may differ from the base: some short ranges at a time, or one part of a long range."""
         request = pb.DiffFileRequest(old_inode=base, new_inode=change.new.inode, offset_bytes=start_bytes)
         size_bytes, step_bytes = change.new.size_bytes, _MIRRORED_BYTES if self._is_mirrored else DATA_BYTES

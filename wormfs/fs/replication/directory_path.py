@@ -29,7 +29,7 @@ class DirectoryPath:
     top: int
     _directories: tuple[_Directory, ...] = field(default_factory=lambda: (_Directory(b"."),))
 
-    def to(self, path: bytes) -> "DirectoryPath":
+    def to(self, path: bytes) -> DirectoryPath:
         """Another path below the top. It shares the directories that both begin with."""
         names, common = [b".", *(path.split(b"/") if path else ())], 0
         for known, name in zip(self._directories, names, strict=False):

@@ -110,7 +110,7 @@ def receipt_of(tree: Tree, path: bytes) -> Receipt | None:
     """What a directory has received last; None if nothing."""
     try:
         return Receipt(**json.loads(tree.run(tree.backend.getxattr, tree.resolve(path).inode, OWN_XATTR)))
-    except (NotFoundError, NoXattrError, ValueError, TypeError):
+    except NotFoundError, NoXattrError, ValueError, TypeError:
         return None
 
 

@@ -264,7 +264,7 @@ class StreamSource:
             raise failures[0]
         return ready
 
-    async def _records(self, item: _Item) -> AsyncGenerator[StreamRecord, None]:
+    async def _records(self, item: _Item) -> AsyncGenerator[StreamRecord]:
         change, place, first_name = item
         sent, after = for_stream(change, is_mirrored=self._is_mirrored), StreamPlace(change=place.change + 1)
         is_dir = stat.S_ISDIR(change.new.mode or change.old.mode)
@@ -295,7 +295,7 @@ class StreamSource:
 
     async def _finish_in_pieces(
         self, change: pb.PathChange, sent: pb.PathChange, place: StreamPlace
-    ) -> AsyncGenerator[StreamRecord, None]:
+    ) -> AsyncGenerator[StreamRecord]:
         """For an inode with more extended attributes than a record holds. Each record has its own place."""
         inode, end_bytes = change.new.inode, change.new.size_bytes
         names = [name for name in await self._fs.listxattrs(inode) if name not in (OWN_XATTR, *INLINE_FIELDS)]

@@ -78,7 +78,7 @@ class Shortcuts(Protocol):
 def _naming(path: bytes) -> Iterator[None]:
     try:
         yield
-    except (UnavailableError, BusyError):
+    except UnavailableError, BusyError:
         raise  # the file is not the cause
     except WormError as error:
         raise type(error)(f"{path.decode(errors='replace') or '.'}: {error.message}") from error
@@ -115,7 +115,7 @@ class TreeWriter:
         """Follow the stream of a mirror."""
         self._overrides, self._holding = overrides, _HOLDING % head.snapshot.taken_ns
 
-    def sibling(self, path: bytes) -> "TreeWriter":
+    def sibling(self, path: bytes) -> TreeWriter:
         """A writer for one path, beside this one. It raises NotPermittedError for any flag or lock."""
         self._removed, self._has_departures = None, False  # `needs_barrier` looks only at the last record
         self._directory = self._directory.to(path.rpartition(b"/")[0])

@@ -109,11 +109,11 @@ class ClusterDirectory(Directory):
         with closing(self.pieces(entry, holes=True)) as pieces:
             yield FileContent(entry, pieces, advance, self)
 
-    def pieces(self, entry: TreeEntry, *, holes: bool) -> Generator[Piece, None, None]:
+    def pieces(self, entry: TreeEntry, *, holes: bool) -> Generator[Piece]:
         """All of a file, or an error if it was cut meanwhile. The caller closes the generator."""
         holes = holes and entry.allocated_bytes < entry.size_bytes
         copied, failover_count = 0, self._tree.failover_count
-        rest: Generator[Piece, None, None] | None = None
+        rest: Generator[Piece] | None = None
 
         def take() -> Piece | None:
             """After an error or a failover, the next call opens the file again where it has stopped."""

@@ -67,7 +67,7 @@ class FileContent:
     entry: TreeEntry | None  # as it was when the file was opened; None: a stream that has no name
     pieces: Iterator[Piece]
     advance: Callable[[int], None]  # is told how many more bytes were copied
-    holder: "Directory | None" = None  # lets a cluster copy its own file without reading it
+    holder: Directory | None = None  # lets a cluster copy its own file without reading it
 
 
 class Directory(ABC):

@@ -183,7 +183,7 @@ class SignUpService:
             await self._make(
                 Account(request.name, password_hash, cluster.machine.now_ns()), unauthenticated.host
             )
-        except (ExistsError, RefusedError, TooManyAttemptsError):
+        except ExistsError, RefusedError, TooManyAttemptsError:
             raise
         except WormError as error:
             raise _hidden(error) from None

@@ -156,7 +156,7 @@ class _Arrival:
     seen: TcpAddress
     own: TcpAddress
 
-    def introduction(self, listener: "_Arrival") -> bytes:
+    def introduction(self, listener: _Arrival) -> bytes:
         """What the other side learns. Only a machine behind the same router learns the address inside."""
         return meeting.pack_answer(self.seen, self.own if self.seen.host == listener.seen.host else None)
 

@@ -42,7 +42,7 @@ _ADD_WANTED = "INSERT OR IGNORE INTO names SELECT ?1, ?2, ?3 FROM wanted WHERE d
 
 async def undo_pages(
     machine: Machine, pacer: Pacer, table: UndoTable, share: int, *numbers: int
-) -> AsyncGenerator[list[Key], None]:
+) -> AsyncGenerator[list[Key]]:
     """The undo records that may be a share's. `numbers`: of the first snapshot, and the end, if any."""
     for each in machine.read(lambda state: numbers_from(state, share, *numbers)):
         last: Key = ()

@@ -57,7 +57,7 @@ async def differences(
     new: Inode | None,
     request: pb.DiffRequest,
     pacer: Pacer | None = None,
-) -> AsyncGenerator[pb.DiffReply, None]:
+) -> AsyncGenerator[pb.DiffReply]:
     """Compare the tree `old` of one snapshot with `new` of another. Raises StaleError if one is deleted."""
     pacer = pacer or Pacer(machine)
     async with AsyncExitStack() as stack:

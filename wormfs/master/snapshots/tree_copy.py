@@ -69,7 +69,7 @@ class TreeCopy:
 
     async def run(
         self, old: Inode | None, new: Inode, changed: ChangedNames | None = None
-    ) -> AsyncGenerator[pb.CopyProgress, None]:
+    ) -> AsyncGenerator[pb.CopyProgress]:
         """Do it, and report now and then. Paths that cannot be changed are reported, and left.
 
         `changed`: as for `pairs`; with moves only if `bring_back` is set. Raises StaleError if a snapshot is
@@ -82,7 +82,7 @@ class TreeCopy:
             try:
                 if pair is not None:
                     await (self._follow_or_postpone(pair) if may_wait else self._follow(pair))
-            except (NoSpaceError, UnavailableError):
+            except NoSpaceError, UnavailableError:
                 raise
             except WormError as error:
                 assert pair is not None

@@ -44,7 +44,7 @@ class SpaceSearch:
 
     async def choices(
         self, lacking: Callable[[], Mapping[int, int]], *, is_urgent: bool
-    ) -> AsyncGenerator[Choice, None]:
+    ) -> AsyncGenerator[Choice]:
         """Entries to drop, until `lacking` is empty or the trash has no more. Some choices are empty.
 
         `is_urgent`: a writer waits, so the entries that were never read come first.

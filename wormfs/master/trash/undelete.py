@@ -63,7 +63,7 @@ class UndeleteRun:
         self._progress = pb.UndeleteProgress()
         self._reported_s = trio.current_time()
 
-    async def bring_back(self, found: TrashMatch, to: bytes) -> AsyncGenerator[pb.UndeleteProgress, None]:
+    async def bring_back(self, found: TrashMatch, to: bytes) -> AsyncGenerator[pb.UndeleteProgress]:
         """Bring an entry back as `to`; else in its own place, with the directories above it."""
         way: list[tuple[bytes, TrashMatch | None]]
         way = [(name, None) for name in names_in(to)] if to else self._search.way_to(found)
@@ -86,7 +86,7 @@ class UndeleteRun:
             self._progress.partial = self._may_be_partial()
         yield await self._end()
 
-    async def fill(self, directory: int, path: bytes) -> AsyncGenerator[pb.UndeleteProgress, None]:
+    async def fill(self, directory: int, path: bytes) -> AsyncGenerator[pb.UndeleteProgress]:
         """Bring back what was last deleted below a directory that exists. NotFoundError: there is nothing."""
         self._progress.path = path
         holders = [each async for each in self._search.holders_below(directory)]

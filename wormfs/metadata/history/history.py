@@ -167,7 +167,7 @@ class History:
             if span.last == first - 1:
                 try:
                     part = past.load(self._folder, span)
-                except (DataLossError, FileNotFoundError):  # a scrub reports it, and sets it aside
+                except DataLossError, FileNotFoundError:  # a scrub reports it, and sets it aside
                     continue
                 closed = {
                     event.session_closed.session_id

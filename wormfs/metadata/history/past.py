@@ -125,7 +125,7 @@ def removed_through(folder: Path) -> int:
     """Entries up to this one were removed by `prune`."""
     try:
         return int((folder / _REMOVED).read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 

@@ -184,7 +184,7 @@ class DiskGuard:
         """As `set_copies`, while the log is being opened: the disks that it could go on with."""
         self.set_copies({disk: self._device(disk) for disk in disks})
 
-    def renewed(self) -> "DiskGuard":
+    def renewed(self) -> DiskGuard:
         """Close this guard, and return one for another log on the same disks, which knows those that hang."""
         self.close()
         guard = DiskGuard()

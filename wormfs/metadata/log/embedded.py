@@ -58,7 +58,7 @@ class EmbeddedLog:
         has_peers: bool = False,
         standby: Sequence[Path] = (),
         guard: DiskGuard | None = None,
-    ) -> "EmbeddedLog":
+    ) -> EmbeddedLog:
         """Recover the log on these disk folders, or make a new one on the first `copies` of them.
 
         `has_peers`, `standby`: see `recover`. `guard`: one that has been used on these disks already.
@@ -284,7 +284,7 @@ class EmbeddedLog:
         if after < self.last_sequence:
             raise DataLossError(f"{disk}: entry {after + 1} is damaged or trimmed")
 
-    async def watch(self, after: int) -> AsyncGenerator[LogRecord, None]:
+    async def watch(self, after: int) -> AsyncGenerator[LogRecord]:
         """Entries behind `after` for ever, as they come."""
         while True:
             for record in self.read(after):

@@ -168,7 +168,7 @@ class EtcdLog:
         yield from self._local.read(after)
         yield from [record for record in self._pending if record.sequence > after]
 
-    async def watch(self, after: int) -> AsyncGenerator[LogRecord, None]:
+    async def watch(self, after: int) -> AsyncGenerator[LogRecord]:
         """Committed entries behind `after`, for ever."""
         async for record in self._local.watch(after):
             yield record

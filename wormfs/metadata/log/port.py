@@ -41,7 +41,7 @@ class EventLog(Protocol):
     def read(self, after: int) -> Iterator[LogRecord]:
         """Entries behind `after`, in order. DataLossError when they are trimmed or damaged."""
 
-    def watch(self, after: int) -> AsyncGenerator[LogRecord, None]:
+    def watch(self, after: int) -> AsyncGenerator[LogRecord]:
         """Entries behind `after` for ever, as they come."""
 
     def trim(self, through: int) -> None:

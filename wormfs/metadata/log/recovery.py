@@ -284,7 +284,7 @@ def _large_checkpoint(here: dict[str, Path]) -> dict[Path, CheckpointInfo]:
             info = found[disk] = read_header(path)
             if path.stat().st_size != HEADER_BYTES + info.length_bytes:
                 return {}
-        except (ValueError, OSError, DataLossError):
+        except ValueError, OSError, DataLossError:
             return {}
     kinds = set(found.values())
     return found if len(kinds) == 1 and not is_checked_at_start(kinds.pop().length_bytes) else {}

@@ -103,7 +103,7 @@ class Machine:
         *,
         node: int = 0,
         clock: Callable[[], int] = wall_time_ns,
-    ) -> "Machine":
+    ) -> Machine:
         """Begin a mastership with a state that is at the log's end, and log this as its first entry.
 
         `node`: the master's number; 0 when it has none yet. `clock`: nanoseconds since 1970 UTC.
@@ -125,7 +125,7 @@ class Machine:
         segment_bytes: int = SEGMENT_BYTES,
         places: NodeFolders = NO_PLACES,
         guard: DiskGuard | None = None,
-    ) -> "Machine":
+    ) -> Machine:
         """Recover log and state from the `metadata` folders of these disk folders, or begin new ones.
 
         `copies`: disks that hold log and checkpoints (m + 1). `clock`: nanoseconds since 1970 UTC.

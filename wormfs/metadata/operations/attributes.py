@@ -35,7 +35,7 @@ GET_ATTR = Operation(
 )
 
 
-def _set_attr(state: "SqliteState", at: At, request: fs.SetAttrRequest) -> Decision:
+def _set_attr(state: SqliteState, at: At, request: fs.SetAttrRequest) -> Decision:
     wanted: dict[str, Any] = {
         field.name: value for field, value in request.ListFields() if field.name not in ("caller", "inode")
     }
@@ -69,7 +69,7 @@ TELL_READS = Operation(
 )
 
 
-def _read_link(state: "SqliteState", request: fs.ReadLinkRequest) -> fs.ReadLinkReply:
+def _read_link(state: SqliteState, request: fs.ReadLinkRequest) -> fs.ReadLinkReply:
     row = existing_inode(state, request.inode)
     if not row.link_target:
         raise InvalidError.about(request.inode, "is not a symlink")
@@ -87,7 +87,7 @@ READ_LINK = Operation(
 )
 
 
-def _get_xattr(state: "SqliteState", request: fs.GetXattrRequest) -> fs.GetXattrReply:
+def _get_xattr(state: SqliteState, request: fs.GetXattrRequest) -> fs.GetXattrReply:
     row, name = existing_inode(state, request.inode), request.name
     value = inline_values(row).get(name) if name in INLINE_FIELDS else state.inodes.xattr(row.inode, name)
     if value is None:
@@ -107,7 +107,7 @@ GET_XATTR = Operation(
 )
 
 
-def _list_xattrs(state: "SqliteState", request: fs.ListXattrsRequest) -> fs.ListXattrsReply:
+def _list_xattrs(state: SqliteState, request: fs.ListXattrsRequest) -> fs.ListXattrsReply:
     row = existing_inode(state, request.inode)
     names = ordinary_names(state.inodes.xattr_names(row.inode))
     return fs.ListXattrsReply(names=sorted([*names, *inline_values(row)]))

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from wormfs.metadata.state.sqlite_state import SqliteState
 
 
-def _open_file(state: "SqliteState", at: At, request: md.OpenFileRequest) -> Decision:
+def _open_file(state: SqliteState, at: At, request: md.OpenFileRequest) -> Decision:
     row = existing_inode(state, request.inode)
     check_content(row)
     if request.write:
@@ -68,7 +68,7 @@ CLOSE_FILES = Operation(
 )
 
 
-def _get_file_map(state: "SqliteState", request: md.GetFileMapRequest) -> md.FileMapReply:
+def _get_file_map(state: SqliteState, request: md.GetFileMapRequest) -> md.FileMapReply:
     row = existing_inode(state, request.inode)
     check_content(row)
     first = request.first_index
@@ -92,7 +92,7 @@ GET_FILE_MAP = Operation(
 )
 
 
-def _acquire_write_lease(state: "SqliteState", request: md.AcquireWriteLeaseRequest) -> md.FileMapReply:
+def _acquire_write_lease(state: SqliteState, request: md.AcquireWriteLeaseRequest) -> md.FileMapReply:
     row = existing_inode(state, request.inode)
     check_content(row)
     check_not_sealed(row.inode, row.flags)
@@ -129,7 +129,7 @@ def names_pack(request: md.CommitWriteRequest) -> bool:
     return len(stripes) == 1 and stripes[0].index == PACK_INDEX and stripes[0].file != 0
 
 
-def _commit_packed(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
+def _commit_packed(state: SqliteState, at: At, request: md.CommitWriteRequest) -> Decision:
     row, patches = existing_inode(state, request.inode), patch_records(request.patches)
     if len(patches) == 1 and len(patches[0].packed) == PATCH_BYTES and not request.extents:
         *patch, offset_bytes = newest(patches[0].packed)
@@ -139,7 +139,7 @@ def _commit_packed(state: "SqliteState", at: At, request: md.CommitWriteRequest)
     raise InvalidError.at(row.inode, "a pack comes with one patch for the whole file, and nothing else")
 
 
-def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) -> Decision:
+def _commit_write(state: SqliteState, at: At, request: md.CommitWriteRequest) -> Decision:
     if names_pack(request):
         written = _commit_packed(state, at, request)
     else:
@@ -149,7 +149,7 @@ def _commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest) 
     return written
 
 
-def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, session_id: int) -> Decision:
+def commit_write(state: SqliteState, at: At, request: md.CommitWriteRequest, session_id: int) -> Decision:
     """Decide a commit that names no pack. A delegated one has no caller of its own."""
     inline = inline_records(request.extents[:])
     is_long = bool(inline) and not inline[0].offset_bytes and request.size_bytes > INLINE_MAX_BYTES
@@ -169,7 +169,7 @@ def commit_write(state: "SqliteState", at: At, request: md.CommitWriteRequest, s
     )
 
 
-def _only_overwrites(state: "SqliteState", request: md.CommitWriteRequest) -> bool:
+def _only_overwrites(state: SqliteState, request: md.CommitWriteRequest) -> bool:
     """Whether a commit has only stripes, and each makes garbage of an old one."""
     inode, indexes = request.inode, [each.index for each in request.stripes]
     if request.extents or not indexes or max(indexes) >= OVERLAY_FIRST_INDEX or inode > NUMBER_MAX:
@@ -197,7 +197,7 @@ COMMIT_WRITE = Operation(
 )
 
 
-def _punch_hole(state: "SqliteState", at: At, request: md.PunchHoleRequest) -> Decision:
+def _punch_hole(state: SqliteState, at: At, request: md.PunchHoleRequest) -> Decision:
     return decide_punch(
         state,
         at,
@@ -221,7 +221,7 @@ PUNCH_HOLE = Operation(
 )
 
 
-def _share_range(state: "SqliteState", at: At, request: md.ShareRangeRequest) -> Decision:
+def _share_range(state: SqliteState, at: At, request: md.ShareRangeRequest) -> Decision:
     return decide_copy(
         state,
         at,
@@ -233,7 +233,7 @@ def _share_range(state: "SqliteState", at: At, request: md.ShareRangeRequest) ->
     )
 
 
-def _shared_range(_: "SqliteState", decision: Decision, sequence: int) -> md.ShareRangeReply:
+def _shared_range(_: SqliteState, decision: Decision, sequence: int) -> md.ShareRangeReply:
     (event,) = decision.events
     assert decision.inode is not None
     assert isinstance(event, RangeCopied)
@@ -260,7 +260,7 @@ SHARE_RANGE = Operation(
 master refuses to share a file that another session writes."""
 
 
-def _replace_stripe(state: "SqliteState", _: At, request: md.ReplaceStripeRequest) -> Decision:
+def _replace_stripe(state: SqliteState, _: At, request: md.ReplaceStripeRequest) -> Decision:
     return decide_replace_stripe(
         state,
         inode=request.inode,
@@ -271,7 +271,7 @@ def _replace_stripe(state: "SqliteState", _: At, request: md.ReplaceStripeReques
     )
 
 
-def files_of_stripe(state: "SqliteState", inode: int, index: int) -> Iterable[int]:
+def files_of_stripe(state: SqliteState, inode: int, index: int) -> Iterable[int]:
     """All files that share the stripe at this place."""
     stripe = state.content.stripe(inode, index)
     return {owner.inode for owner in owners_of(state, inode, stripe)} if stripe is not None else ()
@@ -288,7 +288,7 @@ REPLACE_STRIPE = Operation(
 """Only repair, inside the master, asks for this: no service has the method."""
 
 
-def _move_chunks(state: "SqliteState", _: At, request: md.MoveChunksRequest) -> Decision:
+def _move_chunks(state: SqliteState, _: At, request: md.MoveChunksRequest) -> Decision:
     decide = decide_adopt_chunks if request.found else decide_move_chunks
     return decide(
         state,
@@ -310,7 +310,7 @@ MOVE_CHUNKS = Operation(
 """Only the mover, inside the master, asks for this."""
 
 
-def _fold_patches(state: "SqliteState", _: At, request: md.FoldPatchesRequest) -> Decision:
+def _fold_patches(state: SqliteState, _: At, request: md.FoldPatchesRequest) -> Decision:
     files = [
         MovedRanges(each.inode, each.digest, patch_records(each.patches), each.keeps_stripes)
         for each in request.files
@@ -329,14 +329,14 @@ COMPACT_PATCHES = Operation(
 """Only compaction, inside the master, asks for this. A mount that writes one of the files flushes first."""
 
 
-def _append_slices(state: "SqliteState", at: At, request: AppendSlicesRequest) -> Decision:
+def _append_slices(state: SqliteState, at: At, request: AppendSlicesRequest) -> Decision:
     if not len(request.sources) == len(request.offsets_bytes) == len(request.lengths_bytes):
         raise InvalidError("each slice needs a source, an offset and a length")
     slices = list(map(Slice, request.sources, request.offsets_bytes, request.lengths_bytes))
     return decide_append(state, at, inode=request.inode, offset_bytes=request.offset_bytes, slices=slices)
 
 
-def _appended(_: "SqliteState", decision: Decision, sequence: int) -> AppendSlicesReply:
+def _appended(_: SqliteState, decision: Decision, sequence: int) -> AppendSlicesReply:
     event = next(each for each in decision.events if isinstance(each, SlicesAppended))
     assert decision.inode is not None
     gaps = [Gap(**each._asdict()) for each in event.gaps]

@@ -48,7 +48,7 @@ def change_of(command: md.OwnCommand) -> tuple[Operation[Any, Any], Any]:
     return _CHANGES[kind], getattr(command, kind)
 
 
-def _whole_file(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
+def _whole_file(state: SqliteState, at: At, command: md.OwnCommand) -> Decision:
     commit = command.commit_write
     return decide_whole_file(
         state,
@@ -63,7 +63,7 @@ def _whole_file(state: "SqliteState", at: At, command: md.OwnCommand) -> Decisio
     )
 
 
-def _decide(state: "SqliteState", at: At, command: md.OwnCommand) -> Decision:
+def _decide(state: SqliteState, at: At, command: md.OwnCommand) -> Decision:
     """Decide the command again. Raises StaleError unless it changes the same inodes as in the mount."""
     operation, change = change_of(command)
     if operation is names.MAKE_NODE:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from wormfs.metadata.state.sqlite_state import SqliteState
 
 
-def _pack_files(state: "SqliteState", _: At, request: md.PackFilesRequest) -> Decision:
+def _pack_files(state: SqliteState, _: At, request: md.PackFilesRequest) -> Decision:
     return decide_pack(
         state,
         holder=request.holder,
@@ -57,7 +57,7 @@ PACK_FILES = Operation(
 )
 
 
-def _merge_packs(state: "SqliteState", _: At, request: md.MergePacksRequest) -> Decision:
+def _merge_packs(state: SqliteState, _: At, request: md.MergePacksRequest) -> Decision:
     packs = zip(request.stripe_ids, request.runs, strict=True)
     stripe = written_stripe(request.stripe)
     return decide_merge_packs(state, holder=request.holder, share=request.share, stripe=stripe, packs=packs)
@@ -74,7 +74,7 @@ MERGE_PACKS = Operation(
 )
 
 
-def _merge_stripes(state: "SqliteState", _: At, request: md.MergeStripesRequest) -> Decision:
+def _merge_stripes(state: SqliteState, _: At, request: md.MergeStripesRequest) -> Decision:
     return decide_merge(
         state,
         freed=FileStripe(request.inode, stripe_record(request.freed)),
@@ -91,7 +91,7 @@ MERGE_STRIPES = Operation(
 )
 
 
-def _clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
+def _clone_step(state: SqliteState, at: At, request: snapshots_pb2.CloneStepRequest) -> Decision:
     source = request.source
     if request.xattrs_after:
         step = decide_clone_attributes(
@@ -113,7 +113,7 @@ def _clone_step(state: "SqliteState", at: At, request: snapshots_pb2.CloneStepRe
     return with_cloned_record(state, at, source, made)
 
 
-def _clone_reply(state: "SqliteState", decision: Decision, _: int) -> snapshots_pb2.CloneStepReply:
+def _clone_reply(state: SqliteState, decision: Decision, _: int) -> snapshots_pb2.CloneStepReply:
     assert decision.inode is not None
     reply = snapshots_pb2.CloneStepReply(
         inode=decision.inode.inode, xattrs_after=xattrs_after(decision.events)
@@ -142,7 +142,7 @@ CLONE_STEP = Operation(
 """Only clones and restores, inside the master, ask for this."""
 
 
-def _lock_step(state: "SqliteState", at: At, request: retention_pb2.LockStepRequest) -> Decision:
+def _lock_step(state: SqliteState, at: At, request: retention_pb2.LockStepRequest) -> Decision:
     if request.HasField("change"):
         return decide_file_lock(state, at, request.inode, change_record(request.change, at.time_ns))
     return decide_due(state, at, request.inode)
@@ -171,7 +171,7 @@ def step_for(asker: Asker) -> trash_pb2.UndeleteStepRequest:
     )
 
 
-def _undelete_step(state: "SqliteState", at: At, request: trash_pb2.UndeleteStepRequest) -> Decision:
+def _undelete_step(state: SqliteState, at: At, request: trash_pb2.UndeleteStepRequest) -> Decision:
     if not request.parent:
         return decide_finish(state, at, request.number)
     user = User(request.uid, 0, frozenset(request.groups)) if request.HasField("uid") else None

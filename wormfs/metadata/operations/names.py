@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from wormfs.metadata.state.sqlite_state import SqliteState
 
 
-def resolve_child(state: "SqliteState", parent: int, name: bytes) -> Inode:
+def resolve_child(state: SqliteState, parent: int, name: bytes) -> Inode:
     """The inode behind a name, '.', '..' and `.snapshots` included.
 
     "." also works for files: kernels look it up to turn a file handle (of NFS, for example) into an inode.
@@ -64,14 +64,14 @@ def resolve_child(state: "SqliteState", parent: int, name: bytes) -> Inode:
     return row
 
 
-def _looked_up(state: "SqliteState", request: fs.LookupRequest) -> Iterable[int | None]:
+def _looked_up(state: SqliteState, request: fs.LookupRequest) -> Iterable[int | None]:
     if request.name == b"..":
         holder = state.inodes.get(request.parent)
         return () if holder is None else (holder.parent,)
     return (state.names.get(request.parent, request.name),)
 
 
-def _look_up(state: "SqliteState", request: fs.LookupRequest) -> fs.AttrReply:
+def _look_up(state: SqliteState, request: fs.LookupRequest) -> fs.AttrReply:
     row = resolve_child(state, request.parent, request.name)
     reply = attr_reply(row, state.head.applied)
     # The master must hear of an open in a snapshot: deleting the snapshot recalls only the open files.
@@ -93,7 +93,7 @@ LOOKUP = Operation(
 )
 
 
-def _listed(state: "SqliteState", request: fs.ReadDirRequest) -> Iterable[int]:
+def _listed(state: SqliteState, request: fs.ReadDirRequest) -> Iterable[int]:
     if request.ahead or not request.want_attributes:
         return ()
     return [inode for _, inode in state.names.page(request.inode, request.after, page_limit(request))]
@@ -158,7 +158,7 @@ READ_TREE = Operation(
 
 
 def make_node(
-    state: "SqliteState", at: At, request: fs.MakeNodeRequest, granted: Granted | None = None
+    state: SqliteState, at: At, request: fs.MakeNodeRequest, granted: Granted | None = None
 ) -> Decision:
     """Decide a MakeNode request."""
     if request.unnamed:
@@ -220,18 +220,18 @@ LINK = Operation(
 )
 
 
-def _check_removed(state: "SqliteState", request: fs.UnlinkRequest | fs.RemoveDirRequest) -> None:
+def _check_removed(state: SqliteState, request: fs.UnlinkRequest | fs.RemoveDirRequest) -> None:
     """Check a removal's condition. For a missing name NotFoundError comes first, as in HTTP."""
     if request.HasField("condition"):
         check_condition(to_condition(request.condition), existing_child(state, request.parent, request.name))
 
 
-def _unlink(state: "SqliteState", at: At, request: fs.UnlinkRequest) -> Decision:
+def _unlink(state: SqliteState, at: At, request: fs.UnlinkRequest) -> Decision:
     _check_removed(state, request)
     return decide_unlink(state, at, parent=request.parent, name=request.name)
 
 
-def _remove_dir(state: "SqliteState", at: At, request: fs.RemoveDirRequest) -> Decision:
+def _remove_dir(state: SqliteState, at: At, request: fs.RemoveDirRequest) -> Decision:
     _check_removed(state, request)
     return decide_remove_dir(state, at, parent=request.parent, name=request.name)
 
@@ -263,7 +263,7 @@ REMOVE_DIR = Operation(
 )
 
 
-def _rename(state: "SqliteState", at: At, request: fs.RenameRequest) -> Decision:
+def _rename(state: SqliteState, at: At, request: fs.RenameRequest) -> Decision:
     if request.HasField("condition"):
         existing_child(state, request.parent, request.name)
         replaced = state.names.get(request.new_parent, request.new_name)
@@ -302,7 +302,7 @@ UNLINK_IF = replace(UNLINK, method=m.METADATA_UNLINK_IF)
 REMOVE_DIR_IF = replace(REMOVE_DIR, method=m.METADATA_REMOVE_DIR_IF)
 
 
-def _publish(state: "SqliteState", at: At, request: md.PublishFileRequest) -> Decision:
+def _publish(state: SqliteState, at: At, request: md.PublishFileRequest) -> Decision:
     condition = to_condition(request.condition) if request.HasField("condition") else None
     to = Destination(request.new_parent, request.new_name, request.exclusive, condition, request.preserve)
     user = User(request.uid, 0, frozenset(request.groups)) if request.uid else None  # it makes no inode
@@ -313,7 +313,7 @@ def _publish(state: "SqliteState", at: At, request: md.PublishFileRequest) -> De
     return decide_publish(state, at, inode=request.inode, source=source, to=to, user=user)
 
 
-def _reply(_: "SqliteState", decision: Decision, sequence: int) -> md.DirectoriesReply:
+def _reply(_: SqliteState, decision: Decision, sequence: int) -> md.DirectoriesReply:
     row = decision.inode
     return md.DirectoriesReply(published=None if row is None else attr_reply(row, sequence).attributes)
 

@@ -130,7 +130,7 @@ def _found(tree: BucketTree, request: pb.FindObjectRequest) -> Stored | None:
     return found
 
 
-def _find(state: "SqliteState", request: pb.FindObjectRequest) -> pb.FindObjectReply:
+def _find(state: SqliteState, request: pb.FindObjectRequest) -> pb.FindObjectReply:
     tree, reply = _tree(state, request), pb.FindObjectReply()
     found = _found(tree, request)
     if request.to_write:
@@ -200,7 +200,7 @@ def _add_item(reply: pb.ListObjectsReply, item: Listed, kind: int) -> None:
         added.mtime_ns = row.birth_ns
 
 
-def _list(state: "SqliteState", request: pb.ListObjectsRequest) -> pb.ListObjectsReply:
+def _list(state: SqliteState, request: pb.ListObjectsRequest) -> pb.ListObjectsReply:
     page, kind = _page(_tree(state, request), request), request.kind
     reply = pb.ListObjectsReply(next_start=page.next_start, next_after_id=page.next_after_id)
     reply.prefixes.extend([each.decode(errors="replace") for each in page.prefixes])
@@ -235,7 +235,7 @@ LIST_OBJECTS = Operation(
 
 def _command(
     method: m.Method[Any, Any],
-    decide: Callable[["SqliteState", At, Any], Decision],
+    decide: Callable[[SqliteState, At, Any], Decision],
     visit: Callable[[BucketTree, Any], object],
     *more_inodes: str,
     grows: bool = True,
@@ -271,7 +271,7 @@ def _reach_put(tree: BucketTree, request: pb.PutObjectRequest) -> None:
         _reach_upload(tree, request.key, request.upload)
 
 
-def _put(state: "SqliteState", at: At, request: pb.PutObjectRequest) -> Decision:
+def _put(state: SqliteState, at: At, request: pb.PutObjectRequest) -> Decision:
     key, record = request.key, unpack_record(request.record)
     check_key(key)
     editor, reply = _editor(state, at, request), pb.ObjectOutcome(time_ns=at.time_ns)
@@ -329,7 +329,7 @@ def _delete_one(editor: BucketEditor, deletion: pb.ObjectDeletion, *, bypass: bo
     return changes.delete_object(editor, deletion.key, deletion.version, condition, bypass_governance=bypass)
 
 
-def _delete(state: "SqliteState", at: At, request: pb.DeleteObjectsRequest) -> Decision:
+def _delete(state: SqliteState, at: At, request: pb.DeleteObjectsRequest) -> Decision:
     batch, reply = _editor(state, at, request), pb.DeleteObjectsReply()
     only_deletes = True  # markers that hide nothing could grow without a limit
     for deletion in _first_deletions(request):
@@ -357,7 +357,7 @@ def _delete(state: "SqliteState", at: At, request: pb.DeleteObjectsRequest) -> D
 DELETE_OBJECTS = _command(m.METADATA_DELETE_OBJECTS, _delete, _reach_deleted, grows=False)
 
 
-def _update(state: "SqliteState", at: At, request: pb.UpdateObjectRequest) -> Decision:
+def _update(state: SqliteState, at: At, request: pb.UpdateObjectRequest) -> Decision:
     check_key(request.key)
     editor, which, retention = _editor(state, at, request), request.WhichOneof("update"), request.retention
     update = changes.Update(
@@ -386,7 +386,7 @@ def _makes_private(request: pb.UpdateObjectRequest) -> bool:
 UPDATE_OBJECT = _command(m.METADATA_UPDATE_OBJECT, _update, _reach_updated, shrinks=_makes_private)
 
 
-def _configure(state: "SqliteState", at: At, request: pb.ConfigureBucketRequest) -> Decision:
+def _configure(state: SqliteState, at: At, request: pb.ConfigureBucketRequest) -> Decision:
     editor, lock = _editor(state, at, request), request.object_lock
     rule = Rule(mode_record(lock.mode), lock.period_s) if lock.mode else None
     configure_bucket(

@@ -2,7 +2,9 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import Message
 
 from wormfs.core.auth.access import Permission
 from wormfs.core.model.snapshot_inodes import check_real
@@ -14,7 +16,7 @@ if TYPE_CHECKING:  # mounts read these records, and have no SQLite state
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Operation(Generic[Request, Reply]):
+class Operation[Request: Message, Reply: Message]:
     """One operation of the Metadata service.
 
     With `answer` it is a query, with `decide` a command. One that has neither changes or asks for sessions,
@@ -43,18 +45,18 @@ class Operation(Generic[Request, Reply]):
 
     # What it does to the metadata
 
-    answer: Callable[["SqliteState", Request], Reply] | None = None
+    answer: Callable[[SqliteState, Request], Reply] | None = None
     """Makes the reply from the state, and changes nothing."""
-    decide: Callable[["SqliteState", At, Request], Decision] | None = None
+    decide: Callable[[SqliteState, At, Request], Decision] | None = None
     """Checks the request against the state and returns the events to log. Changes nothing itself."""
-    make_reply: Callable[["SqliteState", Decision, int], Reply] | None = None
+    make_reply: Callable[[SqliteState, Decision, int], Reply] | None = None
     """Makes a command's reply; None: an empty one. The command's log entry contains the reply, so the reply
     is made first, from the state before the command. The last argument is the entry's sequence number."""
     grows: bool = False
     """The metadata grows: the request is refused while the disk of the metadata is nearly full."""
     shrinks: Callable[[Request], bool] = lambda _request: False
     """True for the requests that are taken even then."""
-    frees_chunks: Callable[["SqliteState", Request], bool] = lambda _state, _request: False
+    frees_chunks: Callable[[SqliteState, Request], bool] = lambda _state, _request: False
     """True for requests that trade old chunks for new ones, which may be what has filled the metadata's disk.
     They are taken only if that can be the cause, because they may never end, and would use up the reserve."""
     speculative: bool = False
@@ -64,7 +66,7 @@ class Operation(Generic[Request, Reply]):
 
     # Inodes and leases
 
-    reaches: Callable[["SqliteState", Request], Iterable[int | None]] = lambda _state, _request: ()
+    reaches: Callable[[SqliteState, Request], Iterable[int | None]] = lambda _state, _request: ()
     """Inodes whose attributes or content the request reads or changes. If another session has the write
     lease of one, the master recalls that lease first. None stands for a name that does not exist."""
     describes: Callable[[Request, Reply], Iterable[int]] = lambda _request, _reply: ()

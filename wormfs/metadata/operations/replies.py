@@ -30,7 +30,7 @@ def attr_reply(row: Inode, sequence: int) -> fs.AttrReply:
     return reply
 
 
-def map_reply(state: "SqliteState", row: Inode, first: int = 0, count: int = 0) -> md.FileMapReply:
+def map_reply(state: SqliteState, row: Inode, first: int = 0, count: int = 0) -> md.FileMapReply:
     """A page of a file's map: its stripes, and every patch, overlay and inline range within."""
     count = min(count or FILE_MAP_PAGE_DEFAULT, MAP_PAGE_MAX)
     reply = md.FileMapReply(
@@ -51,14 +51,14 @@ def map_reply(state: "SqliteState", row: Inode, first: int = 0, count: int = 0) 
     return reply
 
 
-def changed_attributes(_: "SqliteState", decision: Decision, sequence: int) -> fs.AttrReply:
+def changed_attributes(_: SqliteState, decision: Decision, sequence: int) -> fs.AttrReply:
     """The attributes of the inode that a command changed."""
     if decision.inode is None:
         return fs.AttrReply()
     return attr_reply(decision.inode, sequence)
 
 
-def opened_file(state: "SqliteState", decision: Decision, sequence: int) -> md.FileMapReply:
+def opened_file(state: SqliteState, decision: Decision, sequence: int) -> md.FileMapReply:
     """The map of a file that a command made, emptied or found."""
     row = decision.inode
     if row is None:

@@ -15,7 +15,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import chain, filterfalse, islice
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from wormfs.core.errors import DataLossError, UnavailableError
 from wormfs.metadata.database import connect, copy_compact, corruption, is_checked_at_start, is_damage
@@ -39,7 +39,6 @@ STAGING_PASSES = 3
 """Each pass applies what came during the one before, so little is left for the event loop."""
 STAGED_LAG_MAX = 500
 """So many entries that a copy lacks are left to the event loop."""
-Opened = TypeVar("Opened", bound=SqliteState | None)
 logger = logging.getLogger(__name__)
 
 
@@ -119,7 +118,9 @@ def open_state(
     return opened
 
 
-def _guarded(log: EmbeddedLog, disk: Path, open_one: Callable[[], Opened]) -> Opened:
+def _guarded[Opened: SqliteState | None](
+    log: EmbeddedLog, disk: Path, open_one: Callable[[], Opened]
+) -> Opened:
     """Open a state on a disk that may hang. Then the disk loses its copy, and DiskHangError is raised."""
     made: list[Opened] = []
 

@@ -28,7 +28,7 @@ def page_limit(request: fs.ReadDirRequest) -> int:
     return min(request.limit or LISTING_PAGE_DEFAULT, LISTING_PAGE_MAX)
 
 
-def _acl_bytes(state: "SqliteState", page: Sequence[tuple[bytes, Inode]]) -> list[int]:
+def _acl_bytes(state: SqliteState, page: Sequence[tuple[bytes, Inode]]) -> list[int]:
     """The running total over a page; empty in a cluster without ACLs."""
     is_used = state.inodes.inline_xattrs_used
     return list(accumulate([len(row.inline_xattrs) for _, row in page])) if is_used else []
@@ -39,7 +39,7 @@ def _fitting(totals: list[int], limit: int) -> int:
     return min(limit, bisect_right(totals, PAGE_ACLS_MAX_BYTES)) if totals else limit
 
 
-def read_dir(state: "SqliteState", request: fs.ReadDirRequest) -> fs.ReadDirReply:
+def read_dir(state: SqliteState, request: fs.ReadDirRequest) -> fs.ReadDirReply:
     """A page of a directory."""
     if not existing_inode(state, request.inode).is_dir:
         raise NotDirectoryError(f"inode {request.inode} is not a directory")
@@ -57,7 +57,7 @@ def read_dir(state: "SqliteState", request: fs.ReadDirRequest) -> fs.ReadDirRepl
     return reply
 
 
-def read_tree(state: "SqliteState", request: md.ReadTreeRequest) -> md.ReadTreeReply:
+def read_tree(state: SqliteState, request: md.ReadTreeRequest) -> md.ReadTreeReply:
     """List directories and everything below them, depth first.
 
     Ends at the requested number of entries, or after the directory that exceeds the requested content.
@@ -87,12 +87,12 @@ def read_tree(state: "SqliteState", request: md.ReadTreeRequest) -> md.ReadTreeR
     return reply
 
 
-def add_file(state: "SqliteState", reply: fs.ReadDirReply, name: bytes, row: Inode) -> None:
+def add_file(state: SqliteState, reply: fs.ReadDirReply, name: bytes, row: Inode) -> None:
     """Add the entry of one file to a page, with its content if the file is small."""
     _add_entries(state, reply, [(name, row)], 1)
 
 
-def without_xattrs(state: "SqliteState", page: Sequence[tuple[bytes, Inode]]) -> set[int]:
+def without_xattrs(state: SqliteState, page: Sequence[tuple[bytes, Inode]]) -> set[int]:
     """The inodes for DirEntry.lacks_xattrs. What a snapshot or a mirror's target shows is not looked at."""
     mirrored = state.mirrors.read_only
     inodes = [row.inode for _, row in page if row.inode < MADE_UP and row.share not in mirrored]
@@ -100,7 +100,7 @@ def without_xattrs(state: "SqliteState", page: Sequence[tuple[bytes, Inode]]) ->
 
 
 def _add_entries(
-    state: "SqliteState",
+    state: SqliteState,
     reply: fs.ReadDirReply,
     page: Sequence[tuple[bytes, Inode]],
     content_bytes: int,
@@ -125,7 +125,7 @@ def _add_entries(
     return told_bytes
 
 
-def _add_content(state: "SqliteState", row: Inode, entry: fs.DirEntry) -> int:
+def _add_content(state: SqliteState, row: Inode, entry: fs.DirEntry) -> int:
     """Add the content of a small file to its entry; returns how many bytes this adds to the reply."""
     if row.size_bytes > SMALL_STRIPES * row.stripe_size_bytes:
         return 0

@@ -4,7 +4,6 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import TypeVar
 
 from wormfs.core.errors import DataLossError
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX
@@ -15,7 +14,6 @@ from wormfs.core.model.snapshot_inodes import MADE_UP, number_in, parts_of, real
 from wormfs.metadata.state.content import SqliteContent
 from wormfs.metadata.state.undo_records import SqliteUndoRecords
 
-T = TypeVar("T")
 _NOW = NUMBER_MAX
 """Among the numbers of snapshots: the real rows."""
 _HAS_KEPT = "SELECT " + " OR ".join(
@@ -53,7 +51,7 @@ _MAPS = "SELECT ?3" + "".join(
 )
 
 
-def _shown(versions: Mapping[int, T], snapshot: int) -> int:
+def _shown[T](versions: Mapping[int, T], snapshot: int) -> int:
     """Which of the versions of a row a snapshot shows."""
     return min([number for number in versions if number >= snapshot], default=_NOW)
 

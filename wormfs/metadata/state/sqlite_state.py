@@ -94,7 +94,7 @@ class SqliteState:
     """Implements wormfs.core.state.State. Not thread safe. Raises sqlite3.Error when the disk fails."""
 
     @classmethod
-    def at(cls, path: Path, *, needs_sums: bool = True) -> "SqliteState":
+    def at(cls, path: Path, *, needs_sums: bool = True) -> SqliteState:
         """The state in a file, which is made if need be. Raises OSError, too."""
         connection = connect_first(path, needs_sums=needs_sums)
         try:

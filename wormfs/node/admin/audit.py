@@ -62,7 +62,7 @@ async def search(
     yield reply
 
 
-async def _newest_first(cluster: Cluster, request: pb.SearchAuditRequest) -> AsyncGenerator[Record, None]:
+async def _newest_first(cluster: Cluster, request: pb.SearchAuditRequest) -> AsyncGenerator[Record]:
     """All records in the order of their times; what may be missing is a record with `problem`."""
     trails = [_Trail(cluster, node, request) for node in cluster.nodes.trusted()]
     async with trio.open_nursery() as nursery:
@@ -124,7 +124,7 @@ class _Trail:
             self._request.before = self.records[-1]["number"]
 
 
-async def _changes(cluster: Cluster, wanted: AuditQuery) -> AsyncGenerator[Record, None]:
+async def _changes(cluster: Cluster, wanted: AuditQuery) -> AsyncGenerator[Record]:
     """Changes of files, from the metadata log."""
     if cluster.past is None:
         yield {"problem": "changes of files are not kept: set audit.folder, or home, of the master's node"}

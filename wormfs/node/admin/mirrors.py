@@ -4,7 +4,6 @@ import math
 import secrets
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import aclosing
-from typing import TypeVar
 
 import trio
 
@@ -57,7 +56,6 @@ from wormfs.workers.mirroring.site import PAST_STEP_S, InterruptedWorkError
 from wormfs.workers.mirroring.users import withhold_secrets
 from wormfs.workers.mirroring.verifying import verify
 
-Limited = TypeVar("Limited", Mirror, MirrorPeer)
 _VALID_S, _VALID_MAX_S = 86400, 30 * 86400
 _ADDRESSES_MAX = 32
 _RATE_MIN_BYTES = 16 << 10
@@ -215,7 +213,7 @@ async def _peer_for(cluster: Cluster, keeper: MirrorKeeper, request: pb.AddMirro
     return await _add_peer(cluster, keeper, peer, token.secret)
 
 
-def _with_limits(record: Limited, limits: pb.MirrorLimits) -> Limited:
+def _with_limits[Limited: (Mirror, MirrorPeer)](record: Limited, limits: pb.MirrorLimits) -> Limited:
     if max(limits.keep_bytes, limits.rate_bytes) > NUMBER_MAX or 0 < limits.rate_bytes < _RATE_MIN_BYTES:
         raise InvalidError("a limit is out of range: the least bandwidth is 16 KiB a second")
     given = {

@@ -85,7 +85,7 @@ def _may_follow(machine: Machine, principal: Principal, path: bytes, *, above: i
                 if _is_inside(state, principal, row) and not _may_enter(state, principal, row, above):
                     return False
                 walk.found(_child(state, row, name))
-        except (NotFoundError, NotDirectoryError):
+        except NotFoundError, NotDirectoryError:
             return _is_inside(state, principal, walk.current)
         is_inside = _is_inside(state, principal, walk.current)
         return is_inside and (walk.is_missing or _may_enter(state, principal, walk.current, last))

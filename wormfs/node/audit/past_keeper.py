@@ -97,7 +97,7 @@ class PastKeeper:
 
     async def search(
         self, wanted: AuditQuery, fill: Callable[[LogSpan], Awaitable[None]]
-    ) -> AsyncGenerator[dict[str, Any], None]:
+    ) -> AsyncGenerator[dict[str, Any]]:
         """The wanted changes, from new to old; a record with `problem` says what may be missing.
 
         `fill` is called for each part of the log that this replica never had, and may `take` it from others.
@@ -134,9 +134,7 @@ class PastKeeper:
                     return EventBatch(events, *result["batch"])
         raise UnavailableError("the events cannot be read now; the log of the master's node says why")
 
-    async def _results(
-        self, task: Task, fill: Callable[[LogSpan], Awaitable[None]]
-    ) -> AsyncGenerator[Any, None]:
+    async def _results(self, task: Task, fill: Callable[[LogSpan], Awaitable[None]]) -> AsyncGenerator[Any]:
         async with _program(task) as process, aclosing(_lines(process)) as lines:
             async for line in lines:
                 told = json.loads(line)
@@ -201,7 +199,7 @@ def _waiting(folders: list[Path]) -> int:
 
 
 @asynccontextmanager
-async def _program(task: Task) -> AsyncGenerator[trio.Process, None]:
+async def _program(task: Task) -> AsyncGenerator[trio.Process]:
     """The program at work on a task; it ends with the block."""
     command = [sys.executable, "-P", "-m", "wormfs.metadata.history"]
     process = await trio.lowlevel.open_process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
@@ -218,7 +216,7 @@ async def _program(task: Task) -> AsyncGenerator[trio.Process, None]:
                     await stream.aclose()
 
 
-async def _lines(process: trio.Process) -> AsyncGenerator[bytes, None]:
+async def _lines(process: trio.Process) -> AsyncGenerator[bytes]:
     """The lines that the program prints."""
     assert process.stdout is not None
     rest = b""

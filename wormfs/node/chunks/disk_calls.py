@@ -5,15 +5,13 @@ from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextvars import copy_context
 from pathlib import Path
-from typing import Generic, TypeVar
 
 ANSWER_S = 5.0
 """How long a node waits for a disk before it goes on with the others."""
 NO_ANSWER = f"no answer within {ANSWER_S:g} s"
-T = TypeVar("T")
 
 
-class DiskCalls(Generic[T]):
+class DiskCalls[T]:
     """Each call has its own thread. A disk gets no further call while one is running there."""
 
     def __init__(self, discard: Callable[[T], object] = bool) -> None:
@@ -26,7 +24,7 @@ class DiskCalls(Generic[T]):
         """The disks whose calls had not ended when `each` returned."""
         return list(self._running)
 
-    def each(self, disks: Iterable[Path], function: Callable[[Path], T]) -> dict[Path, "Future[T]"]:
+    def each(self, disks: Iterable[Path], function: Callable[[Path], T]) -> dict[Path, Future[T]]:
         """Call the function for these disks; returns the calls that have ended, in the disks' order. Blocks.
 
         A call that is late is returned by a later `each` for its disk. The time counts again from the first
@@ -50,7 +48,7 @@ class DiskCalls(Generic[T]):
                 call.add_done_callback(lambda ended: ended.exception() or self._discard(ended.result()))
 
 
-def _start(function: Callable[[Path], T], disk: Path) -> "Future[T]":
+def _start[T](function: Callable[[Path], T], disk: Path) -> Future[T]:
     call: Future[T] = Future()
 
     def run() -> None:

@@ -186,7 +186,7 @@ def _call(config: NodeConfig, method: m.Method[m.Request, m.Reply], request: m.R
 
     try:
         return trio.run(call)
-    except (ProtocolError, RefusedError):  # an older program, or a hosted node
+    except ProtocolError, RefusedError:  # an older program, or a hosted node
         raise _NodeAbsentError from None
     except UnavailableError:
         if is_connected:

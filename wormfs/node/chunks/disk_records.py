@@ -89,7 +89,7 @@ def parse_smart(output: bytes, errors: bytes = b"") -> Smart:
             messages = found.get("smartctl", {}).get("messages", [])
             return Smart(printable_line(messages[0]["string"]) if messages else "the drive has no SMART")
         return _values(found)
-    except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
+    except ValueError, TypeError, KeyError, AttributeError, OverflowError:
         return Smart(
             printable_line(errors.decode(errors="replace")) or "the output of smartctl cannot be understood"
         )

@@ -107,6 +107,6 @@ def _is_in_place(disk: Disk) -> bool:
     """Whether the disk is still at its path. After an unmount it counts as online for some seconds."""
     try:
         identity = read_identity(disk.path)
-    except (DiskError, OSError):
+    except DiskError, OSError:
         return False
     return identity is not None and identity["uuid"] == disk.uuid

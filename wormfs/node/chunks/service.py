@@ -286,7 +286,7 @@ class ChunkService:
         get = partial(self._store().get, upkeep=True) if request.upkeep else self._store().get
         try:
             found = await get(request.disk, key, request.offset_bytes, request.length_bytes)
-        except (ChunkError, NotFoundError):
+        except ChunkError, NotFoundError:
             self._note_unreadable(request.disk, key)
             raise
         reply = chunk_pb2.GetChunkReply(offset_bytes=found.offset_bytes, checksums=found.checksums)

@@ -93,7 +93,7 @@ class FastDisks:
         for folder in filterfalse(self.has_failed, folders.remembered(self._config, self.pointers)):
             try:
                 await self._calls.on(folder, self._claim, folder)
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 continue
             except OSError as error:
                 if folder in self._fast:  # else it was never used

@@ -64,7 +64,7 @@ class OwnMember:
         if failure is not None:
             raise failure
 
-    async def _keep(self, status: "_Once") -> None:
+    async def _keep(self, status: _Once) -> None:
         if not self._state.given.metadata.automatic:
             return await self.member.run(task_status=status)
         causes = RepeatFilter()

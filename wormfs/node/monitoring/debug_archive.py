@@ -151,7 +151,7 @@ def _log_lines(record: dict[str, Any]) -> str:
     template, values = record["template"], tuple(record["values"])
     try:
         message = template % values if values else template
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         message = f"{template} {values}"
     when = datetime.fromtimestamp(record["time_s"], UTC).isoformat(timespec="milliseconds")
     more = filter(None, [*record.get("stack", ()), record.get("error")])

@@ -171,7 +171,7 @@ def _open(
         raise WormError(f"{host}: {_reason(error.reason)}") from None
     except OSError as error:
         raise WormError(f"{host}: {_reason(error)}") from None
-    except (http.client.HTTPException, UnicodeError):
+    except http.client.HTTPException, UnicodeError:
         raise WormError(f"{host} gives no HTTP answer: check the URL") from None
 
 

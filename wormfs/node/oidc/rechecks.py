@@ -60,7 +60,7 @@ class Rechecks:
     """The rounds of the worker `oidc`. It keeps `cluster.oidc` up to date."""
 
     def __init__(
-        self, cluster: Cluster, config: OidcConfig, users: OidcUsers, client: "OidcClient | None"
+        self, cluster: Cluster, config: OidcConfig, users: OidcUsers, client: OidcClient | None
     ) -> None:
         """Without a client, accounts are only suspended when their time is over."""
         self._cluster = cluster
@@ -131,7 +131,7 @@ class Rechecks:
         if age_s >= self._config.recheck_s and self._users.is_ours(account, known):
             await self._recheck(client, account, known)
 
-    async def _recheck(self, client: "OidcClient", account: Account, known: Membership) -> None:
+    async def _recheck(self, client: OidcClient, account: Account, known: Membership) -> None:
         users = self._users
 
         def store(membership: Membership, why: str = "") -> None:

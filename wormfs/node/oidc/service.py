@@ -44,7 +44,7 @@ _TOKEN_KEPT_S = 60.0
 log = logging.getLogger(__name__)
 
 
-def _new_client(config: OidcConfig) -> "OidcClient":
+def _new_client(config: OidcConfig) -> OidcClient:
     from wormfs.security.oidc.client import OidcClient  # noqa: PLC0415 - most clusters never need it
 
     return OidcClient(config)
@@ -113,7 +113,7 @@ class OidcService:
             nursery.cancel_scope.cancel()
 
     @asynccontextmanager
-    async def _asking(self) -> AsyncIterator[tuple["OidcClient", OidcUsers]]:
+    async def _asking(self) -> AsyncIterator[tuple[OidcClient, OidcUsers]]:
         """A client, and the users of the same issuer."""
         try:
             with trio.fail_after(_WAIT_S):

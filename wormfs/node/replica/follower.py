@@ -45,7 +45,7 @@ class Follower:
         master: Sequence[str],
         *,
         checked: Callable[[], None],
-        rescue: Callable[[int, "Follower"], Awaitable[None]],
+        rescue: Callable[[int, Follower], Awaitable[None]],
     ) -> None:
         """`master`: its addresses; none: follow by etcd alone. `checked` is called after each catching up.
 

@@ -176,7 +176,7 @@ def _enroll(config: NodeConfig, joiner: Joiner, servers: Sequence[str]) -> clust
     try:
         attempt = partial(join, joiner, servers, config.security_folder)
         use(trio.run(partial(retry, attempt, on=UnavailableError, pause_s=_PAUSE_S, limit_s=_ANSWER_S)))
-    except (NotPermittedError, InvalidError, WrongClusterError):
+    except NotPermittedError, InvalidError, WrongClusterError:
         if is_first_try:  # only the key for the request is there
             shutil.rmtree(config.security_folder, ignore_errors=True)
         raise

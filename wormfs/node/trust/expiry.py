@@ -64,6 +64,6 @@ def _deciding(file: Path, *, is_bundle: bool) -> x509.Certificate | None:
     """The certificate with which a file ends. A bundle of CAs may keep old ones beside the one in use."""
     try:
         found = x509.load_pem_x509_certificates(file.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None  # the part that uses the file reports that
     return max(found, key=lambda each: each.not_valid_after_utc) if is_bundle else found[0]

@@ -58,7 +58,7 @@ class Form:
                     "on_part_end": self._on_part_end,
                 },
             )
-        except (KeyError, ValueError, TypeError):
+        except KeyError, ValueError, TypeError:
             raise _malformed() from None
         if kind.lower() != b"multipart/form-data":
             raise _malformed()
@@ -87,7 +87,7 @@ class Form:
             raise _malformed()
         try:
             self._parser.write(bytes(self._buffer[:count]))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise _malformed() from None
         return count
 
@@ -124,7 +124,7 @@ def check_policy(fields: Mapping[str, str], now_ns: int) -> range:
     try:
         policy = json.loads(b64decode(fields["policy"]))
         until_ns, conditions = date_ns(policy["expiration"], "expiration"), list(policy["conditions"])
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         raise _invalid("a policy is JSON in base64, with expiration and conditions") from None
     if until_ns <= now_ns:
         raise denied("the form's policy has expired")

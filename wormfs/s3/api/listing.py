@@ -54,7 +54,7 @@ async def _found(call: Call, action: str, bucket: Bucket, version_id: str) -> Fo
     permit = Permit(call, action, bucket.name, call.target.key, version_id)
     try:
         return await permit.find() if await permit.is_allowed_in(bucket) else None
-    except (S3Error, AccessDeniedError):
+    except S3Error, AccessDeniedError:
         return None
 
 

@@ -68,7 +68,7 @@ class _Extraction:
             if not name.startswith(_OF_THE_ARCHIVE) or name == "cache-control"
         }
 
-    async def _objects(self, spool: Spool) -> AsyncGenerator[_Object, None]:
+    async def _objects(self, spool: Spool) -> AsyncGenerator[_Object]:
         archive = Archive(spool.pieces())
         while entry := await archive.next_entry():
             await trio.lowlevel.checkpoint()

@@ -186,7 +186,7 @@ async def complete_upload(call: Call) -> None:
 async def _complete(call: Call, permit: Permit, chosen: list[_Chosen], claimed: str) -> bytes:
     try:
         record = await _join(call, permit, chosen, claimed)
-    except (S3Error, StaleError):
+    except S3Error, StaleError:
         # A client whose first try got no answer must hear that it succeeded.
         found = await permit.ask(m.METADATA_FIND_OBJECT, pb.FindObjectRequest(key=permit.key.encode()))
         record = unpack_record(found.record)

@@ -56,7 +56,7 @@ def _dex_connector(subject: str) -> bytes:
     try:
         packed = base64.urlsafe_b64decode(subject + "==")
         return packed[2 + packed[1] + (packed[1] > 127) :]
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return b""
 
 

@@ -54,7 +54,7 @@ class AskedWork:
     seconds: float = 0.0
 
     @staticmethod
-    def total(parts: Iterable["AskedWork"]) -> "AskedWork":
+    def total(parts: Iterable[AskedWork]) -> AskedWork:
         """The sum of each field."""
         return AskedWork(*map(sum, zip(*map(astuple, parts), strict=True)))
 

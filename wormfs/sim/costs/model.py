@@ -18,7 +18,7 @@ class ModelFile:
         """The bytes of all blocks that are no holes."""
         return sum(min(BLOCK_BYTES, self.size_bytes - number * BLOCK_BYTES) for number in self.blocks)
 
-    def copy(self) -> "ModelFile":
+    def copy(self) -> ModelFile:
         """The file as a snapshot keeps it."""
         return ModelFile(self.size_bytes, dict(self.blocks))
 

@@ -50,7 +50,7 @@ class Links:
         try:
             fields, _, number = self._cipher().decrypt(token + "=" * (-len(token) % 4)).partition(b"\n")
             link = LinkToken(*json.loads(fields))._replace(number=number.decode())
-        except (InvalidToken, ValueError):
+        except InvalidToken, ValueError:
             raise NotFoundError(ENDED) from None
         if now_ns >= link.until_ns:
             raise NotFoundError(ENDED)

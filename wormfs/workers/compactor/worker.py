@@ -121,7 +121,7 @@ class Compactor:
                             await one.take(read(partial(_foreign_packs, inodes=inodes)))
                             await work.rest_if_due()
                         await one.finish()
-                    except (UnavailableError, NoSpaceError):
+                    except UnavailableError, NoSpaceError:
                         waiting.add(top)
                         raise
 

@@ -80,12 +80,12 @@ class KnownUser(NamedTuple):
     peer_removed_ns: int | None = None
     """The other site's `removed_ns`, once it has named the user."""
 
-    def after_round(self, own: "KnownUser", theirs: "KnownUser") -> "KnownUser":
+    def after_round(self, own: KnownUser, theirs: KnownUser) -> KnownUser:
         """What to remember when the two sites are known to have this."""
         prints = own.prints & theirs.prints | self.prints & (own.prints | theirs.prints)
         return self._replace(prints=prints, unconfirmed=frozenset(), peer_removed_ns=theirs.removed_ns)
 
-    def offering(self, prints: frozenset[bytes]) -> "KnownUser":
+    def offering(self, prints: frozenset[bytes]) -> KnownUser:
         """What to remember before these cross the link."""
         return self._replace(unconfirmed=prints - self.prints)
 
@@ -98,14 +98,14 @@ class KnownUsers:
     removed: dict[str, KnownUser] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, message: pb.KnownUsers) -> "KnownUsers":
+    def of(cls, message: pb.KnownUsers) -> KnownUsers:
         """From its message."""
         return cls(
             *[{each.name: _record(each) for each in part} for part in (message.present, message.removed)]
         )
 
     @classmethod
-    def offered_in(cls, sent: pb.ShareSettings) -> "KnownUsers":
+    def offered_in(cls, sent: pb.ShareSettings) -> KnownUsers:
         """The users of a source. Release 0.6.0 names only those who have a grant."""
         if sent.HasField("known"):
             return cls.of(sent.known)
@@ -276,7 +276,7 @@ class SiteUsers:
                 found.update(user.prints if user else ())
         return frozenset(each for each in found if not each.startswith(GRANTED))
 
-    def of_other_mirrors(self, names: Iterable[str]) -> Iterator[tuple["SiteUsers", KnownUsers]]:
+    def of_other_mirrors(self, names: Iterable[str]) -> Iterator[tuple[SiteUsers, KnownUsers]]:
         """What other mirrors to the peer remember, if that may include one of these users."""
         peer, wanted = self.peer.id, [each.encode() for each in names]
         for mirror in list(self._site.mirrors.all.values()):

@@ -183,7 +183,7 @@ class MirrorSource:
         except StalledError:
             await site.keep_only(share, since)  # the next round sends the share's present state
             raise
-        except (DataLossError, PeerError):
+        except DataLossError, PeerError:
             progress.refusals += 1
             raise
         if since is not None:

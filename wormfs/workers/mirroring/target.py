@@ -282,7 +282,7 @@ class MirrorTarget:
         return new
 
     async def _follow(
-        self, share: int, tree: WorkingTree, records: "_Records", base: int, *, may_repeat: bool
+        self, share: int, tree: WorkingTree, records: _Records, base: int, *, may_repeat: bool
     ) -> None:
         site, mirror = self._site, self._site.mirror(share)
         head, start = (await records.read()).head, (mirror.change, mirror.offset_bytes)

@@ -34,6 +34,6 @@ def parse_token(text: str) -> MirrorToken:
         packed, check = found[:-_CHECK_BYTES], found[-_CHECK_BYTES:]
         if check == _check(packed) and len((token := MirrorToken.FromString(packed)).secret) == SECRET_BYTES:
             return token
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         pass
     raise InvalidError("the token is not complete: copy all that `wormfs mirror token` has printed")

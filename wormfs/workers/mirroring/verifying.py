@@ -39,7 +39,7 @@ _BLOCK_BYTES = 1 << 20
 _PAGE = 500
 
 
-async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDigest | None, None]:
+async def _digests(site: Site, snapshot: Snapshot) -> AsyncGenerator[pb.PathDigest | None]:
     """Of each path, depth first. None comes now and then within a long file."""
     request = diff_request(StreamHead(for_mirror=True), with_retention=False)
     replies = differences(site.machine, None, snapshot, None, site.top_in(snapshot), request)
@@ -95,7 +95,7 @@ async def _attributes(site: Site, filesystem: FileSystem, change: PathChange) ->
 
 async def _blocks(
     site: Site, filesystem: FileSystem, change: PathChange
-) -> AsyncGenerator[tuple[int, bytes], None]:
+) -> AsyncGenerator[tuple[int, bytes]]:
     """The blocks of a file that are no holes. The sites may have their holes in different places."""
     request, done_bytes = DiffFileRequest(new_inode=change.new.inode), 0
     if not change.new.allocated_bytes:
@@ -166,9 +166,7 @@ def _difference(ours: pb.PathDigest, theirs: pb.PathDigest, now_ns: int) -> str:
     return ""
 
 
-async def verify(
-    site: Site, share: int, connection: LinkConnection
-) -> AsyncGenerator[VerifyMirrorReply, None]:
+async def verify(site: Site, share: int, connection: LinkConnection) -> AsyncGenerator[VerifyMirrorReply]:
     """The source's part. Raises WormError."""
     await connection.send(pb.LinkMessage(verify={"mirror": site.mirror(share).id}))
     if (snapshot := site.instants(share).get((await connection.answer()).instant)) is None:
@@ -196,7 +194,7 @@ async def verify(
 
 async def _compared(
     site: Site, snapshot: Snapshot, theirs: _Theirs
-) -> AsyncGenerator[tuple[pb.PathDigest | None, str], None]:
+) -> AsyncGenerator[tuple[pb.PathDigest | None, str]]:
     """Each path of either site, with how it differs. None: time has passed."""
 
     async def before(ours: pb.PathDigest | None) -> AsyncIterator[tuple[pb.PathDigest | None, str]]:

@@ -73,7 +73,7 @@ def test_every_placement_keeps_the_rules(
 def test_equal_seeds_give_equal_placements(disks: list[DiskView], policy: Policy, seed: int) -> None:
     try:
         first = place_stripes(disks, policy, 5, Random(seed))
-    except (TooFewDisksError, NoSpaceError):
+    except TooFewDisksError, NoSpaceError:
         return
     assert first == place_stripes(disks, policy, 5, Random(seed))
 

@@ -1,9 +1,8 @@
-"""Prints each name such as `os.pidfd_open` that the installed source uses, and the running Python lacks."""
+"""Builds of Python differ: conda-forge's lacks `os.pidfd_open`. system/linux.py makes such calls."""
 
 import ast
 import importlib
 import sys
-import sysconfig
 from pathlib import Path
 
 
@@ -27,11 +26,9 @@ def exists(module, name):
         return False
 
 
-if __name__ == "__main__":
-    installed = Path(sysconfig.get_path("platlib"))
-    files = [file for package in ("wormfs", "fuse_client") for file in (installed / package).rglob("*.py")]
-    assert files
-    for file in files:
-        for module, name in used_names(file.read_bytes()):
-            if not exists(module, name):
-                print(f"{file.relative_to(installed)}: {module}.{name}")
+def test_this_python_has_every_name_that_the_source_takes_from_the_standard_library():
+    root = Path(__file__).parents[2]
+    files = [file for package in ("wormfs", "fuse_client") for file in (root / package).rglob("*.py")]
+    used = set().union(*(used_names(file.read_bytes()) for file in files))
+    assert ("os", "preadv") in used
+    assert [each for each in used if not exists(*each)] == []
