@@ -20,6 +20,7 @@ from wormfs.core.errors import ERRORS_BY_NAME, ConfigError, ProtocolError, Unava
 from wormfs.core.values.addresses import ADMIN_PORT, complete_address
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.plain import from_plain, to_plain
+from wormfs.security.outside_servers import context_trusting
 from wormfs.settings.loader import read_secret
 
 TIMEOUT_S = 60.0
@@ -54,7 +55,7 @@ class RestClient:
             raise ConfigError("--url must name the web page, such as https://10.0.0.1:7443")
         self._url, self._address = url, found[1]
         try:
-            self._tls = ssl.create_default_context(cafile=ca_file)
+            self._tls = context_trusting(ca_file)
         except OSError as error:
             raise ConfigError(f"--ca {ca_file} cannot be used: {error.strerror}") from None
         self.headers = {"Content-Type": "application/json"}

@@ -7,6 +7,7 @@ from pathlib import Path
 from wormfs.core.errors import ConfigError
 from wormfs.security.ca import NODE_DNS_NAME
 from wormfs.security.credentials import own
+from wormfs.security.outside_servers import context_trusting
 from wormfs.settings.node import MetadataConfig
 from wormfs.system.durable import write_file
 
@@ -55,7 +56,7 @@ class TlsFiles:
     def context(self) -> ssl.SSLContext:
         """For a connection to a member. Raises ConfigError for files that cannot be used."""
         try:
-            context = ssl.create_default_context(cafile=self.ca_file)
+            context = context_trusting(self.ca_file)
             if self.cert_file is not None:
                 context.load_cert_chain(self.cert_file, self.key_file, password="")  # never ask for one
         except (OSError, ValueError) as error:  # ssl.SSLError is an OSError

@@ -27,6 +27,7 @@ from urllib.parse import unquote, urlsplit
 from wormfs.core.errors import WormError
 from wormfs.node.monitoring.messages import json_of, status_of, text_of, title_of
 from wormfs.rpc.v1.monitoring_pb2 import DeliverRequest
+from wormfs.security.outside_servers import context_trusting
 from wormfs.settings.alerts import EmailConfig
 from wormfs.settings.node import ENVIRONMENT_PREFIX, host_of
 
@@ -52,7 +53,7 @@ def send_email(config: EmailConfig, to: str, message: DeliverRequest, timeout_s:
         config.chosen_security,
     )
     try:
-        tls = None if security == "plain" else ssl.create_default_context(cafile=config.ca_file)
+        tls = None if security == "plain" else context_trusting(config.ca_file)
         with closing(
             smtplib.SMTP_SSL(host, port, timeout=timeout_s, context=tls)
             if security == "tls"
@@ -119,7 +120,7 @@ def post(url: str, message: DeliverRequest, timeout_s: float) -> None:
 @lru_cache(maxsize=64)
 def _tls(ca_file: Path | None, _generation: int) -> ssl.SSLContext:
     """Loading the system's CAs takes longer than a request."""
-    return ssl.create_default_context(cafile=ca_file)
+    return context_trusting(ca_file)
 
 
 def post_json(

@@ -15,6 +15,7 @@ from joserfc.jwk import Key, import_key
 
 from wormfs.core.errors import ProviderError
 from wormfs.security.oidc.dialects import ENDPOINTS, STANDARD, Json, dialect_of
+from wormfs.security.outside_servers import context_trusting
 from wormfs.settings.oidc import OidcConfig
 
 REQUEST_S = 15.0
@@ -96,7 +97,7 @@ class Provider:
 
     def _read_cas(self) -> ssl.SSLContext:
         try:
-            return ssl.create_default_context(cafile=self._config.ca_file)
+            return context_trusting(self._config.ca_file)
         except OSError as error:
             raise ProviderError(
                 f"oidc.ca_file cannot be used ({error.strerror}): check {self._config.ca_file}"
