@@ -2,7 +2,7 @@
 # Install two versions side by side, for tests/release. `make test-release` runs this.
 #   build/releases/new   the wheel of this working copy
 #   build/releases/old   the release that packaging/last-release names, with the dependencies of its lock file
-#                        and with the etcd that it shipped
+#                        and with the etcd that it shipped, on Debian's Python
 . "$(dirname "$0")/common.sh"
 
 # WORMFS_TEST_RELEASE chooses an earlier line of the file.
@@ -25,8 +25,9 @@ install_old() {
   has_commit || fail "packaging/last-release names commit $commit, which this repository does not have"
   mkdir -p "$source"
   git archive "$commit" | tar -x -C "$source"
-  "$python" -m pip wheel --quiet --no-deps --no-build-isolation --wheel-dir "$source/dist" "$source"
-  install_into "$releases/old" "$source/requirements.lock" "$source"/dist/*.whl
+  # An optimized pyfuse3 takes a minute to build.
+  /usr/bin/python3 -m venv "$releases/old"
+  CFLAGS="-O0 -g0" "$releases/old/bin/pip" install -qq --no-cache-dir --constraint "$source/requirements.lock" "$source"
   case $old_version in 0.[34].*) debian=bookworm ;; 0.5.*) debian=trixie ;; *) debian=forky ;; esac
   scripts/get_etcd.sh "$releases/old/bin/etcd" $debian || fail "the test of the upgrade needs the etcd of Debian $debian"
   rm -rf "$source"

@@ -22,13 +22,16 @@ fi
 cp -L /etc/resolv.conf /etc/hosts "$root/etc/"
 cp -L /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/host-certificates.crt"
 apt-config dump Acquire | grep -iE 'proxy|::Check-' >"$root/etc/apt/apt.conf.d/99host" || true
-mkdir -p "$root/source"
+# Debian's own Python is too old, so the system also gets this one.
+export LENT_PYTHON=$("$python" -c 'import os, sys; print(os.path.realpath(sys.base_prefix))')
+mkdir -p "$root/source" "$root$LENT_PYTHON"
 rsync -a --delete --exclude=/{.venv,build,dist} --filter=':- .gitignore' ./ "$root/source/"
 
 # shellcheck disable=SC2016  # the inner shell expands these
 exec unshare --mount --pid --fork --kill-child bash -ec '
   mount --bind "$0" "$0" && cd "$0"
   mount -t proc proc proc && mount --rbind /dev dev && mount --rbind /sys sys
-  exec chroot . env -i -C /source HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin \
+  mount --bind -o ro "$LENT_PYTHON" ".$LENT_PYTHON"
+  exec chroot . env -i -C /source HOME=/root LANG=C.UTF-8 PATH="/usr/sbin:/usr/bin:$LENT_PYTHON/bin" \
     PIP_CERT=/etc/ssl/host-certificates.crt ${PIP_INDEX_URL:+"PIP_INDEX_URL=$PIP_INDEX_URL"} \
     bash -c "\"\$@\"; exit" - "$@"' "$root" "$@"  # bash stays as process 1, and reaps daemons

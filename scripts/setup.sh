@@ -12,7 +12,7 @@ export PYTHONNOUSERSITE=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 packages=(build-essential e2fsprogs fuse3 git iproute2 kmod libfuse3-dev make nftables openssl pkg-config procps rsync
           util-linux xfsprogs)
 option=${1:-}  # --browser: also the browser, the file servers, the login provider and the S3 clients of `make test`; --all: also what only `make test-all` needs
-[ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter rclone restic)
+[ -z "$option" ] || packages+=(chromium-headless-shell curl fonts-inter python3-dev python3-venv rclone restic)
 [ "$option" != --all ] || packages+=(libhdf5-dev)  # h5py has no wheel for this Python
 stamp=.venv/wormfs-setup
 say() { printf 'setup: %s\n' "$*"; }

@@ -10,7 +10,7 @@ make_machine() {
   mount -t overlay overlay -o "lowerdir=/,upperdir=$layer/upper,workdir=$layer/work" "$root"
   mount -t proc proc "$root/proc"
   mount --rbind /dev "$root/dev"
-  for folder in run etc/wormfs var/lib/wormfs disks/{1,2,3} usr/local/bin mnt; do
+  for folder in run etc/wormfs var/lib/wormfs disks/{1,2,3} usr/local/bin mnt opt; do
     mkdir -p "$root/$folder"
     mount -t tmpfs -o mode=755 empty "$root/$folder"
   done
