@@ -154,7 +154,7 @@ class QuickAnswers:
     @answers_at_once(Opcode.FORGET)
     def forget(self, inode: int, body: bytes) -> Answer:
         """The kernel dropped an inode."""
-        self._forget(((inode, *_FORGET_IN.unpack_from(body)),))
+        self._forget(((inode, _FORGET_IN.unpack_from(body)[0]),))
         return True
 
     @answers_at_once(Opcode.BATCH_FORGET)

@@ -3,7 +3,6 @@
 A system runs in its own network namespace: its fixed ports are free, and it reaches no other host.
 """
 
-import ctypes
 import json
 import os
 import re
@@ -205,17 +204,12 @@ def running(name: str, folder: Path) -> Iterator[Running]:
 @contextmanager
 def _inside(host: Host) -> Iterator[None]:
     """Move this thread, and the threads that it starts, to the host's network namespace."""
-
-    def enter(descriptor: int) -> None:
-        if ctypes.CDLL(None, use_errno=True).setns(descriptor, 0):  # os.setns needs Python 3.12
-            raise BenchError(f"setns: {os.strerror(ctypes.get_errno())}")
-
     with open("/proc/self/ns/net", "rb") as own, open(f"/run/netns/{host.name}", "rb") as other:
         try:
-            enter(other.fileno())
+            os.setns(other)
             yield
         finally:
-            enter(own.fileno())
+            os.setns(own)
 
 
 def _new_access(address: str = _LOOPBACK) -> Access:

@@ -14,7 +14,7 @@ import pytest
 
 from tests.conftest import ClusterFactory
 from tests.support.clusters.harness import Cluster, run, run_well, wait_until
-from tests.support.files.copy_range import copy_file_range
+from tests.support.files.system_calls import copy_file_range
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
 

@@ -9,7 +9,7 @@ from tests.cluster.files import LONG_BYTES, KnownFiles, digest
 from tests.conftest import ClusterFactory
 from tests.support.clusters.harness import Cluster, wait_until
 from tests.support.clusters.live_files import chunks_under
-from tests.support.files.copy_range import copy_file_range
+from tests.support.files.system_calls import copy_file_range
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
 BIG_BYTES = 21_000_017  # six stripes of 4+2, the last one short

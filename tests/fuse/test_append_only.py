@@ -13,7 +13,7 @@ import pytest
 
 from tests.fuse.test_inodes import APPEND_ONLY, IMMUTABLE, errno_of, set_flags
 from tests.support.clusters.harness import wait_until
-from tests.support.files.copy_range import copy_file_range
+from tests.support.files.system_calls import copy_file_range, pwrite_with
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 OLD = b"old " * 3000
@@ -105,7 +105,7 @@ def test_a_descriptor_that_gives_up_o_append_overwrites_nothing(twins, source):
         assert refusals(file.fileno(), source) == {errno.EPERM}
         fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
         with suppress(OSError):  # before Linux 6.9; later ones do not tell the mount, which appends
-            os.pwritev(file.fileno(), [b"new"], 0, RWF_NOAPPEND)
+            pwrite_with(file.fileno(), b"new", 0, RWF_NOAPPEND)
     assert {path.read_bytes().removesuffix(b"new") for path in twins} == {OLD}
 
 

@@ -30,7 +30,10 @@ CALLS = {
     "mkdir": ("os.chdir(os.path.dirname(path))", "os.mkdir('d'); os.statvfs('.')"),
     "read": ("f = os.open(path, os.O_RDONLY)", "assert os.read(f, 1 << 20) == content"),
     "direct-read": (DIRECT, "os.readv(f, [page])"),
-    "direct-write": (DIRECT + "; page[:] = content[:4096]", "os.pwritev(f, [page], 0, 4)"),  # RWF_SYNC
+    "direct-write": (
+        DIRECT.replace("O_RDWR", "O_RDWR | os.O_SYNC") + "; page[:] = content[:4096]",
+        "os.pwrite(f, page, 0)",
+    ),
     "lock": ("f = os.open(path, os.O_RDWR)", "fcntl.lockf(f, fcntl.LOCK_EX)"),
 }
 MAPPED = (

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.files.copy_range import copy_file_range
 from tests.support.files.sparse import (
     COLLAPSE,
     INSERT,
@@ -21,6 +20,7 @@ from tests.support.files.sparse import (
     data_ranges,
     fallocate,
 )
+from tests.support.files.system_calls import copy_file_range
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(120)]
 BLOCK = 4096

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.support.files import copy_range
+from tests.support.files import system_calls
 from wormfs.cli.mount import KERNEL_FLAGS
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -67,7 +67,7 @@ def modes_after_changes(top):
             sys.executable,
             "-S",
             "-c",
-            inspect.getsource(copy_range) + CHANGE,
+            inspect.getsource(system_calls) + CHANGE,
             *map(str, (uid, gid, *groups)),
         ]
         subprocess.run(command, cwd=folder, check=True, timeout=200)

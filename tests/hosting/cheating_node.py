@@ -47,6 +47,11 @@ async def get_cheating(service: ChunkService, *arguments: Any) -> Any:
     return await get_honestly(service, *arguments)
 
 
+async def serve_in_no_thread(*_: Any) -> None:
+    """The data threads would answer honestly."""
+
+
 proof_service._answer = answer_cheating
 ChunkService._get = get_cheating  # type: ignore[method-assign,assignment]
+ChunkService.serve_in_threads = serve_in_no_thread
 sys.exit(main())

@@ -44,7 +44,14 @@ def program(served, top, tmp_path):
 
     def run(script, code=0, **given):
         (tmp_path / "script.py").write_text(f"import os, wormfs\ntop = {top!r}\n{dedent(script)}")
-        command = [sys.executable, "-W", "error::ResourceWarning", tmp_path / "script.py"]
+        command = [
+            sys.executable,
+            "-W",
+            "error::ResourceWarning",
+            "-W",
+            "ignore:This process",
+            tmp_path / "script.py",
+        ]
         environment = os.environ | {"WORMFS_CLUSTER": served.addresses}
         done = subprocess.run(
             command, env=environment, capture_output=True, text=True, timeout=100, check=False, **given

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
 from tests.conftest import ClusterFactory
-from tests.support.files.copy_range import copy_file_range
 from tests.support.files.sparse import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, data_ranges, fallocate
+from tests.support.files.system_calls import copy_file_range
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(900)]
 

@@ -23,7 +23,7 @@ def test_the_wheel_has_every_file_of_the_packages_and_no_other() -> None:
         str(path.relative_to(ROOT))
         for package in ("wormfs", "fuse_client")
         for path in (ROOT / package).rglob("*")
-        if path.is_file() and "__pycache__" not in path.parts and path.suffix != ".c"
+        if path.is_file() and "__pycache__" not in path.parts and path.suffix not in (".c", ".h")
     }
     assert packed_files() == {name for name in sources if not name.startswith("wormfs/sim/")}
 

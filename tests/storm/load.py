@@ -17,7 +17,7 @@ from pathlib import Path
 from random import Random
 
 from tests.storm.model import ABSENT, BrokenPromiseError, Version
-from tests.support.files.copy_range import copy_file_range
+from tests.support.files.system_calls import copy_file_range
 
 FILES = 80
 _SIZES_BYTES = ((1, 60_000), (70_000, 250_000), (70_000, 250_000), (260_000, 1_300_000))

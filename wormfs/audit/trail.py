@@ -92,7 +92,6 @@ class FileTrail(Trail):
         self._keep_bytes = keep_bytes
         self._file_bytes = min(file_bytes, keep_bytes // 2)
         self._sender = sender
-        # In Python 3.11 the timeout of SimpleQueue.get may never end.
         self._queue: queue.Queue[AuditRecord | None] = queue.Queue()
         self._lost = 0
         self._lock = -1

@@ -43,7 +43,7 @@ exit codes: 0 done, 1 failed, 2 wrong usage or configuration, 3 cluster not reac
 class _TopParser(Parser):
     """The parser of `wormfs` itself. Its help lists the commands in groups."""
 
-    def format_help(self) -> str:
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         """The help with all commands, even those whose modules are not imported."""
         width = max(map(len, COMMANDS))
         lists = [

@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from fractions import Fraction
-from typing import Protocol
+from typing import Any, Protocol
 
 from wormfs.cli.connection import add_cluster_options, target_of
 from wormfs.cli.habits import report
@@ -173,7 +173,8 @@ def _give(arguments: argparse.Namespace) -> int:
 
 def _pay(arguments: argparse.Namespace, method: Method[Request, pb.Payment], fields: dict[str, str]) -> int:
     request_id = arguments.request_id or str(uuid.uuid4())
-    request = method.request(units=arguments.units, request_id=request_id, **fields)
+    values: dict[str, Any] = {"units": arguments.units, "request_id": request_id, **fields}
+    request = method.request(**values)
     with _asking(arguments) as ask:
         try:
             payment = ask(method, request)

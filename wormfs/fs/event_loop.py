@@ -83,8 +83,6 @@ class EventLoopThread[T]:
         self._deferred: deque[Callable[[], Awaitable[object]]] = deque()
         self._is_deferring = False
         self._queued: SimpleQueue[LoopCall] = SimpleQueue()
-        # Not SimpleQueue.get(timeout): in Python 3.11 it can wait for ever if the time ends during the call.
-        self._arrived = threading.Lock()
         self._is_waiting = False  # for the next call; the loop looks at the queue after it has reset this
         self._error: BaseException | None = None
         self._entered = threading.Event()
@@ -146,9 +144,7 @@ class EventLoopThread[T]:
         while perf_counter() < until_s and not has_other_calls():
             self._is_waiting = True
             try:
-                if self._queued.empty():
-                    self._arrived.acquire(timeout=NEXT_CALL_S)
-                call = self._queued.get_nowait()
+                call = self._queued.get(timeout=NEXT_CALL_S)
             except Empty:
                 return
             finally:
@@ -189,8 +185,6 @@ class EventLoopThread[T]:
     def _queue(self, call: LoopCall) -> None:
         self._queued.put(call)
         if self._is_waiting:
-            with suppress(RuntimeError):  # another call has released it
-                self._arrived.release()
             return
         try:
             self._token.run_sync_soon(self._begin_queued)

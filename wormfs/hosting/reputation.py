@@ -56,8 +56,8 @@ class Reputation(NamedTuple):
 def reputation_of(days: Sequence[HostedDay]) -> Reputation:
     """`days`: those of one disk that the metadata keeps."""
     total = HostedDay(*map(sum, zip(HostedDay(0, 0), *days, strict=True)))
-    failures = [(getattr(total, name), *rest) for name, *rest in _FAILURES if getattr(total, name)]
-    reasons = [f"{counted(count, str(noun))} {what}" for count, _, noun, what in failures]
+    failures = [(getattr(total, name), weight, noun, what) for name, weight, noun, what in _FAILURES]
+    reasons = [f"{counted(count, noun)} {what}" for count, _, noun, what in failures if count]
     passed = total.passed + _PASSED_AT_FIRST
     score = WHOLE * passed // (passed + sum(count * weight for count, weight, _, _ in failures))
     uptime = WHOLE * (total.online_looks + _LOOKS_AT_FIRST) // (total.looks + _LOOKS_AT_FIRST)

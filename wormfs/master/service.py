@@ -307,10 +307,9 @@ class MasterService:
         # The file existed before, or this is a retry: get its write lease and its newest map first.
         query = metadata_pb2.AcquireWriteLeaseRequest(caller=request.caller, inode=inode)
         query.caller.operation = 0
-        created = reply.created
-        reply = await self._take_lease(context, query, data)
-        reply.created = created
-        return reply
+        leased: metadata_pb2.FileMapReply = await self._take_lease(context, query, data)
+        leased.created = reply.created
+        return leased
 
     async def _open_file(
         self, context: RequestContext, request: metadata_pb2.OpenFileRequest, data: DataBuffer | None

@@ -74,7 +74,8 @@ def api_key_record(message: access_pb2.ApiKey) -> ApiKey:
     """An API key from its message."""
     values = {name: getattr(message, name) for name in ApiKey._fields}
     manage = message.manage if message.HasField("manage") else None
-    return ApiKey(**values | {"role": Role(message.role), "manage": manage})
+    values.update(role=Role(message.role), manage=manage)
+    return ApiKey(**values)
 
 
 def bucket_rights_message(rights: BucketRights) -> s3_keys_pb2.BucketRights:

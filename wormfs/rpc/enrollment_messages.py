@@ -28,13 +28,16 @@ def kind_of(number: pb.MachineKind) -> Kind:
 
 def token_message(token: Token) -> pb.Token:
     """A token."""
-    return pb.Token(**token._asdict() | {"kind": kind_number(token.kind)})
+    values = token._asdict()
+    values["kind"] = kind_number(token.kind)
+    return pb.Token(**values)
 
 
 def token_record(message: pb.Token) -> Token:
     """A token from its message."""
     values = {name: getattr(message, name) for name in Token._fields}
-    return Token(**values | {"kind": kind_of(message.kind)})
+    values["kind"] = kind_of(message.kind)
+    return Token(**values)
 
 
 def certificate_message(certificate: Certificate) -> pb.Certificate:

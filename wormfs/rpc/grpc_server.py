@@ -326,11 +326,11 @@ class _Served:
         try:
             if answer.data:
                 answer.message.data = b"".join(answer.data)
-            reply = answer.message.SerializeToString()
+            whole: bytes = answer.message.SerializeToString()
         finally:
             if answer.release is not None:
                 answer.release()
-        return reply
+        return whole
 
     def server_stream(self, raw: bytes, context: grpc.ServicerContext) -> Iterator[bytes]:
         """One request, many replies, each made when the one before it was taken (one ahead)."""

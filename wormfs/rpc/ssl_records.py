@@ -53,7 +53,7 @@ class SslRecords:
         except ssl.SSLWantReadError:
             if not count:
                 raise BlockingIOError from None
-        except ssl.SSLEOFError:
+        except ssl.SSLEOFError, BrokenPipeError:  # the second: OpenSSL has answered the cut with an alert
             pass  # as SSLSocket does: frames have lengths, so a cut is noticed
         except OSError as error:
             if not count:

@@ -10,7 +10,7 @@ import zlib
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -44,9 +44,17 @@ class ArchiveEntry(NamedTuple):
     content: Limited
 
 
-def _inflated(
-    pieces: Iterator[bytes], new_stream: Callable[[], zlib._Decompress | bz2.BZ2Decompressor]
-) -> Iterator[bytes]:
+class _Decompressor(Protocol):
+    @property
+    def eof(self) -> bool: ...
+
+    @property
+    def unused_data(self) -> bytes: ...
+
+    def decompress(self, data: bytes, max_length: int, /) -> bytes: ...
+
+
+def _inflated(pieces: Iterator[bytes], new_stream: Callable[[], _Decompressor]) -> Iterator[bytes]:
     """GzipFile is not used: it reads names and padding byte by byte, which holds up all other requests."""
     stream, count = new_stream(), 1
     for piece in pieces:

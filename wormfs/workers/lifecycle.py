@@ -4,7 +4,6 @@ import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from os.path import commonprefix
 
 import trio
 
@@ -78,7 +77,7 @@ class Lifecycle:
             each.days or each.date_ns or each.removes_markers or each.noncurrent_days or each.transitions
             for each in rules
         )
-        prefix = commonprefix([each.prefix for each in rules]) or b""  # noqa: RUF071 - keys are no paths
+        prefix = _common_start([each.prefix for each in rules])
         for kind in (ListingKind.UPLOADS, ListingKind.VERSIONS) if expires else (ListingKind.UPLOADS,):
             query = Query(kind, prefix, limit=DELETIONS_MAX)
             while True:
@@ -129,3 +128,8 @@ def _deletion(item: Listed) -> pb.ObjectDeletion:
     return pb.ObjectDeletion(
         key=item.key, version=item.id, condition=pb.ObjectCondition(change=item.row.change)
     )
+
+
+def _common_start(prefixes: list[bytes]) -> bytes:
+    first, last = min(prefixes), max(prefixes)
+    return first[: next((at for at, byte in enumerate(first) if byte != last[at]), len(first))]

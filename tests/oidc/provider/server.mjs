@@ -23,7 +23,7 @@ function newProvider({ keys, secret, redirect_uris }) {
     rotateRefreshToken: () => state().rotates,
     findAccount(_, sub) {
       const user = state().users[sub];
-      return user && { accountId: sub, claims: () => ({ sub, ...user }) };
+      return user ? { accountId: sub, claims: () => ({ sub, ...user }) } : undefined;
     },
     extraTokenClaims: (_, token) => state().users[token.clientId],
     renderError: (context, error) => void (context.body = error),

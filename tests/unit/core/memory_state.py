@@ -18,13 +18,18 @@ STRIPE_BYTES = 4 * 65536
 POLICY = Policy(4, 2, 65536)
 
 
+class _Connection(sqlite3.Connection):
+    def __del__(self) -> None:
+        self.close()
+
+
 class World:
     """A state with a clock: decides and applies as the machine does."""
 
     policy = POLICY
 
     def __init__(self) -> None:
-        self.state = SqliteState(sqlite3.connect(":memory:", isolation_level=None))
+        self.state = SqliteState(_Connection(":memory:", isolation_level=None, check_same_thread=False))
         self.at = At(0, 1_000)
         self.apply(ClusterFormed("c", "test", self.policy))
 

@@ -2,6 +2,7 @@
 
 import errno
 import fcntl
+import inspect
 import os
 import signal
 import struct
@@ -14,6 +15,7 @@ import trio
 from pyfuse3 import FUSEError
 
 from fuse_client.raw_requests import Opcode, RawRequest, _marked, answers
+from tests.support.files import system_calls
 from tests.unit.fuse_client.memory_mount import MountFactory
 from wormfs.core.errors import UnavailableError
 
@@ -150,7 +152,7 @@ WRITES = """
 import mmap, os, sys
 descriptor = os.open(sys.argv[1], os.O_CREAT | os.O_RDWR | os.O_APPEND)
 os.write(descriptor, bytes(2_000_000))  # large writes take another way through libfuse
-os.pwritev(descriptor, [b"durable"], 0, 2)  # RWF_DSYNC
+pwrite_with(descriptor, b"durable", 0, 2)  # RWF_DSYNC
 with mmap.mmap(descriptor, 0) as mapped:
     mapped[0] = 1
     mapped.flush()
@@ -161,7 +163,9 @@ with mmap.mmap(descriptor, 0) as mapped:
 async def test_each_write_comes_with_its_own_flags(mounting: MountFactory) -> None:
     async with mounting() as mounted:
         with trio.fail_after(40):  # in another process: a page fault in this one would block the mount itself
-            await trio.run_process([sys.executable, "-c", WRITES, str(mounted.point / "f")])
+            await trio.run_process(
+                [sys.executable, "-c", inspect.getsource(system_calls) + WRITES, str(mounted.point / "f")]
+            )
         *large, synced, mapped = mounted.filesystem.write_flags
     counted = os.O_APPEND | os.O_DSYNC
     assert {flags & counted for flags in large} == {os.O_APPEND}

@@ -25,6 +25,7 @@ def test_stripes_of_an_older_state_have_no_holes() -> None:
     row = (7, 0, 5, 1, 1, 1, 64, 64, 64, pack_disks((1, 2)))
     connection.execute("INSERT INTO stripes VALUES (?,?,?,?,?,?,?,?,?,?)", row)
     assert SqliteState(connection).content.stripe(7, 0) == Stripe(0, 5, 1, 1, 1, 64, 64, 64, (1, 2), ())
+    connection.close()
 
 
 def test_a_lost_state_has_its_holes_again(tmp_path: Path) -> None:

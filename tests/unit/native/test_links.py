@@ -252,7 +252,11 @@ print("both work")
 def test_the_child_of_a_fork_has_its_own_threads_and_leaves_the_parents_links_alone():
     environment = os.environ | {"TSAN_OPTIONS": "die_after_fork=0"}
     done = subprocess.run(
-        [sys.executable, "-c", FORKS], capture_output=True, timeout=60, check=False, env=environment
+        [sys.executable, "-W", "ignore:This process", "-c", FORKS],
+        capture_output=True,
+        timeout=60,
+        check=False,
+        env=environment,
     )
     assert (done.returncode, done.stdout, done.stderr) == (0, b"both work\n", b"")
 

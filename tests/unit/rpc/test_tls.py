@@ -396,7 +396,7 @@ def test_bytes_before_a_forged_record_arrive_and_then_the_connection_fails(
     sender.send(b"true")
     os.write(near.fileno(), b"\x17\x03\x03\x00\x20" + bytes(32))
     assert _received(receiver, 4) == b"true"
-    with pytest.raises(OSError, match="TLS failed: DECRYPTION_FAILED_OR_BAD_RECORD_MAC") as failure:
+    with pytest.raises(OSError, match=r"TLS failed: (.*BAD_RECORD_MAC|RECORD_LAYER_FAILURE)") as failure:
         _received(receiver, 100)
     assert failure.value.errno == errno.EPROTO
     sender.close()

@@ -8,14 +8,16 @@ master and for all readers. The idea of one record type is that of JuiceFS (pkg/
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 
 from wormfs.core.model.patches import newest, visible
 
 _END = attrgetter("end_bytes")
 
+Source = TypeVar("Source", covariant=True)  # noqa: PLC0105
 
-class Segment[Source](NamedTuple):
+
+class Segment(NamedTuple, Generic[Source]):  # noqa: UP046 - mypy would not infer that it is covariant
     """Consecutive bytes of a file that are consecutive in one stripe, overlay or inline range, or zeros."""
 
     offset_bytes: int

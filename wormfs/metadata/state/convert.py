@@ -159,7 +159,8 @@ def job_message(job: Job) -> job_pb2.Job:
 def job_record(message: job_pb2.Job) -> Job:
     """A job from its message."""
     values = {name: getattr(message, name) for name in Job._fields}
-    return Job(**values | {"disks": tuple(message.disks), "found": tuple(message.found)})
+    values.update(disks=tuple(message.disks), found=tuple(message.found))
+    return Job(**values)
 
 
 def mirror_message(mirror: Mirror) -> event_pb2.MirrorRecord:

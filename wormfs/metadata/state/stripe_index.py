@@ -201,13 +201,13 @@ class StripeIndex:
             self.distrust()
 
     def _row(self, key: Key) -> _Row | None:
-        row: _Row | None
         if key[0] == SHARED:
             query = f"SELECT {_LAYOUT} FROM stripes WHERE stripe_id = ? AND file != 0 "
-            row = self._execute(f"{query} ORDER BY inode, stripe_index LIMIT 1", key[1:]).fetchone()
+            found = self._execute(f"{query} ORDER BY inode, stripe_index LIMIT 1", key[1:])
         else:
             query = f"SELECT {_LAYOUT} FROM stripes WHERE inode = ? AND stripe_index = ? AND file = 0"
-            row = self._execute(query, key).fetchone()
+            found = self._execute(query, key)
+        row: _Row | None = found.fetchone()
         return row
 
     def settle(self) -> None:

@@ -87,8 +87,8 @@ class TrashRows:
 
     def parent_before(self, before: int) -> int | None:
         """The directory with the next lower inode number that has entries."""
-        found: int | None
-        (found,) = self._execute("SELECT max(parent) FROM trash WHERE parent < ?", (before,)).fetchone()
+        query = "SELECT max(parent) FROM trash WHERE parent < ?"
+        found: int | None = self._execute(query, (before,)).fetchone()[0]
         return found
 
     def restore(self, number: int) -> Restore | None:

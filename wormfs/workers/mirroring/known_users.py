@@ -124,9 +124,9 @@ class KnownUsers:
 
 
 def _message(user: KnownUser) -> pb.KnownUser:
-    return pb.KnownUser(
-        **user._asdict() | {"prints": sorted(user.prints), "unconfirmed": sorted(user.unconfirmed)}
-    )
+    values = user._asdict()
+    values.update(prints=sorted(user.prints), unconfirmed=sorted(user.unconfirmed))
+    return pb.KnownUser(**values)
 
 
 def _record(message: pb.KnownUser) -> KnownUser:
