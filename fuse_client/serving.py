@@ -12,6 +12,7 @@ import math
 import os
 import signal
 import threading
+import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -347,15 +348,16 @@ def _watchdog(limit_s: float) -> Iterator[Callable[[], None]]:
     """Yield a function that starts the watchdog: then the process ends within `limit_s`, whatever hangs."""
 
     def give_up() -> None:
-        _log.critical("still not done %.0f s after the unmount: ending now", limit_s)
-        os._exit(1)
+        time.sleep(limit_s)  # not a Timer: some builds of Python time that by the wall clock, which may jump
+        if not is_done.is_set():
+            _log.critical("still not done %.0f s after the unmount: ending now", limit_s)
+            os._exit(1)
 
-    timer = threading.Timer(limit_s, give_up)
-    timer.daemon = True
+    is_done = threading.Event()
     try:
-        yield timer.start
+        yield threading.Thread(target=give_up, daemon=True).start
     finally:
-        timer.cancel()
+        is_done.set()
 
 
 async def watch_callers(device: int, serving: trio.CancelScope) -> None:

@@ -8,6 +8,7 @@
 #include <fcntl.h>
 #include <linux/futex.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -68,6 +69,13 @@ int pthread_cond_timedwait(pthread_cond_t *condition, pthread_mutex_t *mutex, co
     NEXT(pthread_cond_timedwait);
     struct timespec until = true_deadline(*deadline);
     return next(condition, mutex, &until);
+}
+
+/* A Python that was built for old C libraries waits for its locks so. */
+int sem_timedwait(sem_t *semaphore, const struct timespec *deadline) {
+    NEXT(sem_timedwait);
+    struct timespec until = true_deadline(*deadline);
+    return next(semaphore, &until);
 }
 
 /* gRPC waits for futexes itself. */
