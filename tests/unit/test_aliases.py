@@ -1,5 +1,6 @@
 """Programs that use the import paths of a released version keep working."""
 
+import inspect
 import subprocess
 import sys
 from importlib import import_module
@@ -71,3 +72,14 @@ def test_the_web_process_starts_under_its_old_name():
     """A node of the last release starts it that way after the package was upgraded."""
     command = [sys.executable, "-W", "error", "-m", "wormfs.admin", "--help"]
     assert "--config" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+@pytest.mark.parametrize(
+    "name", ["async_file", "async_filesystem", "blocking", "blocking_file", "connecting"]
+)
+def test_programs_can_ask_for_the_signatures_of_the_library(name):
+    """That evaluates annotations, and fails on names that are imported only for type checkers."""
+    module = import_module(f"wormfs.fs.{name}")
+    own = [each for each in vars(module).values() if getattr(each, "__module__", "") == module.__name__]
+    members = [member for each in own if inspect.isclass(each) for member in vars(each).values()]
+    assert [inspect.signature(each) for each in own + members if inspect.isfunction(each)]

@@ -1,5 +1,7 @@
 """An open file of the library."""
 
+from __future__ import annotations  # else inspect.signature fails on the names for type checkers
+
 import errno
 import io
 import os

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Literal, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, Literal, ParamSpec, Self, TypeVar, overload
 from weakref import WeakSet, WeakValueDictionary
 
 from wormfs.fs import at_exit
@@ -27,6 +27,7 @@ from wormfs.fs.trees.transfers import copy_in_cluster, download, upload
 if TYPE_CHECKING:
     from _typeshed import OpenBinaryMode, OpenTextMode
 
+P = ParamSpec("P")  # a released name
 T = TypeVar("T")
 _CLOSED = "I/O operation on a closed WormFS connection"
 

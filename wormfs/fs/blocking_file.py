@@ -1,5 +1,7 @@
 """The library's open files as objects of Python's `io` module."""
 
+from __future__ import annotations  # else inspect.signature fails on the names for type checkers
+
 import errno
 import gc
 import io
