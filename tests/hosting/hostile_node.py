@@ -36,6 +36,9 @@ class Hostile(ChunkService):
         super().register(registry, rebuilds=rebuilds)
         registry.add(m.MONITORING_SHARE_LEDGER, self._share_ledger)
 
+    async def serve_in_threads(self, registry: Registry) -> None:
+        """The data threads would answer honestly."""
+
     async def _share_ledger(self, _: RequestContext, copy: monitoring_pb2.LedgerCopy, __: object) -> Any:
         """The node that started first sends the alerts. So this one says that it did."""
         (FOLDER / "ledger").write_bytes(copy.SerializeToString())
