@@ -57,6 +57,7 @@ class Api:
             except urllib.error.HTTPError as error:  # its body is application/problem+json
                 is_problem = error.headers.get_content_type() == "application/problem+json"
                 failure = ApiError(error.code, json.load(error)["detail"] if is_problem else error.reason)
+                error.close()
                 if error.code not in (503, 504):
                     break
             except (OSError, HTTPException) as error:

@@ -3,6 +3,7 @@
 import json
 import random
 import socket
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -65,8 +66,12 @@ def ask(cluster: Cluster, node: int, method: Method[Any, Reply]) -> Reply:
 
 def fetch(address: str, path: str = "/metrics") -> str:
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with direct.open(f"http://{address}{path}", timeout=20) as reply:
-        return str(reply.read().decode())
+    try:
+        with direct.open(f"http://{address}{path}", timeout=20) as reply:
+            return str(reply.read().decode())
+    except urllib.error.HTTPError as error:
+        error.close()
+        raise
 
 
 def figure(address: str, name: str, /, **labels: str) -> float:
