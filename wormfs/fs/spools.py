@@ -20,6 +20,7 @@ from wormfs.core.model.stripes import split_range
 from wormfs.rpc.v1.types_pb2 import Attributes
 
 _PIECE_BYTES = 64 << 10
+_BUFFER_BYTES = 4096  # by default each open spool would take 128 KiB
 _STEP_BYTES = 4 << 20
 _UNFLUSHED_BYTES = 8 << 20
 """The running stores share this, each in whole stripes. A stripe stays in memory until it is flushed."""
@@ -76,7 +77,7 @@ class Spool:
 def new_spool() -> Iterator[Spool]:
     """An empty spool. Raises NoSpaceError when the folder for temporary files cannot take the bytes."""
     try:
-        with tempfile.SpooledTemporaryFile(_PIECE_BYTES) as file:
+        with tempfile.SpooledTemporaryFile(_PIECE_BYTES, buffering=_BUFFER_BYTES) as file:
             spool = Spool(file, _ALL)
             try:
                 yield spool
