@@ -433,8 +433,11 @@ static PyObject *records_transport(Records *self, PyObject *unused)
 
 /* --- the type -------------------------------------------------------------------------------------------- */
 
-static PyObject *records_start(Records *self, PyObject *unused)
+static PyObject *records_start(Records *self, PyObject *arguments)
 {
+    int reads_ahead = 1;
+    if (!PyArg_ParseTuple(arguments, "|p", &reads_ahead))
+        return NULL;
     if (self->bio != NULL || !openssl.SSL_is_init_finished(self->ssl))
         return PyErr_Format(PyExc_RuntimeError, "records start once, after the handshake");
     if ((self->bio = openssl.BIO_new(output_method)) == NULL)
@@ -443,8 +446,10 @@ static PyObject *records_start(Records *self, PyObject *unused)
     openssl.BIO_set_init(self->bio, 1);
     openssl.SSL_set0_wbio(self->ssl, self->bio);
     openssl.SSL_set_info_callback(self->ssl, count_message);
-    openssl.SSL_set_read_ahead(self->ssl, 1);
-    openssl.SSL_set_default_read_buffer_len(self->ssl, READ_AHEAD_BYTES);
+    if (reads_ahead) {
+        openssl.SSL_set_read_ahead(self->ssl, 1);
+        openssl.SSL_set_default_read_buffer_len(self->ssl, READ_AHEAD_BYTES);
+    }
     self->output = &self->unsent;
     self->descriptor = openssl.SSL_get_fd(self->ssl);
     Py_RETURN_NONE;
@@ -470,7 +475,7 @@ static void records_dealloc(Records *self)
 }
 
 static PyMethodDef records_methods[] = {
-    {"start", (PyCFunction)records_start, METH_NOARGS, "Take the connection over, after its handshake."},
+    {"start", (PyCFunction)records_start, METH_VARARGS, "Take the connection over, after its handshake."},
     {"recv_into", (PyCFunction)records_recv_into, METH_O, "As socket.recv_into."},
     {"send", (PyCFunction)records_send, METH_O, "As socket.send."},
     {"sendmsg", (PyCFunction)records_sendmsg, METH_O, "As socket.sendmsg."},

@@ -29,12 +29,16 @@ _native: WeakKeyDictionary[ssl.SSLSocket, native_records.Records] = WeakKeyDicti
 class TlsSocket:
     """A TLS connection as a non-blocking socket, for one thread at a time. SslRecords has the contract."""
 
-    def __init__(self, sock: ssl.SSLSocket) -> None:
-        """`sock`: non-blocking, after the handshake. Nobody else may send or receive on it from now on."""
+    def __init__(self, sock: ssl.SSLSocket, *, reads_ahead: bool = True) -> None:
+        """`sock`: non-blocking, after the handshake. Nobody else may send or receive on it from now on.
+
+        `reads_ahead=False` is for callers that take one record at a time. The other records then wait in the
+        kernel, and not in a buffer of 96 KiB for each connection.
+        """
         self._sock = sock
         native = _native.pop(sock, None)
         if native is not None:
-            native.start()
+            native.start(reads_ahead)
         self._records = records = native or SslRecords(sock)
         self.recv_into, self.send, self.sendmsg = records.recv_into, records.send, records.sendmsg
         self.transport = native.transport() if native is not None else None

@@ -144,4 +144,5 @@ async def _secured(sock: socket.socket, certificate: WebCertificate) -> TlsSocke
             sock.shutdown(socket.SHUT_WR)
             await let_leave(sock)
             return None
-        return TlsSocket(await shake_hands(sock, certificate.context, server=True, in_thread=False))
+        secured = await shake_hands(sock, certificate.context, server=True, in_thread=False)
+        return TlsSocket(secured, reads_ahead=False)
