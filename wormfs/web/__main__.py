@@ -4,21 +4,22 @@ import argparse
 import sys
 from pathlib import Path
 
-import trio
+lazy import trio
 
 from wormfs.core.errors import ConfigError, WormError
-from wormfs.daemon.certificate import WebCertificate
-from wormfs.daemon.lifetime import config_from_node, until_stopped
-from wormfs.daemon.logging import set_up_logging
-from wormfs.daemon.user import become_node_user
-from wormfs.rpc.local_identity import as_node
-from wormfs.rpc.memory import raise_mmap_threshold
-from wormfs.rpc.native_link import use_threads
-from wormfs.rpc.sockets import listen
-from wormfs.settings.node import NodeConfig, load_node_config
-from wormfs.web.app import make_app
-from wormfs.web.http.server import serve_https
-from wormfs.web.services import WebServices
+from wormfs.web.lazy_imports import load_on_first_use
+lazy from wormfs.daemon.certificate import WebCertificate
+lazy from wormfs.daemon.lifetime import config_from_node, until_stopped
+lazy from wormfs.daemon.logging import set_up_logging
+lazy from wormfs.daemon.user import become_node_user
+lazy from wormfs.rpc.local_identity import as_node
+lazy from wormfs.rpc.memory import raise_mmap_threshold
+lazy from wormfs.rpc.native_link import use_threads
+lazy from wormfs.rpc.sockets import listen
+lazy from wormfs.settings.node import NodeConfig, load_node_config
+lazy from wormfs.web.app import make_app
+lazy from wormfs.web.http.server import serve_https
+lazy from wormfs.web.services import WebServices
 
 _REUSED_MAX_BYTES = 1 << 20
 """Longer blocks, such as stripes and the 19 MiB of a password's hash, go back to the system when freed."""
@@ -56,4 +57,5 @@ async def _run(config: NodeConfig, from_node: bool) -> None:
 
 
 if __name__ == "__main__":
+    load_on_first_use()
     sys.exit(main())
