@@ -11,8 +11,6 @@ import logging
 import math
 import os
 import signal
-import threading
-import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -50,6 +48,7 @@ from wormfs.settings.metrics import MetricsConfig
 from wormfs.system.mount_channel import Message, Word, is_connected
 from wormfs.system.mounts import STATE_XATTR, KernelMount, find_kernel_mount, mount_source, unmount
 from wormfs.system.service_manager import tell_stopping
+from wormfs.system.waits import Latch, call_after
 
 _log = logging.getLogger(__name__)
 _WORKERS_IDLE = 8
@@ -348,14 +347,12 @@ def _watchdog(limit_s: float) -> Iterator[Callable[[], None]]:
     """Yield a function that starts the watchdog: then the process ends within `limit_s`, whatever hangs."""
 
     def give_up() -> None:
-        time.sleep(limit_s)  # not a Timer: some builds of Python time that by the wall clock, which may jump
-        if not is_done.is_set():
-            _log.critical("still not done %.0f s after the unmount: ending now", limit_s)
-            os._exit(1)
+        _log.critical("still not done %.0f s after the unmount: ending now", limit_s)
+        os._exit(1)
 
-    is_done = threading.Event()
+    is_done = Latch()
     try:
-        yield threading.Thread(target=give_up, daemon=True).start
+        yield partial(call_after, limit_s, give_up, unless=is_done)
     finally:
         is_done.set()
 

@@ -26,6 +26,7 @@ from wormfs.audit.chain import read_line
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.system.durable import write_file
+from wormfs.system.waits import Latch, start_thread
 
 _FACILITY = 13 << 3  # "log audit" of RFC 5424
 _SEVERITIES = {"refusal": 4, "trail": 5}  # warning, notice; else informational
@@ -46,11 +47,10 @@ class AuditSender:
         self._node = node
         self._retry_s = retry_s
         self._news = threading.Event()
-        self._over = threading.Event()
+        self._over = Latch()
         self._socket: socket.socket | None = None
         self._failing = RepeatFilter()
-        self._thread = threading.Thread(target=self._run, name="audit sender", daemon=True)
-        self._thread.start()
+        self._ended = start_thread(self._run, "audit sender")
 
     def wake(self) -> None:
         """There are new records."""
@@ -60,14 +60,14 @@ class AuditSender:
         """Send the rest if the receiver takes it at once."""
         self._over.set()
         self._news.set()
-        self._thread.join(_CLOSE_S)
+        self._ended.wait(_CLOSE_S)
 
     # --- the thread ---------------------------------------------------------------------------
 
     def _run(self) -> None:
         while True:
             self._news.clear()
-            ended = self._over.is_set()
+            ended = self._over.is_set
             try:
                 self._send_all()
                 if self._failing.ends():

@@ -9,7 +9,6 @@ import fcntl
 import logging
 import os
 import queue
-import threading
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from wormfs.core.auth.access import Principal
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import counted
 from wormfs.system.clocks import wall_time_ns
+from wormfs.system.waits import start_thread
 
 FILE_BYTES = 16 << 20
 """A new file begins after this. Whole files are removed when the trail has its full size."""
@@ -101,8 +101,7 @@ class FileTrail(Trail):
         self._waiting: list[AuditRecord] = []
         self._repeats = RepeatCounter()
         self._failing = RepeatFilter()
-        self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
-        self._thread.start()
+        self._ended = start_thread(self._run, "audit")
 
     def note(self, record: AuditRecord) -> None:
         """See Trail."""
@@ -114,7 +113,7 @@ class FileTrail(Trail):
     def close(self) -> None:
         """See Trail."""
         self._queue.put(None)
-        self._thread.join(_CLOSE_S)
+        self._ended.wait(_CLOSE_S)
         if self._sender is not None:
             self._sender.close()
 

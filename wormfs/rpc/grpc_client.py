@@ -15,6 +15,7 @@ from wormfs.rpc.grpc_tls import CHANNEL_OPTIONS, channel_credentials, explain, s
 from wormfs.rpc.local_identity import is_of_other_cluster, must_show
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.security.credentials import TlsCredentials, own, why_not_plain
+from wormfs.system.waits import Latch
 
 _OPTIONS = (
     ("grpc.max_receive_message_length", MESSAGE_MAX_BYTES),
@@ -92,7 +93,7 @@ class GrpcClient:
         turn = _NodesTurn()
         turn.begin()
         call: Any = stub(request, metadata=self._metadata)
-        ended = threading.Event()
+        ended = Latch()
         watch = threading.Thread(target=turn.watch, args=(timeout_s, call.cancel, ended), daemon=True)
         watch.start()
         has_replied = False
@@ -184,7 +185,7 @@ class _NodesTurn:
         began_s = self._began_s
         return 0.0 if began_s is None else time.monotonic() - began_s
 
-    def watch(self, limit_s: float, passed: Callable[[], object], ended: threading.Event) -> None:
+    def watch(self, limit_s: float, passed: Callable[[], object], ended: Latch) -> None:
         """Call `passed` when a turn lasts `limit_s`, unless `ended` is set before."""
         while not ended.wait(limit_s - self.passed_s()):
             if self.passed_s() >= limit_s:

@@ -9,7 +9,6 @@ import socket
 import stat
 import subprocess
 import sys
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -46,6 +45,7 @@ from wormfs.system.mounts import (
     unmount,
     write_back_pages,
 )
+from wormfs.system.waits import start_thread
 
 _READY_S = 60.0
 _WRITTEN_S = 60.0
@@ -293,10 +293,7 @@ def _unmount_within(point: Path, limit_s: float) -> None:
         except WormError as error:
             failure.append(error)
 
-    thread = threading.Thread(target=work, daemon=True)
-    thread.start()
-    thread.join(limit_s)
-    if thread.is_alive():
+    if not start_thread(work).wait(limit_s):
         raise DeadlineError(f"{point} is not unmounted after {limit_s:.0f} s; the mount process hangs")
     if failure:
         raise failure[0]

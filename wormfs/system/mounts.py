@@ -15,7 +15,6 @@ import signal
 import socket
 import subprocess
 import tempfile
-import threading
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from wormfs.core.errors import InvalidError, UnavailableError, WormError
 from wormfs.system.durable import write_file
 from wormfs.system.mount_table import MOUNT_TABLE, mount_of, read_mounts
 from wormfs.system.processes import Process, command_line, find_process
+from wormfs.system.waits import start_thread
 
 FILE_SYSTEM_TYPE = "fuse.wormfs"
 FILE_SYSTEM_TYPES = (FILE_SYSTEM_TYPE, "fuseblk.wormfs")  # the second with --syncfs
@@ -364,7 +364,5 @@ def _is_dead(point: Path) -> bool:
                 return
         alive.append(True)
 
-    thread = threading.Thread(target=ask, daemon=True)
-    thread.start()
-    thread.join(_ANSWER_S)
+    start_thread(ask).wait(_ANSWER_S)
     return not alive

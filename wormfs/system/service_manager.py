@@ -4,10 +4,10 @@ import contextlib
 import logging
 import os
 import socket
-import threading
 from collections.abc import Callable, Iterator
 
 from wormfs.core.repeats import RepeatFilter
+from wormfs.system.waits import Latch, call_after
 
 READY_S = 10.0
 """How long `systemctl start` waits for a node that does not serve yet."""
@@ -43,13 +43,13 @@ def tell_status(status: str) -> None:
 @contextlib.contextmanager
 def ready_at_latest(limit_s: float) -> Iterator[None]:
     """Report that the service has started after this time in the block, whatever holds it up."""
-    timer = threading.Timer(limit_s, _notify, ["READY=1"])
+    ended = Latch()
     if _VARIABLE in os.environ:
-        timer.start()
+        call_after(limit_s, lambda: _notify("READY=1"), unless=ended)
     try:
         yield
     finally:
-        timer.cancel()
+        ended.set()
 
 
 @contextlib.contextmanager

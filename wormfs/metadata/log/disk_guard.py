@@ -25,6 +25,7 @@ import trio
 from wormfs.system import block_devices
 from wormfs.system.disk_waits import waiting_for_helper
 from wormfs.system.durable import fsync_folder
+from wormfs.system.waits import Latch
 
 LOOK_S = 0.1
 """Times are counted in looks, so that a pause of this process does not add to them."""
@@ -46,14 +47,12 @@ class DiskHangError(OSError):
 class _Job:
     """Calls that one helper makes in turn. A result is what a call returned, or the error that it raised."""
 
-    __slots__ = ("calls", "has_ended", "results", "running")
+    __slots__ = ("calls", "ended", "results")
 
     def __init__(self, calls: Sequence[Callable[[], object]]) -> None:
         self.calls = calls
         self.results: list[Any] = []
-        self.has_ended = False
-        self.running = threading.Lock()
-        self.running.acquire()
+        self.ended = Latch()
 
 
 class _Helpers:
@@ -91,8 +90,7 @@ class _Helpers:
                     jobs.put(None)
                 else:
                     self._idle.append(jobs)
-            job.has_ended = True
-            job.running.release()
+            job.ended.set()
             del job, result
 
 
@@ -146,7 +144,7 @@ class _Trial:
 
     @property
     def is_over(self) -> bool:
-        have_ended = all(job.has_ended for job in (self.test, *self._others.values()))
+        have_ended = all(job.ended.is_set for job in (self.test, *self._others.values()))
         return have_ended and self._looks * LOOK_S >= _TEST_AGAIN_S
 
     def shows_hang(self, others: Sequence[Path]) -> bool:
@@ -158,9 +156,9 @@ class _Trial:
         self._still_looks = self._still_looks + 1 if is_answered and before == self._writes else 0
         limit_s = HANG_WITHOUT_COUNTERS_S if self._writes is None else HANG_S
         looks = max(round(limit_s / LOOK_S), 2 * self._unanswered_looks)
-        if self._still_looks == looks - 1 and not self.test.has_ended:
+        if self._still_looks == looks - 1 and not self.test.ended.is_set:
             self._again = self._start_tests(others)
-        return not self.test.has_ended and self._still_looks >= looks and _has_answer(self._again, others)
+        return not self.test.ended.is_set and self._still_looks >= looks and _has_answer(self._again, others)
 
 
 def _has_answer(tests: Mapping[Path, _Job], disks: Sequence[Path]) -> bool:
@@ -237,7 +235,7 @@ class DiskGuard:
     def later(self, disk: Path, function: Callable[[], object]) -> None:
         """Call a function after all calls that were given up there. The disk `hangs` until it has ended."""
         device = self._device(disk)
-        waits = [partial(_wait_for, job) for job in self._left_on(device)]
+        waits = [job.ended.wait for job in self._left_on(device)]
         job = self._helpers.start(*waits, partial(_test, disk), function)
         with self._helpers.lock:
             self._left.append((device, job))
@@ -253,13 +251,13 @@ class DiskGuard:
         return 0
 
     def _left_on(self, device: int) -> list[_Job]:
-        return [job for other, job in self._left if other == device and not job.has_ended]
+        return [job for other, job in self._left if other == device and not job.ended.is_set]
 
     def _run(self, uses: Sequence[Sequence[Path]], calls: Sequence[Callable[[], object]]) -> list[Any]:
         """The results of the first calls, at least one. `uses`: the disks of each call."""
         if self._left:
             with self._helpers.lock:
-                self._left = [each for each in self._left if not each[1].has_ended]
+                self._left = [each for each in self._left if not each[1].ended.is_set]
             for at, disks in enumerate(uses):
                 if hung := next(filter(self.hangs, disks), None):
                     return self._run(uses[:at], calls[:at]) if at else [DiskHangError(hung)]
@@ -268,7 +266,7 @@ class DiskGuard:
 
     def _await(self, job: _Job, uses: Sequence[Sequence[Path]]) -> list[Any]:
         trials: dict[Path, _Trial] = {}
-        while not job.running.acquire(timeout=LOOK_S):
+        while not job.ended.wait(LOOK_S):
             with self._helpers.lock:  # so the job stays at its call, and two disks are not given up at once
                 at = len(job.results)
                 for disk in uses[at] if at < len(uses) else ():
@@ -289,8 +287,3 @@ class DiskGuard:
             self._left.append((device, trials[disk].test))
             return True
         return False
-
-
-def _wait_for(job: _Job) -> None:
-    with job.running:
-        pass

@@ -22,6 +22,7 @@ from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.system.clocks import boot_time_s
 from wormfs.system.disk_waits import DiskWaitWatch
+from wormfs.system.waits import Latch
 
 LEASE_TTL_S = 2
 """etcd's minimum with its default election timeout of one second."""
@@ -200,7 +201,7 @@ def standing_in(
     mastership: Mastership, client: EtcdClient, devices: Callable[[], Collection[int]]
 ) -> Iterator[None]:
     """Stand in for the calling thread during this block. `devices`: st_dev of the metadata's disks."""
-    stop = threading.Event()
+    stop = Latch()
     arguments = (mastership, client, devices, DiskWaitWatch(), stop)
     threading.Thread(target=_watch, args=arguments, name="lease stand-in", daemon=True).start()
     try:
@@ -214,7 +215,7 @@ def _watch(
     client: EtcdClient,
     devices: Callable[[], Collection[int]],
     watch: DiskWaitWatch,
-    stop: threading.Event,
+    stop: Latch,
 ) -> None:
     own: EtcdClient | None = None  # a client serves one thread
     try:
