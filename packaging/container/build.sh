@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Build the image wormfs:VERSION. `make image` runs this. ENGINE is docker or podman (the one that works);
-# arguments go to its `build`, such as: --build-arg BASE=my-debian:12
+# arguments go to its `build`, such as: --build-arg BASE=my-debian:12 --build-arg BUILDER=my-python:3.15
 . "$(dirname "$0")/../common.sh"
 
 for engine in ${ENGINE:-docker podman}; do

@@ -7,8 +7,11 @@ from pathlib import Path
 from random import Random
 from zipfile import ZipFile
 
+import pytest
+
 from tests.cluster.files import LONG_BYTES, SMALL_BYTES, KnownFiles, digest
 from tests.release.installed import NEW, ROOT, cluster_in, logged_in
+from tests.release.load import Load
 from tests.support.clusters.harness import mount_pid
 
 
@@ -69,3 +72,27 @@ def test_a_mount_imports_nothing_from_the_current_folder(tmp_path: Path) -> None
     command = [f"{NEW.folder}/bin/wormfs", "mount", ".", "--foreground", "--cluster", "unix:/nowhere"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False, timeout=60)
     assert done.returncode == 3, done.stderr
+
+
+@pytest.mark.timeout(400)
+def test_files_survive_a_killed_master(short_folder):
+    size = ("--nodes", "3", "--disks", "2", "--policy", "4+2", "--engine", "etcd")
+    load = Load()
+    with cluster_in(short_folder()) as cluster:
+        NEW.run("wormfs", "dev", "up", "--dir", cluster.folder, *size)
+        one, other = NEW.mount(cluster, "one"), NEW.mount(cluster, "other")
+        with load.running(one, other):
+            load.goes_on()
+            master = NEW.status(cluster)["master"][-1]
+            NEW.run("wormfs", "dev", "stop", "--kill", "--dir", cluster.folder, "--node", master)
+            load.goes_on()
+        load.check(NEW.mount(cluster, "cold"))
+
+        NEW.run("wormfs", "dev", "start", "--dir", cluster.folder, "--node", master)
+        NEW.ask(cluster, "node", "ready", "--wait", "120")
+        with logged_in(cluster) as client:
+            assert client.get("/api/v1/files/content?path=/journal").content == (one / "journal").read_bytes()
+        assert len(list(cluster.folder.glob("*/*/metadata/state/state.db-sums"))) == 3
+        NEW.ask(cluster, "fsck", "--verify-data")
+        NEW.run("wormfs", "dev", "stop", "--dir", cluster.folder, "--node", master)  # signals its etcd
+        assert not [line for line in cluster.log_tails(100_000) if "Traceback" in line or "Warning:" in line]
