@@ -23,6 +23,7 @@ SLOW = ("gluster", "seaweedfs")
 _EXAMPLES = """
   make bench-peers BENCH="--systems wormfs moosefs --round-trip-ms 1"
   make bench-peers BENCH="--systems wormfs moosefs --only day,move --disks hdd"
+  make bench-peers BENCH="--systems wormfs moosefs --only day --link-mbit 1000"
   make bench-peers BENCH="--systems wormfs --only media --rounds 1 --scale 0.1"
 """
 
@@ -126,7 +127,7 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     needs_servers = [
         *({IN_SHARE} & set(options.systems)),
         *(each for each in workloads.chosen(options.only) if each != workloads.STANDARD),
-        *(["--disks or --round-trip-ms"] if hardware_of(options) != PLAIN else []),
+        *(["--disks, --link-mbit or --round-trip-ms"] if hardware_of(options) != PLAIN else []),
     ]
     if options.one_machine and needs_servers:
         cause = "--one-machine" if not local or options.systems == systems else local[0]

@@ -30,7 +30,7 @@ class Parser(argparse.ArgumentParser):
         self.exit(2, f"bench: {message}; see --help\n")
 
     def add_site_options(self, disks: str) -> None:
-        """--disks, with this default, and --round-trip-ms and --folder."""
+        """--disks, with this default, and --round-trip-ms, --link-mbit and --folder."""
         self.add_argument(
             "--disks",
             choices=(SSD, HDD),
@@ -38,7 +38,15 @@ class Parser(argparse.ArgumentParser):
             help=f"{SSD}: folders on this machine's disk; {HDD}: models of 7,200 rpm disks, in up to "
             f"{MEMORY_BYTES >> 30} GiB of memory ({disks})",
         )
-        self.add_argument(
+        network = self.add_mutually_exclusive_group()
+        network.add_argument(
+            "--link-mbit",
+            type=within(10, 100_000),
+            default=0,
+            metavar="RATE",
+            help="Mbit/s of each machine's link, such as 1000 (no limit)",
+        )
+        network.add_argument(
             "--round-trip-ms",
             type=within(0.0, 100.0),
             default=0.0,
@@ -50,7 +58,7 @@ class Parser(argparse.ArgumentParser):
 
 def hardware_of(options: argparse.Namespace) -> Hardware:
     """What the options of `add_site_options` ask for."""
-    return Hardware(options.disks, options.round_trip_ms)
+    return Hardware(options.disks, options.round_trip_ms, options.link_mbit)
 
 
 def within[Number: (int, float)](least: Number, most: Number) -> Callable[[str], Number]:

@@ -18,14 +18,16 @@ _TUN_MTU = 65000
 
 
 class Hardware(NamedTuple):
-    """The kind of the data disks, and the round trip between any two machines."""
+    """The kind of the data disks, the round trip between any two machines, and each machine's link."""
 
     disks: str = SSD
     round_trip_ms: float = 0.0
+    link_mbit_s: int = 0  # 0: no limit
 
     def __str__(self) -> str:
         disks = "modelled spinning disks" if self.disks == HDD else "the machine's own disk"
-        return f"{disks}, round trip {self.round_trip_ms:g} ms"
+        link = f", links of {self.link_mbit_s:,} Mbit/s" if self.link_mbit_s else ""
+        return f"{disks}, round trip {self.round_trip_ms:g} ms{link}"
 
 
 PLAIN = Hardware()
@@ -76,6 +78,8 @@ def open_site(folder: Path, hardware: Hardware) -> Iterator[Site]:
             for number in range(1, _SERVERS + _CLIENTS + 1)
         ]
         connect(switch, hosts, hardware.round_trip_ms)
+        if hardware.link_mbit_s:
+            limit_links(switch, hosts, hardware.link_mbit_s)
         servers, spinning = hosts[:_SERVERS], None
         for server in servers:
             server.disks = [server.make_folder(name) for name in ("disk-1", "disk-2")]
@@ -107,3 +111,11 @@ def connect(switch: Host, hosts: Sequence[Host], round_trip_ms: float) -> None:
             switch.run("ip", "link", "set", port, "master", "switch", "up")
         host.run("ip", "address", "add", f"{host.address}/24", "dev", "eth0")
         host.run("ip", "link", "set", "eth0", "up")
+
+
+def limit_links(switch: Host, hosts: Sequence[Host], mbit_s: int) -> None:
+    """Limit the rate of each link in both directions, after `connect` without a delay. Raises BenchError."""
+    shaper = ("root", "tbf", "rate", f"{mbit_s}mbit", "burst", "256k", "latency", "20ms")
+    for number, host in enumerate(hosts, 1):
+        host.run("tc", "qdisc", "add", "dev", "eth0", *shaper)
+        switch.run("tc", "qdisc", "add", "dev", f"port{number}", *shaper)

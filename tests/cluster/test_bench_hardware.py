@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from benches.peers.host import open_host
-from benches.peers.site import connect
+from benches.peers.site import connect, limit_links
 from benches.peers.spinning_disks import build_model, counts_of, model_mounted, spinning_disks
 from benches.programs import BenchError, wait_until
 from tests.support.run.leftovers import mounts_under
@@ -83,3 +83,23 @@ def test_an_answer_through_the_slow_switch_needs_the_round_trip(tmp_path: Path) 
         error, took_s = near.run(sys.executable, "-c", _CONNECT, far.address).split()
     assert os.strerror(int(error)) == "Connection refused"
     assert float(took_s) >= 0.05  # a busy machine can only make it longer
+
+
+_SEND = """
+import socket, sys, time
+sender, began_s = socket.socket(type=socket.SOCK_DGRAM), time.monotonic()
+sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 10_000)  # then it waits for the link
+for _ in range(1000):
+    sender.sendto(bytes(1000), (sys.argv[1], 9))
+print(time.monotonic() - began_s)
+"""
+
+
+@pytest.mark.unsampled
+def test_a_limited_link_takes_its_time(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        switch, near, far = (stack.enter_context(open_host(tmp_path / name, name)) for name in "sab")
+        connect(switch, [near, far], round_trip_ms=0)
+        limit_links(switch, [near, far], 10)
+        took_s = near.run(sys.executable, "-c", _SEND, far.address)
+    assert float(took_s) >= 0.5  # 1 MB less the burst, at 1.25 MB a second
