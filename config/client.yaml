@@ -35,6 +35,7 @@ options:
   speculative_replies: true    # false: with the engine etcd each change waits until most servers have it, not only fsync
   delegated_operations: true      # false: each change waits for the master, also in directories that only this mount uses
   straggler: 2s          # how long a write waits for its slowest disks before it goes elsewhere
+  server_parity: auto    # a server makes the parity while this machine's link is the limit; or always, or never
   # zone: ""             # reads prefer copies in this zone, such as rack-1; empty: that of a node on this machine
   # Seldom changed:
   # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower

@@ -7,7 +7,7 @@ FOR_ALL = {
 FOR_BOUND_MACHINES = {
     **FOR_ALL,
     # Nodes ask for a capability, which the master gives out with the stripes of a file.
-    "Chunks": "Echo FlushChunks GetChunk PutChunk",
+    "Chunks": "Echo FlushChunks GetChunk PutChunk PutStripe",
     # Addresses, disks and free space: clients need them to reach the chunks.
     # FindShare names only a granted share.
     "Cluster": "GetClusterMap FindShare",
@@ -42,7 +42,7 @@ FOR_OTHERS = {
     "Config": "ChangeConfig GetOidcLabel ListConfig",
     "Maintenance": "BeginMaintenance CheckStop EndMaintenance",
     "DiskHealth": "ExchangeDiskRecords",
-    "Chunks": "CheckChunks DeleteChunks ListChunks",
+    "Chunks": "CheckChunks DeleteChunks ForwardChunk ListChunks",
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "
     "Heartbeat ListJobs ListPolicies ListShares Locate RegisterNode RemoveShare RepairNow "
     "RevokeShare RotateKey SetPolicy StartJob VerifyMetadata AddLogMember RemoveLogMember ListLocks "

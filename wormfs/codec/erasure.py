@@ -41,6 +41,23 @@ class StripeCodec(ABC):
     def __repr__(self) -> str:
         return f"<StripeCodec {self.codec.name} {self.k}+{self.m}>"
 
+    def parity_bytes(self, data_bytes: int) -> int:
+        """The memory that `chunks_in` needs besides the k data chunks, which have this length together."""
+        return 0 if self.makes_copies else data_bytes // self.k * self.m
+
+    def chunks_in(self, data: memoryview, parity: memoryview) -> list[memoryview]:
+        """The places of all k + m chunks. `data`: exactly the data chunks. `complete` fills the others."""
+        if self.makes_copies:
+            return [data] * (1 + self.m)
+        length = len(data) // self.k
+        parts = (data, self.k), (parity, self.m)
+        return [view[j * length : (j + 1) * length] for view, count in parts for j in range(count)]
+
+    def complete(self, chunks: Sequence[memoryview]) -> None:
+        """Compute the parity chunks of a list from `chunks_in`."""
+        if not self.makes_copies:
+            self.encode(chunks[: self.k], chunks[self.k :])
+
     def encode(self, data: Sequence[Buffer], parity: Sequence[WritableBuffer]) -> None:
         """Fill `parity` (m buffers) from `data` (k buffers), all of one length.
 

@@ -27,6 +27,8 @@ CHECKSUM_BLOCK_BYTES = 16 * 1024
 """A random read fetches whole blocks: with 64 KiB, cold random reads were a seventh slower."""
 STRIPE_WIDTH_MAX = 32
 STRIPE_SIZE_MAX_BYTES = 32 << 20
+FORWARDED_STRIPE_MAX_BYTES = STRIPE_SIZE_MAX_BYTES
+"""Of all chunks of a PutStripe, with the parity."""
 
 INLINE_MAX_BYTES = 64 * 1024
 """Bytes of inline ranges that the metadata may hold for one stripe. With more, the stripe is rewritten.

@@ -20,6 +20,7 @@ from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
+from wormfs.node.chunks.forwarding import StripeForwarder
 from wormfs.node.chunks.own_disks import OwnDisksService
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.config_copy import ConfigCopy
@@ -87,18 +88,14 @@ class NodeParts:
         self.info = node_info(config, self.disks)
         self.found_damaged: Callable[[int, ChunkKey], None] = lambda _disk, _key: None
         self.before_stop: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
-        chunks = self._chunks = ChunkService(
-            lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
-        )
-        chunks.register(self.registry)
-        CatalogService(lambda: self.store, self.pool).register(self.registry)
+        self._add_chunk_services()
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
         self.disk_records.register(self.registry)
         OwnDisksService(disks, self.registry).register()
         self.own_files = OwnFiles(config, self.disks)
         self.own_files.register(self.registry)
         self.monitoring = MonitoringService(
-            self.settings.current, self.registry, self.access, chunks.counts, self.disks
+            self.settings.current, self.registry, self.access, self._chunks.counts, self.disks
         )
         self.s3 = s3 or S3Figures(config)
         self.s3.register(self.registry)
@@ -128,6 +125,15 @@ class NodeParts:
         if config.metadata.engine == "etcd":
             self.log_members = LogMembers(config.metadata)
             self.log_members.register(self.registry)
+
+    def _add_chunk_services(self) -> None:
+        self._chunks = ChunkService(
+            lambda: self.store, self.pool, self.drain, self._note_damaged, lambda: self.access.table.keys
+        )
+        self._chunks.register(self.registry)
+        self._forwarder = StripeForwarder(self._chunks, self.pool, lambda: self.seeds)
+        self._forwarder.register(self.registry)
+        CatalogService(lambda: self.store, self.pool).register(self.registry)
 
     def renewed(self) -> NodeParts:
         """The end of a role also ends its servers and the store's tasks; the disks are still open."""
@@ -182,6 +188,7 @@ class NodeParts:
         if self.log_members is not None:
             nursery.start_soon(self.log_members.run)
         nursery.start_soon(self.gateway.run)
+        nursery.start_soon(self._forwarder.run)
         await self.monitoring.start(nursery)
         nursery.start_soon(self.settings.keep_saved)
         nursery.start_soon(self.settings.follow, self._configure)

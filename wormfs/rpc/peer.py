@@ -110,6 +110,22 @@ class Peer:
         """What waits for the network on the present connection."""
         return 0 if self._connection is None else self._connection.queued_bytes
 
+    @property
+    def is_local(self) -> bool:
+        """Whether the present connection stays within this machine."""
+        return self._connection is not None and self._connection.is_local
+
+    def twin(self) -> Peer:
+        """The same node, with a connection of its own."""
+        twin = Peer(self.addresses, self._nursery, self._options, self.owner, for_chunks=self._for_chunks)
+        twin.meter = self.meter
+        return twin
+
+    def disconnect(self) -> None:
+        """Fail the calls under way. The next call connects again."""
+        if self._connection is not None:
+            self._connection.close()
+
     def follow(self, addresses: Sequence[str]) -> bool:
         """Take the addresses of a newer map. False: they may be another node's, so make another Peer.
 

@@ -41,6 +41,8 @@ _KEEPALIVE_PROBES = 3
 _UNACKNOWLEDGED_MAX_MS = 10_000
 _ROOTS_PORTS = range(512, 1024)
 _SIOCOUTQNSD = 0x894B
+_SO_MEMINFO = 55
+_DEVICE_QUEUE = struct.Struct("=8xI")  # SK_MEMINFO_WMEM_ALLOC of linux/sock_diag.h
 _TCP_INFO = struct.Struct("=120xQQ")  # tcpi_bytes_acked and tcpi_bytes_received of linux/tcp.h
 _TCP_ROUND_TRIP = struct.Struct("=68xI")  # tcpi_rtt, in microseconds
 _NEARBY_US = 3000
@@ -237,6 +239,18 @@ def unsent_bytes(sock: LinkSocket) -> int:
         return int.from_bytes(fcntl.ioctl(sock.fileno(), _SIOCOUTQNSD, bytes(4)), sys.byteorder)
     except OSError, ValueError:
         return 0
+
+
+def waits_for_device(sock: LinkSocket) -> bool:
+    """Whether TCP holds bytes back while earlier packets still wait for this machine's network device."""
+    try:
+        with socket.socket(fileno=os.dup(sock.fileno())) as same:
+            (queued_bytes,) = _DEVICE_QUEUE.unpack(
+                same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _DEVICE_QUEUE.size)
+            )
+    except OSError, struct.error:
+        return False
+    return bool(queued_bytes and unsent_bytes(sock))
 
 
 def reason_of(error: OSError) -> str:

@@ -53,6 +53,7 @@ from wormfs.rpc.sockets import (
     reason_of,
     traffic_of,
     unsent_bytes,
+    waits_for_device,
 )
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.credentials import own
@@ -284,6 +285,11 @@ class StreamConnection:
     def kernel_has_unsent(self) -> bool:
         """Whether this machine's kernel holds bytes that the network has not taken yet."""
         return not self.is_local and unsent_bytes(self.sock) > 0
+
+    @property
+    def waits_for_device(self) -> bool:
+        """Whether this machine's own link holds the connection up just now."""
+        return not self.is_local and waits_for_device(self.sock)
 
     async def wait_sent(self) -> bool:
         """Wait until all frames have left this machine. False: the connection is lost."""

@@ -18,6 +18,7 @@ from wormfs.settings.kinds import (
     LABEL,
     PATH,
     TEXT,
+    choice,
     duration,
     integer,
     list_of,
@@ -78,6 +79,9 @@ class ClientOptions:
     readahead_stripes: int = setting(integer(0, 64), default=8)
     stores_in_flight: int = setting(integer(1, 64), default=12)
     """The most stripes that are encoded and sent at one time; fewer on a slow link. More writers wait."""
+    server_parity: str = setting(choice("auto", "always", "never"), default="auto")
+    """Whether a server gets only the data of long stripes, and makes the parity. auto: while this machine's
+    link is the limit."""
     dirty_bytes: int = setting(size(1 << 20, 1 << 40), default=64 << 20)
     """Memory for dirty data. When 3/4 of it is used, bytes are written back at once; when all is used,
     writers wait.

@@ -34,7 +34,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
     ran = commands = faults = undecided = adopted = losses = cached = locks = delegated = overlays = (
         compactions
     ) = 0
-    delegated_commits = delegated_long = compressed = packs = merges = snapshots = drops = 0
+    delegated_commits = delegated_long = compressed = packs = merges = snapshots = drops = forwarded = 0
     simulated_s = 0.0
     failed: RunReport | None = None
     for seed in seeds:
@@ -56,6 +56,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         merges += report.merges
         snapshots += report.snapshots
         drops += report.drops
+        forwarded += report.forwarded
         locks += report.locks
         delegated += report.delegated
         delegated_commits += report.delegated_commits
@@ -69,7 +70,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"in {took_s:.0f} s ({ran / max(took_s, 1e-9):.1f} seeds/s); {undecided} undecided\n"
         f"{adopted} entries that were answered speculatively were replayed; {losses} mounts lost answers; "
         f"{cached} answers from caches; {overlays} overlays, {compactions} compacted when cold; "
-        f"{compressed} compressed stripes; "
+        f"{compressed} compressed stripes; {forwarded} forwarded stripes; "
         f"{packs} packs, {merges} stripes merged; "
         f"{snapshots} snapshots read again; {drops} drops from the trash; "
         f"{delegated} delegated operations, {delegated_commits} with bytes; "

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS, Fault
 
+FORWARDING_SEEDS = range(1 << 20, 1 << 21)
 TRASH_SEEDS = range(1 << 21, 1 << 22)
 LONG_FILE_SEEDS = range(1 << 22, 1 << 23)
 SHARE_SEEDS = range(1 << 23, 1 << 24)
@@ -43,6 +44,7 @@ class Size:
     long_files: bool = False  # the owners' files have up to three stripes, and come in bursts
     saving: bool = False  # small files are packed and equal stripes merged within seconds
     trash: bool = False  # removed names stay in the trash for some seconds
+    server_parity: bool = False  # the mounts send only the data of long stripes
 
     @classmethod
     def of(cls, seed: int) -> Size:
@@ -51,6 +53,9 @@ class Size:
             return cls(
                 owners=2, names=0, operations=12, delegated_operations=150, reads=1, changes=40, saving=True
             )
+        if seed in FORWARDING_SEEDS:
+            others = 0, LONG_FILE_SEEDS[0], COMPRESSED_FROM, LONG_FILE_SEEDS[3], OVERLAYS_FROM
+            return replace(cls.of(others[seed % len(others)]), server_parity=True)
         if seed in TRASH_SEEDS:
             others = 0, OWNING_FROM, SAVING_FROM, OWNING_SNAPSHOT_SEEDS[0], SHARE_SEEDS[1]
             return replace(cls.of(others[seed % len(others)]), trash=True)
@@ -99,6 +104,7 @@ class RunReport:
     merges: int = 0  # of equal stripes
     snapshots: int = 0  # that were read again
     drops: int = 0  # log entries that dropped entries of the trash
+    forwarded: int = 0  # stripes whose parity a server made
     packets: int = 0
     undecided: bool = False
     trace_digest: str = ""

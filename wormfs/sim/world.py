@@ -13,15 +13,16 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import chdir, closing, contextmanager
+from contextlib import AbstractContextManager, chdir, closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
 from stat import S_IFDIR
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import trio
 
+from wormfs.client.content.server_parity import ServerParity
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.core.errors import ExistsError, NoSpaceError, UnavailableError
 from wormfs.core.limits import HOLE_BLOCK_BYTES, ROOT_INODE
@@ -51,6 +52,7 @@ from wormfs.sim.processes import SimulatedProcess, owned_by, stoppable
 from wormfs.sim.promises import broken_promises
 from wormfs.sim.reader import ReaderMount
 from wormfs.sim.runs import RunReport, Size
+from wormfs.sim.seams import replaced
 from wormfs.sim.snapshots import SnapshotAdmin
 from wormfs.sim.sockets import SimSockets, faked_sockets
 from wormfs.sim.trace import RunTrace
@@ -204,6 +206,8 @@ class World:
         ):  # the first one lays inline ranges over patches
             files.kinds = SCATTERED_KINDS
             files.options = replace(files.options, overlay_min_bytes=1)
+        for mount in (*mounts.names, *mounts.files) if size.server_parity else ():
+            mount.options = replace(mount.options, server_parity="always")
         if size.long_files:
             self._small.sizes_bytes = small_files.LONG_SIZES_BYTES
         if size.saving:
@@ -261,6 +265,7 @@ class World:
         async with trio.open_nursery() as nursery:
             with (
                 observed_filesystems(),
+                self._counted_forwarding(),
                 eager_owners(mounts.owners(), size),
             ):
                 for mount in (*mounts.names, *mounts.locks):
@@ -362,6 +367,16 @@ class World:
             if before is not None and again[0] == before[0] and again != before:
                 self.report.problems.append(f"{node.name} holds {again} on its disk, not {before}")
             replica.close()
+
+    def _counted_forwarding(self) -> AbstractContextManager[object]:
+        real = ServerParity.put
+
+        async def put(*arguments: Any) -> dict[int, int]:
+            tickets = await real(*arguments)
+            self.report.forwarded += 1
+            return tickets
+
+        return replaced(ServerParity, "put", put)
 
     def _judge(self, directories: Sequence[int]) -> None:
         report, names, contents = self.report, self._names, self._contents

@@ -4,6 +4,7 @@ Needs root, and iproute2 alone. Names begin as told, so that two runs never meet
 seen within the namespaces only.
 """
 
+import json
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator, Sequence
@@ -90,6 +91,21 @@ class NetHosts:
             yield
         finally:
             self._ip(BRIDGE, "link", "set", "dev", host, "mtu", "1500")
+
+    @contextmanager
+    def limited(self, host: str, rate: str) -> Iterator[None]:
+        """Inside the block, the host's link sends at this rate, such as `100mbit`."""
+        tc = (*self.within(host), "tc", "qdisc")
+        run_tool(*tc, "add", "dev", "eth0", "root", "tbf", "rate", rate, "burst", "128k", "latency", "50ms")
+        try:
+            yield
+        finally:
+            run_tool(*tc, "delete", "dev", "eth0", "root")
+
+    def sent_bytes(self, host: str) -> int:
+        """What has left through the host's link."""
+        (link,) = json.loads(run_tool("ip", "-n", self.name(host), "-s", "-j", "link", "show", "eth0"))
+        return int(link["stats64"]["tx"]["bytes"])
 
     @contextmanager
     def recorded(self, host: str, file: Path) -> Iterator[None]:

@@ -20,6 +20,7 @@ from wormfs.client.content.chunk_calls import payload_bytes, put_chunk, put_requ
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.computing import compute
 from wormfs.client.content.deferred_flushes import Deferral
+from wormfs.client.content.server_parity import ServerParity
 from wormfs.client.content.stragglers import Stragglers
 from wormfs.client.content.window import Convoy, Window
 from wormfs.client.master.outage import DISKS_PAUSE_S
@@ -51,7 +52,7 @@ from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.placement.doubts import Doubts
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
 from wormfs.rpc.native_link import has_threads
-from wormfs.rpc.v1 import metadata_pb2, types_pb2
+from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
 from wormfs.security.encryption import ShareKey, encrypt_stripe
 
 log = logging.getLogger(__name__)
@@ -100,6 +101,7 @@ class _Attempt:
     is_retry: bool  # its bytes have failed on other disks
     frees_space: bool  # it replaces at least as many bytes on its disks
     defers_flush: bool
+    is_first: bool = False
 
 
 class StripeWriter:
@@ -115,7 +117,8 @@ class StripeWriter:
         self._options = options
         self._ahead: defaultdict[_Purpose, _Ahead] = defaultdict(_Ahead)
         self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
-        self._convoy = Convoy(self.window)
+        self._server_parity = ServerParity(peers, options)
+        self._convoy = Convoy(self.window, self._server_parity.backlog_bytes)
         self._doubts = Doubts()
         self._stored_s: dict[int, float] = {}  # when each disk last stored a chunk
         self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
@@ -211,6 +214,7 @@ class StripeWriter:
                 is_retry=bool(pause_s) and suspects.keys().isdisjoint(stripe.disks),
                 frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
                 defers_flush=deferral is not None and not deferral.written.is_set(),
+                is_first=not pause_s,
             )
             try:
                 run = partial(put, attempt, buffer)
@@ -402,40 +406,33 @@ class StripeWriter:
 
     async def _put_all(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
         stripe, size_bytes = attempt.stripe, attempt.stripe_size_bytes
-        length = stripe.chunk_length_bytes
-        data_end = stripe.k * length
+        data_end = stripe.k * stripe.chunk_length_bytes
         if not stripe.seal:
             buffer[payload_bytes(stripe) : data_end] = bytes(data_end - payload_bytes(stripe))
-        view = memoryview(buffer)
+        view = memoryview(buffer)[:data_end]
         codec = get_codec(stripe.codec, stripe.k, stripe.m)
-        parity_buffer = self._buffer_for(attempt, 0 if codec.makes_copies else stripe.m * length)
+        parity_buffer = self._buffer_for(attempt, codec.parity_bytes(data_end))
         parity = memoryview(parity_buffer)
-        chunks = [view[j * length : (j + 1) * length] for j in range(stripe.k)]
-        if codec.makes_copies:
-            chunks *= 1 + stripe.m
-        else:
-            chunks += [parity[j * length : (j + 1) * length] for j in range(stripe.m)]
+        chunks = codec.chunks_in(view, parity)
 
         def encode() -> list[bytes]:
             if codec.makes_copies:
                 return [block_checksums(chunks[0])] * len(chunks)
-            codec.encode(chunks[: stripe.k], chunks[stripe.k :])
+            codec.complete(chunks)
             return [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
 
         failures = _Failures()
         in_thread = data_end > ENCODED_IN_LOOP_MAX_BYTES and has_threads()
         checksums = await compute(encode) if in_thread else encode()
 
+        requests = [self._request(attempt, index, each) for index, each in enumerate(checksums)]
+
         async def put(index: int) -> None:
             disk = stripe.disks[index]
-            peer = self._peers.peer_of_disk(disk)
-            request = put_request(attempt.inode, stripe, index, self._link.cluster_id, size_bytes)
-            request.checksums, request.frees_space = checksums[index], attempt.frees_space
-            request.defer_flush = attempt.defers_flush
             reply = await put_chunk(
-                peer,
+                self._peers.peer_of_disk(disk),
                 stripe,
-                request,
+                requests[index],
                 chunks[index],
                 timeout_s=self._options.chunk_write_s,
                 longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
@@ -444,12 +441,38 @@ class StripeWriter:
                 failures.tickets[disk] = reply.ticket
 
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
-            await self._for_each_chunk(attempt, put, failures)
+            if not await self._put_whole(attempt, requests, view, failures):
+                await self._for_each_chunk(attempt, put, failures)
         chunks.clear()
         parity.release()
         view.release()
         self._pool.release(parity_buffer)
         return failures
+
+    def _request(self, attempt: _Attempt, index: int, checksums: bytes) -> chunk_pb2.PutChunkRequest:
+        cluster_id = self._link.cluster_id
+        request = put_request(attempt.inode, attempt.stripe, index, cluster_id, attempt.stripe_size_bytes)
+        request.checksums, request.frees_space = checksums, attempt.frees_space
+        request.defer_flush = attempt.defers_flush
+        return request
+
+    async def _put_whole(
+        self, attempt: _Attempt, puts: list[chunk_pb2.PutChunkRequest], data: memoryview, failures: _Failures
+    ) -> bool:
+        """Have a server make the parity, if that is quicker. False: nothing was sent."""
+        is_long = 2 * attempt.stripe.length_bytes > attempt.stripe_size_bytes
+        if not is_long or not attempt.is_first or attempt.frees_space:
+            return False
+        if (server := self._server_parity.server_for(attempt.stripe)) is None:
+            return False
+        try:
+            failures.tickets = await self._server_parity.put(server, puts, data)
+        except WormError as error:  # no disk becomes suspect
+            failures.disks, failures.refused = list(attempt.stripe.disks), True
+            failures.messages.append(f"the server that was to make its parity failed: {error.message}")
+        else:
+            self._stored_s.update(dict.fromkeys(attempt.stripe.disks, trio.current_time()))
+        return True
 
     async def _for_each_chunk(
         self, attempt: _Attempt, step: Callable[[int], Awaitable[None]], failures: _Failures

@@ -4,7 +4,7 @@ Many stripes keep fast disks busy; on a slow link they would miss their deadline
 and syncs once.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
 import trio
@@ -17,7 +17,10 @@ WAIT_MAX_S = 0.05
 
 
 class Window:
-    """`size` grows by one with each stripe that takes less than `slow_s`, and is halved by a slower one."""
+    """`size` grows by one with each stripe that takes less than `slow_s`, and is halved by a slower one.
+
+    It shrinks by one while a whole stripe waits for the link, because more would only delay each fsync.
+    """
 
     def __init__(self, most: int, most_bytes: int, slow_s: float) -> None:
         """`most_bytes` limits only the growth."""
@@ -33,9 +36,10 @@ class Window:
         """Whether a stripe is in flight."""
         return self._taken > 0
 
-    def note(self, took_s: float, stripe_size_bytes: int) -> None:
-        """A full stripe has arrived, or has failed."""
-        wanted = self.size + 1 if took_s < self._slow_s else self.size // 2
+    def note(self, took_s: float, stripe_size_bytes: int, backlog_bytes: int = 0) -> None:
+        """A full stripe has arrived, or has failed. `backlog_bytes` wait for the link."""
+        step = 1 if backlog_bytes < stripe_size_bytes else -1
+        wanted = self.size + step if took_s < self._slow_s else self.size // 2
         self.size = min(self._most, max(LEAST, min(wanted, self._most_bytes // stripe_size_bytes)))
 
     async def acquire(self) -> None:
@@ -61,8 +65,9 @@ class Window:
 class Convoy:
     """While stripes are under way, further ones wait until they fill a third of the window."""
 
-    def __init__(self, window: Window) -> None:
+    def __init__(self, window: Window, backlog_bytes: Callable[[], int] = int) -> None:
         self._window = window
+        self._backlog_bytes = backlog_bytes
         self._members = 0  # waiting, or under way
         self._waiting = 0
         self._start = trio.Event()
@@ -83,7 +88,7 @@ class Convoy:
                 await trio.lowlevel.checkpoint()
             began_s = trio.current_time()
             yield
-            self._window.note(trio.current_time() - began_s, size_bytes)
+            self._window.note(trio.current_time() - began_s, size_bytes, self._backlog_bytes())
         finally:
             self._members -= 1
             if not start.is_set():

@@ -2,7 +2,7 @@
 
 import logging
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import NoReturn
@@ -80,6 +80,10 @@ class PeerTable:
         if self._topology is None:
             self._topology = Topology.of(self.map)
         return self._topology
+
+    def all(self) -> Iterable[Peer]:
+        """Each node of the map."""
+        return self._peers.values()
 
     def peer_of_disk(self, disk: int) -> Peer:
         """Return the node that serves a disk; NotFoundError for a disk the map does not know."""

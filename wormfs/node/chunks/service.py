@@ -42,6 +42,7 @@ _TICKETS_MAX = 1000
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
 _ECHO_MAX_BYTES = 64 << 10
+_CHECKED_CLIENT = RequestContext(None, "stream", Principal("a client of PutStripe"))
 
 
 class TrafficMeter:
@@ -177,6 +178,7 @@ class ChunkService:
         registry.add(m.CHUNKS_CHECK_CHUNKS, self._check)
         if rebuilds:
             registry.add(m.CHUNKS_ECHO, _echo, permission=Permission.MOUNT)
+            registry.add(m.CHUNKS_FORWARD_CHUNK, self._forwarded, allocate=self._pool.acquire)
             registry.add(m.REBUILDS_REBUILD_CHUNKS, self._rebuild)
             registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
 
@@ -203,11 +205,16 @@ class ChunkService:
     def _store(self) -> ChunkStore:
         return joined(self._get_store())
 
-    def _check_capability(
+    def serves(self, disk: int) -> bool:
+        """Whether the disk is one of this node's. Raises UnavailableError before the node has joined."""
+        return self._store().serves(disk)
+
+    def check_capability(
         self,
         principal: Principal,
         request: chunk_pb2.PutChunkRequest | chunk_pb2.GetChunkRequest,
     ) -> None:
+        """Raise CapabilityError if the caller is bound to shares, and may not use this chunk so."""
         if principal.grants is not None:
             chunk = request.chunk
             writes = isinstance(request, chunk_pb2.PutChunkRequest)
@@ -226,7 +233,7 @@ class ChunkService:
     ) -> chunk_pb2.PutChunkReply:
         buffer = self._buffer(request, data)
         try:
-            self._check_capability(context.principal, request)
+            self.check_capability(context.principal, request)
             store = self._store()
             if request.cluster_id != store.cluster_id:
                 raise WrongClusterError(
@@ -260,6 +267,17 @@ class ChunkService:
         self._users.note(header.chunk_length_bytes)
         return chunk_pb2.PutChunkReply(ticket=ticket)
 
+    async def put_for_client(
+        self, request: chunk_pb2.PutChunkRequest, data: DataBuffer | None
+    ) -> chunk_pb2.PutChunkReply:
+        """Store a chunk of a PutStripe, whose capabilities are checked. It has no right of a node."""
+        return await self._put(_CHECKED_CLIENT, request, data)
+
+    async def _forwarded(
+        self, _: RequestContext, request: chunk_pb2.PutChunkRequest, data: DataBuffer | None
+    ) -> chunk_pb2.PutChunkReply:
+        return await self.put_for_client(request, data)
+
     async def _flush(
         self, _: RequestContext, request: chunk_pb2.FlushChunksRequest, __: DataBuffer | None
     ) -> chunk_pb2.FlushChunksReply:
@@ -281,7 +299,7 @@ class ChunkService:
     async def _get(
         self, context: RequestContext, request: chunk_pb2.GetChunkRequest, __: DataBuffer | None
     ) -> Answer[chunk_pb2.GetChunkReply]:
-        self._check_capability(context.principal, request)
+        self.check_capability(context.principal, request)
         key = key_from(request.chunk)
         get = partial(self._store().get, upkeep=True) if request.upkeep else self._store().get
         try:
@@ -299,7 +317,7 @@ class ChunkService:
 
     def _note_unreadable(self, disk: int, key: ChunkKey) -> None:
         # A client with an old map may ask for a disk that another node serves now: that is no damage.
-        if (disk, key) not in self._deleted and self._store().serves(disk):
+        if (disk, key) not in self._deleted and self.serves(disk):
             self.counts.damaged += 1
             self._found_damaged(disk, key)
 

@@ -36,7 +36,7 @@ _PAST_FIELDS = (
     "from_cluster_bytes",
 )
 _OPERATION = re.compile(r"[a-z0-9_]{1,32}")
-_FOR_PROGRAMS = ("Metadata/", "FileSystem/", "Chunks/GetChunk", "Chunks/PutChunk")
+_FOR_PROGRAMS = ("Metadata/", "FileSystem/", "Chunks/GetChunk", "Chunks/Put", "Chunks/ForwardChunk")
 _Key = tuple[str, str, int]
 
 

@@ -67,6 +67,22 @@ class PutChunkReply(_message.Message):
     ticket: int
     def __init__(self, users_bytes_s: _Optional[int] = ..., ticket: _Optional[int] = ...) -> None: ...
 
+class PutStripeRequest(_message.Message):
+    __slots__ = ("chunks", "limit_ms", "data")
+    CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_MS_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    chunks: _containers.RepeatedCompositeFieldContainer[PutChunkRequest]
+    limit_ms: int
+    data: bytes
+    def __init__(self, chunks: _Optional[_Iterable[_Union[PutChunkRequest, _Mapping]]] = ..., limit_ms: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
+
+class PutStripeReply(_message.Message):
+    __slots__ = ("tickets",)
+    TICKETS_FIELD_NUMBER: _ClassVar[int]
+    tickets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, tickets: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class FlushChunksRequest(_message.Message):
     __slots__ = ("disk", "tickets")
     DISK_FIELD_NUMBER: _ClassVar[int]

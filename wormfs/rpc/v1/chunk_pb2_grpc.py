@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ChunksStub:
-    """Every call names one disk by its number: NotFoundError when this node does not have it.
+    """Every call but PutStripe names one disk by its number: NotFoundError when this node does not have it.
     """
 
     def __init__(self, channel):
@@ -70,10 +70,20 @@ class ChunksStub:
                 request_serializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksReply.FromString,
                 _registered_method=True)
+        self.PutStripe = channel.unary_unary(
+                '/wormfs.v1.Chunks/PutStripe',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.PutStripeRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutStripeReply.FromString,
+                _registered_method=True)
+        self.ForwardChunk = channel.unary_unary(
+                '/wormfs.v1.Chunks/ForwardChunk',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkReply.FromString,
+                _registered_method=True)
 
 
 class ChunksServicer:
-    """Every call names one disk by its number: NotFoundError when this node does not have it.
+    """Every call but PutStripe names one disk by its number: NotFoundError when this node does not have it.
     """
 
     def PutChunk(self, request, context):
@@ -125,6 +135,20 @@ class ChunksServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PutStripe(self, request, context):
+        """makes the parity, and stores chunks on any nodes
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ForwardChunk(self, request, context):
+        """a node's PutChunk for a client: it replaces nothing
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ChunksServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -163,6 +187,16 @@ def add_ChunksServicer_to_server(servicer, server):
                     request_deserializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_chunk__pb2.FlushChunksReply.SerializeToString,
             ),
+            'PutStripe': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutStripe,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutStripeRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.PutStripeReply.SerializeToString,
+            ),
+            'ForwardChunk': grpc.unary_unary_rpc_method_handler(
+                    servicer.ForwardChunk,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkReply.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'wormfs.v1.Chunks', rpc_method_handlers)
@@ -172,7 +206,7 @@ def add_ChunksServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Chunks:
-    """Every call names one disk by its number: NotFoundError when this node does not have it.
+    """Every call but PutStripe names one disk by its number: NotFoundError when this node does not have it.
     """
 
     @staticmethod
@@ -354,6 +388,60 @@ class Chunks:
             '/wormfs.v1.Chunks/FlushChunks',
             wormfs_dot_v1_dot_chunk__pb2.FlushChunksRequest.SerializeToString,
             wormfs_dot_v1_dot_chunk__pb2.FlushChunksReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutStripe(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/PutStripe',
+            wormfs_dot_v1_dot_chunk__pb2.PutStripeRequest.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.PutStripeReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ForwardChunk(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/ForwardChunk',
+            wormfs_dot_v1_dot_chunk__pb2.PutChunkRequest.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.PutChunkReply.FromString,
             options,
             channel_credentials,
             insecure,

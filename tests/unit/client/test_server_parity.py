@@ -1,0 +1,150 @@
+"""When a client has a server make the parity, and what it does when that fails. The clock is virtual."""
+
+from dataclasses import replace
+from math import inf
+
+import pytest
+import trio
+
+from tests.unit.client import test_sick_servers as sick_servers
+from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
+from wormfs.client.content.window import LEAST, Window
+from wormfs.core.errors import DeadlineError, NoSpaceError, ProtocolError
+from wormfs.rpc import methods as m
+from wormfs.rpc import peer as rpc_peer
+from wormfs.rpc.stream_client import CallReply
+from wormfs.rpc.v1 import chunk_pb2
+
+DATA = sick_servers.DATA
+
+
+class Connection(sick_servers.Connection):
+    busy = True
+
+    def __init__(self, cluster, address):
+        super().__init__(cluster, address)
+        self.is_local = address in cluster.local
+        self.methods = set()
+        cluster.connections.append(self)
+
+    @property
+    def waits_for_device(self):
+        return self._cluster.is_limited
+
+    @property
+    def queued_bytes(self):
+        return int(self._cluster.is_limited)
+
+    async def call(self, method, request, *, timeout_s, data=(), **more):
+        cluster = self._cluster
+        self.methods.add(method.short_name)
+        cluster.sent_bytes += sum(map(len, data))
+        if method is m.CHUNKS_PUT_CHUNK and cluster.error is NoSpaceError:
+            raise NoSpaceError("full")
+        if method is not m.CHUNKS_PUT_STRIPE:
+            return await super().call(method, request, timeout_s=timeout_s, data=data, **more)
+        cluster.servers.append(self._address)
+        if cluster.error is not None:
+            raise cluster.error("no")
+        if any(cluster.delays_s.get(put.disk) for put in request.chunks):
+            await trio.sleep(request.limit_ms / 1000)
+            raise DeadlineError("not all chunks were stored")
+        return CallReply(chunk_pb2.PutStripeReply(tickets=[0] * len(request.chunks)), 0, 0)
+
+
+class Cluster(sick_servers.Cluster):
+    def __init__(self, nursery):
+        super().__init__(nursery)
+        self.is_limited, self.error, self.sent_bytes = True, None, 0
+        self.local, self.connections, self.servers = set(), [], []
+
+    async def connect(self, _, addresses, **__):
+        return Connection(self, addresses[0])
+
+    def set_mode(self, mode):
+        parity = self._writer._server_parity
+        parity._options = replace(parity._options, server_parity=mode)
+
+    async def costs(self, count, stripe_size_bytes=len(DATA)):  # noqa: B008
+        """The sent bytes for each byte, of some stripes in turn."""
+        found = []
+        for _ in range(count):
+            before, buffer = self.sent_bytes, bytearray(DATA + bytes(STRIPE_SLACK_BYTES))
+            self.stripe = await self._writer.store(1, 0, stripe_size_bytes, buffer, len(DATA))
+            found.append((self.sent_bytes - before) / len(DATA))
+        return found
+
+
+@pytest.fixture
+async def cluster(nursery, monkeypatch, autojump_clock):
+    cluster = Cluster(nursery)
+    monkeypatch.setattr(rpc_peer, "connect", cluster.connect)
+    await cluster.costs(2)  # it connects, and takes a first look at its link
+    return cluster
+
+
+async def test_parity_stays_off_the_link_only_while_that_is_the_limit(cluster):
+    assert await cluster.costs(6) == [1] * 6
+    assert set(cluster.servers) == {"node:1", "node:2", "node:3"}
+    for is_limited in (False, True, False, True, False):  # a packet happens to be on its way
+        cluster.is_limited = is_limited
+        assert await cluster.costs(1) == [1.5]
+
+
+async def test_short_stripes_do_not_wait_behind_whole_ones(cluster):
+    await cluster.costs(6)
+    assert await cluster.costs(1, 2 * len(DATA)) == [1.5]
+    assert [each.methods for each in cluster.connections] == [
+        *[{"Chunks/PutChunk"}] * 3,
+        *[{"Chunks/PutStripe"}] * 3,
+    ]
+
+
+@pytest.mark.parametrize(("mode", "is_limited", "cost"), [("never", True, 1.5), ("always", False, 1)])
+async def test_the_setting_overrules_the_link(cluster, mode, is_limited, cost):
+    cluster.set_mode(mode)
+    cluster.is_limited = is_limited
+    assert await cluster.costs(3) == [cost] * 3
+
+
+async def test_a_client_on_a_server_gains_nothing_and_puts_its_chunks(cluster):
+    next(each for each in cluster.connections if each._address == "node:1").is_local = True
+    assert await cluster.costs(3) == [1.5] * 3
+
+
+async def test_the_server_is_one_of_the_clients_zone(cluster):
+    cluster.peers.near_disks = frozenset({3, 4})
+    await cluster.costs(6)
+    assert cluster.servers == ["node:2"] * 6
+
+
+async def test_servers_that_cannot_do_it_are_asked_ever_more_rarely_and_no_disk_is_blamed(cluster):
+    cluster.error = ProtocolError
+    await cluster.costs(200)
+    assert len(cluster.servers) == 8
+    assert (len(cluster.stripe.disks), cluster.peers.late_disks()) == (6, set())
+    cluster.error = None
+    assert (await cluster.costs(200))[-100:] == [1] * 100
+
+
+async def test_a_disk_that_hangs_is_found_by_the_second_try(cluster):
+    cluster.delays_s[5], began_s = inf, trio.current_time()
+    await cluster.costs(1)
+    assert trio.current_time() - began_s == pytest.approx(3, abs=0.2)
+    assert 5 not in cluster.stripe.disks
+    assert len(cluster.servers) == 1
+
+
+async def test_full_disks_give_enospc(cluster):
+    cluster.error = NoSpaceError
+    with pytest.raises(NoSpaceError):
+        await cluster.costs(1)
+    assert len(cluster.servers) == 1
+
+
+def test_the_window_shrinks_while_a_stripe_waits_for_the_link():
+    window, sizes = Window(12, most_bytes=1000, slow_s=0.5), []
+    for backlog_bytes in (0, 0, 9, 10, 10, 10, 10):
+        window.note(0.1, 10, backlog_bytes)
+        sizes.append(window.size - LEAST)
+    assert sizes == [1, 2, 3, 2, 1, 0, 0]

@@ -1,0 +1,91 @@
+"""Sends only a stripe's data while this machine's link is the limit. A server makes the parity.
+
+That server stores its own chunks and forwards the others (node/chunks/forwarding.py). The client still
+computes the checksums of all chunks, so each disk checks the server's work. After any failure the writer puts
+the stripe again, chunk by chunk: only that way finds out which disk is at fault.
+
+Each stripe is decided by itself. When forwarding makes the servers the limit, the queue of this machine's
+link runs empty, and the next stripes go directly again.
+"""
+
+from collections.abc import Iterator, Sequence
+
+from wormfs.client.master.peers import PeerTable
+from wormfs.client.options import ClientOptions
+from wormfs.core.backoff import Backoff
+from wormfs.core.errors import ProtocolError, WormError
+from wormfs.core.limits import FORWARDED_STRIPE_MAX_BYTES
+from wormfs.rpc.methods import CHUNKS_PUT_STRIPE
+from wormfs.rpc.peer import Peer
+from wormfs.rpc.stream_client import StreamConnection
+from wormfs.rpc.v1 import chunk_pb2, types_pb2
+
+
+class ServerParity:
+    """Whole stripes have connections of their own, so that short requests do not wait behind them."""
+
+    def __init__(self, peers: PeerTable, options: ClientOptions) -> None:
+        self._peers = peers
+        self._options = options
+        self._bulk: dict[Peer, Peer] = {}  # by the node's usual connection
+        self._backoff = Backoff()
+        self._was_limited = False
+
+    def _connections(self) -> Iterator[StreamConnection]:
+        peers = (*self._peers.all(), *self._bulk.values())
+        return (live for peer in peers if (live := peer.ready) is not None and live.busy)
+
+    def backlog_bytes(self) -> int:
+        """What waits to be sent because this machine's link is busy."""
+        return sum(each.queued_bytes for each in self._connections() if each.waits_for_device)
+
+    def server_for(self, stripe: types_pb2.Stripe) -> Peer | None:
+        """The node that is to get this stripe whole. None: put its chunks. Call it for each long stripe."""
+        mode, peers = self._options.server_parity, self._peers
+        width = len(stripe.disks)
+        if mode == "never" or not stripe.m or width * stripe.chunk_length_bytes > FORWARDED_STRIPE_MAX_BYTES:
+            return None
+        if any(peers.likely_down(disk) or peers.owner_of_disk(disk) for disk in stripe.disks):
+            return None
+        first = stripe.stripe_id % width  # idle servers take turns
+        disks = [*stripe.disks[first:], *stripe.disks[:first]]
+        if mode == "auto":
+            disks = [disk for disk in disks if not peers.peer_of_disk(disk).is_local]
+            if not self._is_limited() or len(disks) <= stripe.k:
+                return None
+        if not self._backoff.allows():
+            return None
+        near = [disk for disk in disks if disk in peers.near_disks]
+        return min(map(self._bulk_peer, near or disks), key=lambda peer: (peer.suspect, peer.queued_bytes))
+
+    def _is_limited(self) -> bool:
+        """Two looks in a row must agree: on a fast link, too, a packet is sometimes on its way out."""
+        was_limited, self._was_limited = self._was_limited, self.backlog_bytes() > 0
+        return was_limited and self._was_limited
+
+    def _bulk_peer(self, disk: int) -> Peer:
+        usual = self._peers.peer_of_disk(disk)
+        if usual not in self._bulk:
+            self._bulk[usual] = usual.twin()
+        return self._bulk[usual]
+
+    async def put(
+        self, server: Peer, puts: Sequence[chunk_pb2.PutChunkRequest], data: memoryview
+    ) -> dict[int, int]:
+        """Store all chunks of a stripe. Returns the tickets by disk. Raises WormError."""
+        limit_s = self._options.straggler_s
+        longest_s = self._options.deadline_s / 3  # the rest is for putting it again
+        request = chunk_pb2.PutStripeRequest(chunks=puts, limit_ms=round(1000 * limit_s))
+        try:
+            reply = await server.call(
+                CHUNKS_PUT_STRIPE, request, timeout_s=limit_s, longest_s=longest_s, data=[data]
+            )
+            if len(reply.message.tickets) != len(puts):
+                raise ProtocolError(f"{len(reply.message.tickets)} of {len(puts)} chunks are confirmed")
+        except WormError as error:
+            self._backoff.failed()
+            if not error.is_reply:
+                server.disconnect()  # TCP may take long to send lost packets again
+            raise
+        self._backoff.worked()
+        return {put.disk: ticket for put, ticket in zip(puts, reply.message.tickets, strict=True) if ticket}
