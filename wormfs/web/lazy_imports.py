@@ -23,14 +23,19 @@ def load_on_first_use() -> None:
 
 
 class _SameInstallation:
-    """An import hook that keeps the modules of two releases out of one process."""
+    """An import hook that keeps our modules of two releases out of one process.
+
+    Libraries are not refused: trio needs further modules even to stop.
+    """
 
     def __init__(self) -> None:
         self._at_start = _installation()
 
     def find_spec(self, name: str, *_: object) -> None:
-        if _installation() != self._at_start:
-            raise UnavailableError("WormFS was upgraded on this server: restart wormfs-node")
+        if name.startswith("wormfs.") and _installation() != self._at_start:
+            raise UnavailableError(
+                "the installation of WormFS was replaced or is unreadable: restart wormfs-node"
+            )
 
 
 def _installation() -> tuple[int, int] | None:

@@ -14,12 +14,13 @@ wormfs.__file__ = sys.argv[1]
 load_on_first_use()
 import tomllib
 import wave
+from wormfs.core.backoff import Backoff
 print("tomllib" in sys.modules, tomllib.loads("a = 1"))
 open(sys.argv[1] + ".new", "w").close()
 os.rename(sys.argv[1] + ".new", sys.argv[1])
-print(tomllib.loads("a = 2"))
+print(wave.Error.__name__)
 try:
-    wave.open
+    Backoff()
 except wormfs.core.errors.UnavailableError as error:
     print(error.message)
 """
@@ -29,6 +30,6 @@ def test_modules_load_at_their_first_use_until_the_installation_is_replaced(tmp_
     (installed := tmp_path / "__init__.py").touch()
     assert subprocess.check_output([sys.executable, "-c", PROGRAM, installed], text=True).splitlines() == [
         "False {'a': 1}",
-        "{'a': 2}",
-        "WormFS was upgraded on this server: restart wormfs-node",
+        "Error",
+        "the installation of WormFS was replaced or is unreadable: restart wormfs-node",
     ]
