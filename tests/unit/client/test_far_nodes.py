@@ -57,6 +57,7 @@ class Connection:
         self._network = network
         self.address = address
         self.is_relayed = network.is_relayed
+        self.waits_for_device = False
         self.made_s = trio.current_time()
         self.closed = trio.Event()
         self.close = self.closed.set

@@ -9,7 +9,7 @@ import trio
 from tests.unit.client import test_sick_servers as sick_servers
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import LEAST, Window
-from wormfs.core.errors import DeadlineError, NoSpaceError, ProtocolError
+from wormfs.core.errors import DeadlineError, NoSpaceError, NotPermittedError, ProtocolError, WormError
 from wormfs.rpc import methods as m
 from wormfs.rpc import peer as rpc_peer
 from wormfs.rpc.stream_client import CallReply
@@ -39,12 +39,12 @@ class Connection(sick_servers.Connection):
         cluster = self._cluster
         self.methods.add(method.short_name)
         cluster.sent_bytes += sum(map(len, data))
-        if method is m.CHUNKS_PUT_CHUNK and cluster.error is NoSpaceError:
-            raise NoSpaceError("full")
+        if method is m.CHUNKS_PUT_CHUNK and cluster.error in (NoSpaceError, NotPermittedError):
+            raise cluster.error("no")
         if method is not m.CHUNKS_PUT_STRIPE:
             return await super().call(method, request, timeout_s=timeout_s, data=data, **more)
         cluster.servers.append(self._address)
-        if cluster.error is not None:
+        if cluster.error is not None and cluster.fails(self._address, request):
             raise cluster.error("no")
         if any(cluster.delays_s.get(put.disk) for put in request.chunks):
             await trio.sleep(request.limit_ms / 1000)
@@ -56,6 +56,7 @@ class Cluster(sick_servers.Cluster):
     def __init__(self, nursery):
         super().__init__(nursery)
         self.is_limited, self.error, self.sent_bytes = True, None, 0
+        self.fails = lambda _server, _request: True
         self.local, self.connections, self.servers = set(), [], []
 
     async def connect(self, _, addresses, **__):
@@ -76,14 +77,14 @@ class Cluster(sick_servers.Cluster):
 
 
 @pytest.fixture
-async def cluster(nursery, monkeypatch, autojump_clock):
+async def cluster(nursery, monkeypatch):
     cluster = Cluster(nursery)
     monkeypatch.setattr(rpc_peer, "connect", cluster.connect)
     await cluster.costs(2)  # it connects, and takes a first look at its link
     return cluster
 
 
-async def test_parity_stays_off_the_link_only_while_that_is_the_limit(cluster):
+async def test_parity_stays_off_the_link_only_while_that_is_the_limit(cluster, autojump_clock):
     assert await cluster.costs(6) == [1] * 6
     assert set(cluster.servers) == {"node:1", "node:2", "node:3"}
     for is_limited in (False, True, False, True, False):  # a packet happens to be on its way
@@ -91,7 +92,7 @@ async def test_parity_stays_off_the_link_only_while_that_is_the_limit(cluster):
         assert await cluster.costs(1) == [1.5]
 
 
-async def test_short_stripes_do_not_wait_behind_whole_ones(cluster):
+async def test_short_stripes_do_not_wait_behind_whole_ones(cluster, autojump_clock):
     await cluster.costs(6)
     assert await cluster.costs(1, 2 * len(DATA)) == [1.5]
     assert [each.methods for each in cluster.connections] == [
@@ -101,24 +102,26 @@ async def test_short_stripes_do_not_wait_behind_whole_ones(cluster):
 
 
 @pytest.mark.parametrize(("mode", "is_limited", "cost"), [("never", True, 1.5), ("always", False, 1)])
-async def test_the_setting_overrules_the_link(cluster, mode, is_limited, cost):
+async def test_the_setting_overrules_the_link(cluster, autojump_clock, mode, is_limited, cost):
     cluster.set_mode(mode)
     cluster.is_limited = is_limited
     assert await cluster.costs(3) == [cost] * 3
 
 
-async def test_a_client_on_a_server_gains_nothing_and_puts_its_chunks(cluster):
+async def test_a_client_on_a_server_gains_nothing_and_puts_its_chunks(cluster, autojump_clock):
     next(each for each in cluster.connections if each._address == "node:1").is_local = True
     assert await cluster.costs(3) == [1.5] * 3
 
 
-async def test_the_server_is_one_of_the_clients_zone(cluster):
+async def test_the_server_is_one_of_the_clients_zone(cluster, autojump_clock):
     cluster.peers.near_disks = frozenset({3, 4})
     await cluster.costs(6)
     assert cluster.servers == ["node:2"] * 6
 
 
-async def test_servers_that_cannot_do_it_are_asked_ever_more_rarely_and_no_disk_is_blamed(cluster):
+async def test_servers_that_cannot_do_it_are_asked_ever_more_rarely_and_no_disk_is_blamed(
+    cluster, autojump_clock
+):
     cluster.error = ProtocolError
     await cluster.costs(200)
     assert len(cluster.servers) == 8
@@ -127,15 +130,46 @@ async def test_servers_that_cannot_do_it_are_asked_ever_more_rarely_and_no_disk_
     assert (await cluster.costs(200))[-100:] == [1] * 100
 
 
-async def test_a_disk_that_hangs_is_found_by_the_second_try(cluster):
+@pytest.mark.parametrize("bad", [{"node:1"}, {"node:1", "node:2"}])
+async def test_a_sound_server_does_not_make_the_client_forget_a_failing_one(cluster, autojump_clock, bad):
+    cluster.error, cluster.fails = ProtocolError, lambda server, _: server in bad
+    assert sum(await cluster.costs(600)) / 600 < 1.1
+
+
+async def test_a_slow_disk_keeps_its_time_after_a_server_has_refused(cluster, autojump_clock):
+    cluster.error, cluster.delays_s[5] = ProtocolError, 1.5
+    assert await cluster.costs(1) == [2.5]
+    assert len(cluster.stripe.disks) == 6
+
+
+async def test_a_hard_mount_does_not_take_refusals_for_an_outage(cluster, autojump_clock):
+    cluster.error = NotPermittedError
+    cluster._writer._options = replace(cluster._writer._options, hard=True)
+    with pytest.raises(WormError) as caught:
+        await cluster.costs(1)
+    assert (caught.type, len(cluster.servers)) == (WormError, 1)
+    assert trio.current_time() <= 30
+
+
+async def test_the_connection_to_a_nodes_former_address_is_closed(cluster, autojump_clock):
+    await cluster.costs(3)
+    moved = type(cluster.map).FromString(cluster.map.SerializeToString())
+    moved.version, moved.nodes[0].addresses[0] = 2, "node:4"
+    cluster.peers.learn(moved)
+    await cluster.costs(3)
+    closed = [(each._address, each.methods) for each in cluster.connections if each.closed.is_set()]
+    assert closed == [("node:1", {"Chunks/PutStripe"})]
+
+
+async def test_a_disk_that_hangs_is_found_by_the_second_try(cluster, autojump_clock):
     cluster.delays_s[5], began_s = inf, trio.current_time()
     await cluster.costs(1)
-    assert trio.current_time() - began_s == pytest.approx(3, abs=0.2)
+    assert trio.current_time() - began_s == pytest.approx(4, abs=0.2)
     assert 5 not in cluster.stripe.disks
     assert len(cluster.servers) == 1
 
 
-async def test_full_disks_give_enospc(cluster):
+async def test_full_disks_give_enospc(cluster, autojump_clock):
     cluster.error = NoSpaceError
     with pytest.raises(NoSpaceError):
         await cluster.costs(1)

@@ -1,5 +1,6 @@
 """A node makes the parity of a client's stripe, and gets the chunks to the disks of two nodes."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 
@@ -193,9 +194,13 @@ async def test_the_map_is_fetched_again_after_a_failure(nodes):
         await nodes.put(*stripe())
     nodes.map.disks[2].node = 2
     nodes.map.version += 1
-    await trio.sleep(0.5)  # the map is fetched twice a second at most
     request, chunks = stripe(stripe_id=901)
-    await nodes.put(request, chunks)
+    with trio.fail_after(60):
+        while True:
+            with suppress(NotFoundError):
+                await nodes.put(request, chunks)
+                break
+            await trio.sleep(0.1)
     assert await nodes.stored(901) == chunks
 
 

@@ -8,7 +8,8 @@ Each stripe is decided by itself. When forwarding makes the servers the limit, t
 link runs empty, and the next stripes go directly again.
 """
 
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
@@ -28,7 +29,9 @@ class ServerParity:
         self._peers = peers
         self._options = options
         self._bulk: dict[Peer, Peer] = {}  # by the node's usual connection
-        self._backoff = Backoff()
+        # A failure does not say who is at fault. It counts for all nodes; successes clear the sound ones.
+        self._as_server = defaultdict[Peer, Backoff](Backoff)
+        self._as_target = defaultdict[Peer, Backoff](Backoff)
         self._was_limited = False
 
     def _connections(self) -> Iterator[StreamConnection]:
@@ -53,39 +56,51 @@ class ServerParity:
             disks = [disk for disk in disks if not peers.peer_of_disk(disk).is_local]
             if not self._is_limited() or len(disks) <= stripe.k:
                 return None
-        if not self._backoff.allows():
+        targets = self._nodes_of(stripe.disks)
+        if sum(self._as_target[node].allows() for node in targets) < len(targets):
             return None
         near = [disk for disk in disks if disk in peers.near_disks]
-        return min(map(self._bulk_peer, near or disks), key=lambda peer: (peer.suspect, peer.queued_bytes))
+        servers = [node for node in self._nodes_of(near or disks) if self._as_server[node].allows()]
+        return min(servers, key=lambda node: self._bulk_peer(node).queued_bytes, default=None)
+
+    def _nodes_of(self, disks: Iterable[int]) -> list[Peer]:
+        return list(dict.fromkeys(map(self._peers.peer_of_disk, disks)))
 
     def _is_limited(self) -> bool:
         """Two looks in a row must agree: on a fast link, too, a packet is sometimes on its way out."""
         was_limited, self._was_limited = self._was_limited, self.backlog_bytes() > 0
         return was_limited and self._was_limited
 
-    def _bulk_peer(self, disk: int) -> Peer:
-        usual = self._peers.peer_of_disk(disk)
-        if usual not in self._bulk:
-            self._bulk[usual] = usual.twin()
-        return self._bulk[usual]
+    def _bulk_peer(self, node: Peer) -> Peer:
+        if node not in self._bulk:
+            for former in self._bulk.keys() - self._peers.all():  # its node has another address now
+                self._bulk.pop(former).disconnect()
+            self._bulk[node] = node.twin()
+        return self._bulk[node]
 
     async def put(
-        self, server: Peer, puts: Sequence[chunk_pb2.PutChunkRequest], data: memoryview
+        self, server: Peer, puts: Sequence[chunk_pb2.PutChunkRequest], data: memoryview, longest_s: float
     ) -> dict[int, int]:
-        """Store all chunks of a stripe. Returns the tickets by disk. Raises WormError."""
-        limit_s = self._options.straggler_s
-        longest_s = self._options.deadline_s / 3  # the rest is for putting it again
+        """Store all chunks of a stripe. Returns the tickets by disk. Raises WormError.
+
+        `longest_s`: for the whole call, while its bytes move.
+        """
+        limit_s, bulk = self._options.straggler_s, self._bulk_peer(server)
+        targets = self._nodes_of(put.disk for put in puts)
+        backoffs = [self._as_server[server], *(self._as_target[node] for node in targets)]
         request = chunk_pb2.PutStripeRequest(chunks=puts, limit_ms=round(1000 * limit_s))
         try:
-            reply = await server.call(
+            reply = await bulk.call(
                 CHUNKS_PUT_STRIPE, request, timeout_s=limit_s, longest_s=longest_s, data=[data]
             )
             if len(reply.message.tickets) != len(puts):
                 raise ProtocolError(f"{len(reply.message.tickets)} of {len(puts)} chunks are confirmed")
         except WormError as error:
-            self._backoff.failed()
+            for each in backoffs:
+                each.failed()
             if not error.is_reply:
-                server.disconnect()  # TCP may take long to send lost packets again
+                bulk.disconnect()  # TCP may take long to send lost packets again
             raise
-        self._backoff.worked()
+        for each in backoffs:
+            each.worked()
         return {put.disk: ticket for put, ticket in zip(puts, reply.message.tickets, strict=True) if ticket}

@@ -85,6 +85,7 @@ class _Failures:
     messages: list[str] = field(default_factory=list)
     full: list[int] = field(default_factory=list)  # those of `disks` that have no space
     refused: bool = False
+    whole_s: float | None = None  # the time of a PutStripe that has failed, for which no disk is blamed
     refusals: int = 0  # errors of the kinds in _REFUSALS
     hosted: list[int] = field(default_factory=list)  # those of `disks` that are to be doubted
     tickets: dict[int, int] = field(default_factory=dict)  # by disk, of puts that are not durable yet
@@ -101,7 +102,7 @@ class _Attempt:
     is_retry: bool  # its bytes have failed on other disks
     frees_space: bool  # it replaces at least as many bytes on its disks
     defers_flush: bool
-    is_first: bool = False
+    may_go_whole: bool = False  # to a server that makes the parity
 
 
 class StripeWriter:
@@ -197,7 +198,7 @@ class StripeWriter:
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
         may_compress = index < OVERLAY_FIRST_INDEX or isinstance(purpose, PackKind)
         suspects: dict[int, bool] = {}  # True: it was full
-        pause_s, is_refused = 0.0, True
+        pause_s, is_refused, may_go_whole = 0.0, True, True
         while True:
             stripe = await self._place_by(
                 deadline_s, inode, partial(self._placement, purpose, inode, suspects, deferral)
@@ -214,7 +215,7 @@ class StripeWriter:
                 is_retry=bool(pause_s) and suspects.keys().isdisjoint(stripe.disks),
                 frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
                 defers_flush=deferral is not None and not deferral.written.is_set(),
-                is_first=not pause_s,
+                may_go_whole=may_go_whole,
             )
             try:
                 run = partial(put, attempt, buffer)
@@ -233,6 +234,10 @@ class StripeWriter:
                 "" if failures.refused else ", to other disks",
                 "; ".join(failures.messages),
             )
+            may_go_whole = False
+            if failures.whole_s is not None:  # the usual tries begin only now
+                deadline_s += failures.whole_s
+                continue
             is_refused &= failures.refusals == len(failures.disks)
             if trio.current_time() + pause_s > deadline_s:  # else the next placement would time out
                 # A hard mount waits out UnavailableError, but refusals in every attempt are no outage.
@@ -461,14 +466,16 @@ class StripeWriter:
     ) -> bool:
         """Have a server make the parity, if that is quicker. False: nothing was sent."""
         is_long = 2 * attempt.stripe.length_bytes > attempt.stripe_size_bytes
-        if not is_long or not attempt.is_first or attempt.frees_space:
+        if not is_long or not attempt.may_go_whole or attempt.frees_space:
             return False
         if (server := self._server_parity.server_for(attempt.stripe)) is None:
             return False
+        began_s, longest_s = trio.current_time(), _FIRST_TRY_SHARE * self._options.deadline_s
         try:
-            failures.tickets = await self._server_parity.put(server, puts, data)
-        except WormError as error:  # no disk becomes suspect
+            failures.tickets = await self._server_parity.put(server, puts, data, longest_s)
+        except WormError as error:
             failures.disks, failures.refused = list(attempt.stripe.disks), True
+            failures.whole_s = trio.current_time() - began_s
             failures.messages.append(f"the server that was to make its parity failed: {error.message}")
         else:
             self._stored_s.update(dict.fromkeys(attempt.stripe.disks, trio.current_time()))

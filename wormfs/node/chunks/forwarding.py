@@ -5,7 +5,9 @@ nodes come from this node's own cluster map, so a client cannot make it connect 
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
+from math import inf
 
 import trio
 
@@ -26,7 +28,7 @@ from wormfs.system.nurseries import plain_nursery
 
 _OPTIONS = ClientOptions()
 _STRIPES_MAX = 32
-"""At one time. This bounds the memory for parity."""
+"""At one time. Each takes up to FORWARDED_STRIPE_MAX_BYTES for its parity."""
 
 
 def _codec_of(request: chunk_pb2.PutStripeRequest, data_bytes: int) -> StripeCodec:
@@ -51,7 +53,7 @@ class StripeForwarder:
         self._pool = pool
         self._seeds = seeds
         self._peers: PeerTable | None = None
-        self._has_failed = False  # since the map was fetched, so it may be outdated
+        self._failed = trio.Event()  # since the map was fetched, so it may be outdated
         self._stripes = trio.CapacityLimiter(_STRIPES_MAX)
 
     def register(self, registry: Registry) -> None:
@@ -60,11 +62,15 @@ class StripeForwarder:
         registry.add(CHUNKS_PUT_STRIPE, self._put_stripe, permission=permission, allocate=HeapBuffer)
 
     async def run(self) -> None:
-        """Keep the connections to other nodes, until cancelled."""
+        """Keep the connections to other nodes and the cluster map, until cancelled."""
         async with trio.open_nursery() as nursery:
-            self._peers = PeerTable((), nursery, _OPTIONS)
+            peers = self._peers = PeerTable((), nursery, _OPTIONS)
             try:
-                await trio.sleep_forever()
+                while True:  # stripes do not wait for this: the search for the master may take seconds
+                    await self._failed.wait()
+                    self._failed = trio.Event()
+                    with suppress(WormError):
+                        await peers.refresh()
             finally:
                 self._peers = None
 
@@ -75,7 +81,8 @@ class StripeForwarder:
         codec = _codec_of(request, len(content))
         for put in request.chunks:
             self._chunks.check_capability(context.principal, put)
-        limit_s, has_worked = request.limit_ms / 1000 or _OPTIONS.chunk_write_s, False
+        limit_s = min(request.limit_ms / 1000 or inf, _OPTIONS.chunk_write_s)
+        has_worked = False
         try:
             with trio.move_on_after(limit_s):
                 async with self._stripes:
@@ -84,7 +91,8 @@ class StripeForwarder:
                 return chunk_pb2.PutStripeReply(tickets=tickets)
             raise DeadlineError(f"not all chunks were stored within {limit_s:g} s")
         finally:
-            self._has_failed |= not has_worked
+            if not has_worked:
+                self._failed.set()
 
     async def _store_all(
         self, puts: Sequence[chunk_pb2.PutChunkRequest], codec: StripeCodec, content: memoryview
@@ -112,8 +120,7 @@ class StripeForwarder:
     async def _knowing(self, disks: Sequence[int]) -> PeerTable:
         if (peers := self._peers) is None:
             raise UnavailableError("this node begins or ends; try again")
-        if disks and (self._has_failed or not all(map(peers.knows_disk, disks))):
-            self._has_failed = False
+        if not all(map(peers.knows_disk, disks)):
             peers.add_addresses(self._seeds())
             await peers.refresh()
         return peers

@@ -43,6 +43,7 @@ _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
 _ECHO_MAX_BYTES = 64 << 10
 _CHECKED_CLIENT = RequestContext(None, "stream", Principal("a client of PutStripe"))
+"""It has no grants, so it needs no capability, and no permission to replace chunks or to use the reserve."""
 
 
 class TrafficMeter:
