@@ -80,16 +80,17 @@ class Cluster(sick_servers.Cluster):
 async def cluster(nursery, monkeypatch):
     cluster = Cluster(nursery)
     monkeypatch.setattr(rpc_peer, "connect", cluster.connect)
-    await cluster.costs(2)  # it connects, and takes a first look at its link
+    await cluster.costs(1)  # it connects
     return cluster
 
 
 async def test_parity_stays_off_the_link_only_while_that_is_the_limit(cluster, autojump_clock):
     assert await cluster.costs(6) == [1] * 6
     assert set(cluster.servers) == {"node:1", "node:2", "node:3"}
-    for is_limited in (False, True, False, True, False):  # a packet happens to be on its way
-        cluster.is_limited = is_limited
-        assert await cluster.costs(1) == [1.5]
+    cluster.is_limited = False
+    assert await cluster.costs(4) == [1, 1, 1.5, 1.5]  # the queue may have been empty by chance
+    cluster.is_limited = True
+    assert await cluster.costs(1) == [1]
 
 
 async def test_short_stripes_do_not_wait_behind_whole_ones(cluster, autojump_clock):

@@ -4,13 +4,14 @@ That server stores its own chunks and forwards the others (node/chunks/forwardin
 computes the checksums of all chunks, so each disk checks the server's work. After any failure the writer puts
 the stripe again, chunk by chunk: only that way finds out which disk is at fault.
 
-Each stripe is decided by itself. When forwarding makes the servers the limit, the queue of this machine's
+Each stripe is decided anew. When forwarding makes the servers the limit, the queue of this machine's
 link runs empty, and the next stripes go directly again.
 """
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 
+from wormfs.client.content.window import LEAST
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.backoff import Backoff
@@ -32,7 +33,7 @@ class ServerParity:
         # A failure does not say who is at fault. It counts for all nodes; successes clear the sound ones.
         self._as_server = defaultdict[Peer, Backoff](Backoff)
         self._as_target = defaultdict[Peer, Backoff](Backoff)
-        self._was_limited = False
+        self._looks = deque[bool](maxlen=LEAST)  # at the last stripes: whether they met a backlog
 
     def _connections(self) -> Iterator[StreamConnection]:
         peers = (*self._peers.all(), *self._bulk.values())
@@ -67,9 +68,9 @@ class ServerParity:
         return list(dict.fromkeys(map(self._peers.peer_of_disk, disks)))
 
     def _is_limited(self) -> bool:
-        """Two looks in a row must agree: on a fast link, too, a packet is sometimes on its way out."""
-        was_limited, self._was_limited = self._was_limited, self.backlog_bytes() > 0
-        return was_limited and self._was_limited
+        """The window keeps the queue short, so even a busy link has none for a moment."""
+        self._looks.append(self.backlog_bytes() > 0)
+        return any(self._looks)
 
     def _bulk_peer(self, node: Peer) -> Peer:
         if node not in self._bulk:
