@@ -115,14 +115,14 @@ def wastes_last_space(
 ) -> bool:
     """Whether a stripe is narrow for lack of space, and its extra parity would fill a nearly full disk.
 
-    A writer suspects a disk that has refused a chunk before the master learns that it is full.
+    `suspects`: the disks that the writer avoids for another reason than space.
     """
     views = nodes.views(hosted=hosted) if stripe.k < policy.k else []
     short = {disk.number for disk in views if disk.online and disk.free_bytes < NEARLY_FULL_BYTES}
     if short.isdisjoint(stripe.disks):
         return False
-    views = nodes.views([disk for disk in suspects if disk not in short], hosted=hosted)
-    return new_k([replace(disk, free_bytes=NUMBER_MAX) for disk in views], policy) > stripe.k
+    sound = [disk for disk in nodes.views(suspects, hosted=hosted) if not disk.suspect]
+    return new_k([replace(disk, free_bytes=NUMBER_MAX) for disk in sound], policy) > stripe.k
 
 
 def _replaced(state: SqliteState, request: metadata_pb2.AllocateStripesRequest) -> Stripe | None:
@@ -266,7 +266,8 @@ class StripeAllocator:
                 raise
 
         def is_wasteful(placed: list[types_pb2.Stripe]) -> bool:
-            wastes = wastes_last_space(self._nodes, policy, placed[0], request.suspect_disks, hosted=hosted)
+            faulty = set(request.suspect_disks).difference(request.full_disks)
+            wastes = wastes_last_space(self._nodes, policy, placed[0], faulty, hosted=hosted)
             if wastes:
                 abandon()
             return wastes

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -139,6 +140,17 @@ async def test_a_waiting_writer_takes_a_full_disk_again_when_its_space_is_known(
         world.node.master.space_waits.is_collecting = iter([True, False]).__next__
         (stripe,) = (await world.one.session.command(METADATA_ALLOCATE_STRIPES, request)).message.stripes
         assert (stripe.k, {1, 2}.isdisjoint(stripe.disks)) == (k, k == 1)
+
+
+async def test_a_writer_that_avoids_a_silent_server_waits_for_no_garbage(tmp_path):
+    """Its stripe is narrow although there is space, so deletions would not make it wider."""
+    async with space_world(tmp_path) as world:
+        request = AllocateStripesRequest(inode=await world.make(b"x"), count=1, suspect_disks=[1, 2])
+        request.caller.SetInParent()
+        set_online(world, 4, 100 << 20)
+        world.node.master.space_waits.is_collecting = is_collecting = Mock(side_effect=[True, False])
+        (stripe,) = (await world.one.session.command(METADATA_ALLOCATE_STRIPES, request)).message.stripes
+        assert (stripe.k, is_collecting.call_count) == (1, 0)
 
 
 @pytest.mark.parametrize(
