@@ -79,9 +79,6 @@ class ClientOptions:
     readahead_stripes: int = setting(integer(0, 64), default=8)
     stores_in_flight: int = setting(integer(1, 64), default=12)
     """The most stripes that are encoded and sent at one time; fewer on a slow link. More writers wait."""
-    server_parity: str = setting(choice("auto", "always", "never"), default="auto")
-    """Whether a server gets only the data of long stripes, and makes the parity. auto: while this machine's
-    link is the limit."""
     dirty_bytes: int = setting(size(1 << 20, 1 << 40), default=64 << 20)
     """Memory for dirty data. When 3/4 of it is used, bytes are written back at once; when all is used,
     writers wait.
@@ -97,13 +94,16 @@ class ClientOptions:
     """Fewer scattered bytes than this are stored in the metadata, if they fit there."""
     pack_cache_bytes: int = setting(size(0, 1 << 40), default=128 << 20)
     """Whole packs, while programs read many of their files."""
-    data_threads: int = setting(integer(0, 256), default=DATA_THREADS)
-    """Threads that encrypt, decrypt and check chunks on their way to and from nodes; 0: none. At most one is
-    started for each core."""
     hard: bool = setting(BOOLEAN, default=False)
     """A mount's calls wait for the cluster without limit, instead of `deadline_s` and `no_master_s`."""
     zone: str = setting(optional(LABEL), default="")
     """Reads prefer copies in this zone. Empty: the zone of a node on this machine, if there is one."""
+    data_threads: int = setting(integer(0, 256), default=DATA_THREADS)
+    """Threads that encrypt, decrypt and check chunks on their way to and from nodes; 0: none. At most one is
+    started for each core."""
+    server_parity: str = setting(choice("auto", "always", "never"), default="auto")
+    """Whether a server gets only the data of long stripes, and makes the parity. auto: while this machine's
+    link is the limit."""
 
     @property
     def patience_s(self) -> float:
