@@ -74,9 +74,9 @@ def cluster_in(folder: Path) -> Iterator[Cluster]:
 
 
 @contextmanager
-def logged_in(cluster: Cluster) -> Iterator[httpx.Client]:
-    """A client of the web page of node 1."""
-    printed = NEW.run("wormfs", "dev", "up", "--dir", cluster.folder).split()
+def logged_in(cluster: Cluster, release: Release = NEW) -> Iterator[httpx.Client]:
+    """A client of the web page of node 1, which runs this release."""
+    printed = release.run("wormfs", "dev", "up", "--dir", cluster.folder).split()
     login = {"name": "admin", "password": (cluster.folder / "admin-password").read_text().strip()}
     with httpx.Client(
         base_url=printed[printed.index("admin:") + 1], verify=False, trust_env=False, timeout=60
