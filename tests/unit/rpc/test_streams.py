@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from tests.support.waiting import until
 from tests.unit.rpc.conftest import (
     ECHO,
     FAILS,
@@ -67,7 +68,8 @@ async def test_calls_and_big_data_both_ways(kind: str, tmp_path: Path) -> None:
             assert reply.data_bytes == length
             assert room[:length] == pattern(length, 3)
             assert not any(room[length:])
-        assert server.released == 5
+        # A data thread may report its send only after the reply is here.
+        await until(lambda: server.released == 5, "all answers are released")
 
 
 async def test_thousand_concurrent_calls_get_their_own_replies(tmp_path: Path) -> None:
