@@ -41,10 +41,22 @@ def _times(factor: int) -> bytes:
     return bytes(multiply(factor, value) for value in range(256))
 
 
+def _generator() -> bytes:
+    """The generator polynomial, without its leading 1."""
+    return bytes(_reedsolo().gen[PARITY_PER_CODEWORD_BYTES][1:])
+
+
+@cache
+def generator_multiples() -> bytes:
+    """The generator times 0, 1, ... 255. The data threads divide by it (native/formats.c)."""
+    generator = _generator()
+    return bytes(multiply(factor, each) for factor in range(256) for each in generator)
+
+
 @cache
 def _unit_parities() -> list[bytes]:
     """For each data position, the parity of the codeword that has a 1 there and zeros elsewhere."""
-    generator = bytes(_reedsolo().gen[PARITY_PER_CODEWORD_BYTES][1:])
+    generator = _generator()
     rows = [generator]
     for _ in range(DATA_PER_CODEWORD_BYTES - 1):  # one position earlier: the polynomial times x, reduced
         lead, *rest = rows[-1]

@@ -84,7 +84,22 @@ static bool read_bytes(struct cursor *cursor, struct cursor *field)
     return true;
 }
 
-static uint8_t *put_number(uint8_t *bytes, uint32_t value)
+static bool read_span(struct cursor *cursor, struct span *span)
+{
+    struct cursor field;
+
+    return read_bytes(cursor, &field) && (*span = (struct span){field.next, field.end - field.next}, true);
+}
+
+/* A sender leaves out a flag that is not set. */
+static bool read_flag(struct cursor *cursor, bool *flag)
+{
+    uint64_t value;
+
+    return *flag = read_number(cursor, &value) && value == 1;
+}
+
+static uint8_t *put_number(uint8_t *bytes, uint64_t value)
 {
     for (; value >= 0x80; value >>= 7)
         *bytes++ = value | 0x80;
@@ -105,30 +120,31 @@ static bool read_key_field(struct cursor *cursor, struct chunk_key *key)
     return false;
 }
 
-static bool read_request_field(struct cursor *cursor, struct get_request *request)
+static bool read_key(struct cursor *cursor, struct chunk_key *key)
 {
     struct cursor field;
 
+    if (!read_bytes(cursor, &field))
+        return false;
+    while (field.next < field.end)
+        if (!read_key_field(&field, key))
+            return false;
+    return true;
+}
+
+static bool read_get_field(struct cursor *cursor, struct get_request *request)
+{
     switch (*cursor->next++) {
     case NUMBER(1):
         return read_32_bits(cursor, &request->disk);
     case BYTES(2):
-        if (!read_bytes(cursor, &field))
-            return false;
-        while (field.next < field.end)
-            if (!read_key_field(&field, &request->key))
-                return false;
-        return true;
+        return read_key(cursor, &request->key);
     case NUMBER(3):
         return read_32_bits(cursor, &request->offset_bytes);
     case NUMBER(4):
         return read_32_bits(cursor, &request->length_bytes);
     case BYTES(6):
-        if (!read_bytes(cursor, &field))
-            return false;
-        request->capability = field.next;
-        request->capability_bytes = field.end - field.next;
-        return true;
+        return read_span(cursor, &request->capability);
     }
     return false;
 }
@@ -139,7 +155,7 @@ bool parse_get_request(const uint8_t *message, size_t size, struct get_request *
 
     *request = (struct get_request){0};
     while (cursor.next < cursor.end)
-        if (!read_request_field(&cursor, request))
+        if (!read_get_field(&cursor, request))
             return false;
     return true;
 }
@@ -155,34 +171,147 @@ size_t pack_get_reply(uint32_t offset_bytes, const uint8_t *checksums, uint32_t 
     return next + size - message;
 }
 
+static bool read_put_field(struct cursor *cursor, struct put_request *request)
+{
+    struct chunk_fields *fields = &request->fields;
+    uint64_t tag;
+
+    switch (read_number(cursor, &tag) ? tag : 0) {
+    case BYTES(1): /* of two, Python would check the encoding of both */
+        return !fields->cluster_id.bytes && read_span(cursor, &fields->cluster_id);
+    case NUMBER(2):
+        return read_32_bits(cursor, &request->disk);
+    case BYTES(3):
+        return read_key(cursor, &fields->key);
+    case NUMBER(4):
+        return read_32_bits(cursor, &fields->k);
+    case NUMBER(5):
+        return read_32_bits(cursor, &fields->m);
+    case NUMBER(6):
+        return read_32_bits(cursor, &fields->codec);
+    case NUMBER(7):
+        return read_number(cursor, &fields->stripe_index);
+    case NUMBER(8):
+        return read_32_bits(cursor, &fields->stripe_size_bytes);
+    case NUMBER(9):
+        return read_32_bits(cursor, &fields->stripe_length_bytes);
+    case BYTES(10):
+        return read_span(cursor, &fields->checksums);
+    case BYTES(13):
+        return read_span(cursor, &request->capability);
+    case NUMBER(14):
+        return read_flag(cursor, &request->defers_flush);
+    case NUMBER(120):
+        return read_flag(cursor, &fields->is_compressed);
+    }
+    return false;
+}
+
+static bool fits_one_block(const struct chunk_fields *fields);
+
+bool parse_put_request(const uint8_t *message, size_t size, size_t data_bytes, struct put_request *request)
+{
+    struct cursor cursor = {message, message + size};
+
+    *request = (struct put_request){.fields.length_bytes = data_bytes};
+    while (cursor.next < cursor.end)
+        if (!read_put_field(&cursor, request))
+            return false;
+    return data_bytes && data_bytes <= CHUNK_MAX_BYTES && fits_one_block(&request->fields);
+}
+
+size_t pack_put_reply(uint64_t ticket, uint8_t message[PUT_REPLY_MAX_BYTES])
+{
+    return ticket ? put_number(put_number(message, NUMBER(2)), ticket) - message : 0;
+}
+
 /* --- chunk files ------------------------------------------------------------------------------------------- */
 
 /* Offsets in the header block, as docs/reference/on-disk-format.md lists them. */
 enum {
-    AT_CRC = 12, AT_CLUSTER_ID_BYTES = 16, AT_CLUSTER_ID = 17, AT_FILE = 57, AT_STRIPE_ID = 65, AT_STRIPE_LENGTH = 85,
-    AT_LENGTH = 89, AT_INDEX = 93, AT_K, AT_M, AT_CODEC, AT_COUNT, AT_CHECKSUMS = 101, PROTECTED_END = 3056,
+    AT_CRC = 12, AT_CLUSTER_ID_BYTES = 16, AT_CLUSTER_ID = 17, AT_FILE = 57, AT_STRIPE_ID = 65, AT_STRIPE_INDEX = 73,
+    AT_STRIPE_SIZE = 81, AT_STRIPE_LENGTH = 85, AT_LENGTH = 89, AT_INDEX = 93, AT_K, AT_M, AT_CODEC, AT_COUNT,
+    AT_CHECKSUMS = 101, PROTECTED_END = 3056, AT_PARITY = 3072, CODEWORDS = 16,
 };
 enum { CODEC_ZFEC = 1, CODEC_ISAL_CAUCHY = 2, COMPRESSED = 0x80 };
 static const uint8_t chunk_start[AT_CRC] = {'W', 'o', 'r', 'm', 'F', 'S', 'c', 'k', 0, 1, /* block */ 0, /* of */ 1};
 
-bool parse_chunk_header(const uint8_t block[CHUNK_HEADER_BYTES], struct chunk_header *header)
+/* As check_header in Python, for a chunk that needs no further header block. */
+static bool fits_one_block(const struct chunk_fields *fields)
 {
-    uint32_t crc = crc32_of(crc32_of(0, block, AT_CRC), block + AT_CRC + 4, PROTECTED_END - AT_CRC - 4);
-    unsigned k = block[AT_K], width = k + block[AT_M], codec = block[AT_CODEC] & ~COMPRESSED;
+    uint64_t width = (uint64_t)fields->k + fields->m;
 
-    *header = (struct chunk_header){
+    return fields->cluster_id.size >= 1 && fields->cluster_id.size <= AT_FILE - AT_CLUSTER_ID && fields->k >= 1 &&
+           fields->key.index < width && width <= 255 &&
+           (fields->codec == CODEC_ZFEC || fields->codec == CODEC_ISAL_CAUCHY) &&
+           fields->length_bytes <= CHUNK_MAX_BYTES &&
+           fields->stripe_length_bytes <= (uint64_t)fields->k * fields->length_bytes &&
+           fields->checksums.size == checksums_bytes(fields->length_bytes);
+}
+
+static uint32_t header_crc(const uint8_t block[CHUNK_HEADER_BYTES])
+{
+    return crc32_of(crc32_of(0, block, AT_CRC), block + AT_CRC + 4, PROTECTED_END - AT_CRC - 4);
+}
+
+bool parse_chunk_header(const uint8_t block[CHUNK_HEADER_BYTES], struct chunk_fields *fields)
+{
+    *fields = (struct chunk_fields){
+        .cluster_id = {block + AT_CLUSTER_ID, block[AT_CLUSTER_ID_BYTES]},
+        .checksums = {block + AT_CHECKSUMS, 8 * big_endian(block + AT_COUNT, 4)},
         .key = {big_endian(block + AT_FILE, 8), big_endian(block + AT_STRIPE_ID, 8), block[AT_INDEX]},
+        .stripe_index = big_endian(block + AT_STRIPE_INDEX, 8),
+        .stripe_size_bytes = big_endian(block + AT_STRIPE_SIZE, 4),
+        .stripe_length_bytes = big_endian(block + AT_STRIPE_LENGTH, 4),
         .length_bytes = big_endian(block + AT_LENGTH, 4),
-        .cluster_id = block + AT_CLUSTER_ID,
-        .cluster_id_bytes = block[AT_CLUSTER_ID_BYTES],
-        .checksums = block + AT_CHECKSUMS,
+        .k = block[AT_K],
+        .m = block[AT_M],
+        .codec = block[AT_CODEC] & ~COMPRESSED,
+        .is_compressed = block[AT_CODEC] & COMPRESSED,
     };
-    return !memcmp(block, chunk_start, sizeof chunk_start) && crc == big_endian(block + AT_CRC, 4) &&
-           header->cluster_id_bytes >= 1 && header->cluster_id_bytes <= AT_FILE - AT_CLUSTER_ID && k >= 1 &&
-           header->key.index < width && width <= 255 && (codec == CODEC_ZFEC || codec == CODEC_ISAL_CAUCHY) &&
-           header->length_bytes <= CHUNK_MAX_BYTES &&
-           big_endian(block + AT_STRIPE_LENGTH, 4) <= (uint64_t)k * header->length_bytes &&
-           8 * big_endian(block + AT_COUNT, 4) == checksums_bytes(header->length_bytes);
+    return !memcmp(block, chunk_start, sizeof chunk_start) && header_crc(block) == big_endian(block + AT_CRC, 4) &&
+           fits_one_block(fields);
+}
+
+/* The parity of each interleaved codeword is the remainder of its division by the generator. */
+static void add_parity(uint8_t block[CHUNK_HEADER_BYTES], const struct parity_table *table)
+{
+    enum { DATA_BYTES = PROTECTED_END / CODEWORDS };
+    uint8_t words[CODEWORDS][DATA_BYTES + HEADER_PARITY_BYTES] = {0}, multiple[HEADER_PARITY_BYTES];
+
+    for (int at = 0; at < PROTECTED_END; at++)
+        words[at % CODEWORDS][at / CODEWORDS] = block[at];
+    for (int at = 0; at < DATA_BYTES; at++)
+        for (int word = 0; word < CODEWORDS; word++) {
+            memcpy(multiple, table->multiples[words[word][at]], sizeof multiple);
+            for (int each = 0; each < HEADER_PARITY_BYTES; each++)
+                words[word][at + 1 + each] ^= multiple[each];
+        }
+    for (int at = 0; at < CODEWORDS * HEADER_PARITY_BYTES; at++)
+        block[AT_PARITY + at] = words[at % CODEWORDS][DATA_BYTES + at / CODEWORDS];
+}
+
+void pack_chunk_header(const struct chunk_fields *fields, const struct parity_table *table,
+                       uint8_t block[CHUNK_HEADER_BYTES])
+{
+    memset(block, 0, CHUNK_HEADER_BYTES);
+    memcpy(block, chunk_start, sizeof chunk_start);
+    block[AT_CLUSTER_ID_BYTES] = fields->cluster_id.size;
+    memcpy(block + AT_CLUSTER_ID, fields->cluster_id.bytes, fields->cluster_id.size);
+    put_big_endian(block + AT_FILE, 8, fields->key.file);
+    put_big_endian(block + AT_STRIPE_ID, 8, fields->key.stripe_id);
+    put_big_endian(block + AT_STRIPE_INDEX, 8, fields->stripe_index);
+    put_big_endian(block + AT_STRIPE_SIZE, 4, fields->stripe_size_bytes);
+    put_big_endian(block + AT_STRIPE_LENGTH, 4, fields->stripe_length_bytes);
+    put_big_endian(block + AT_LENGTH, 4, fields->length_bytes);
+    block[AT_INDEX] = fields->key.index;
+    block[AT_K] = fields->k;
+    block[AT_M] = fields->m;
+    block[AT_CODEC] = fields->codec | (fields->is_compressed ? COMPRESSED : 0);
+    put_big_endian(block + AT_COUNT, 4, fields->checksums.size / 8);
+    memcpy(block + AT_CHECKSUMS, fields->checksums.bytes, fields->checksums.size);
+    put_big_endian(block + AT_CRC, 4, header_crc(block));
+    add_parity(block, table);
 }
 
 /* --- capabilities ------------------------------------------------------------------------------------------ */
@@ -200,8 +329,8 @@ bool parse_capability(const uint8_t *bytes, size_t size, struct capability *capa
     return true;
 }
 
-bool proves_reading(const struct capability *capability, const uint8_t *secret, size_t secret_bytes,
-                    const char *identity, const struct chunk_key *key)
+bool proves(const struct capability *capability, const uint8_t *secret, size_t secret_bytes, const char *identity,
+            const struct chunk_key *key, uint64_t place)
 {
     uint8_t text[CAPABILITY_HEAD_BYTES + 2 * 8 + PLACE_BYTES + IDENTITY_MAX_BYTES], *next = text;
     size_t identity_bytes = strlen(identity);
@@ -211,7 +340,7 @@ bool proves_reading(const struct capability *capability, const uint8_t *secret, 
     memcpy(next, capability->bytes, CAPABILITY_HEAD_BYTES);
     next = put_big_endian(next + CAPABILITY_HEAD_BYTES, 8, key->file);
     next = put_big_endian(next, 8, key->stripe_id);
-    next = put_big_endian(next, PLACE_BYTES, 0);
+    next = put_big_endian(next, PLACE_BYTES, place);
     memcpy(next, identity, identity_bytes);
     return has_proof(capability->bytes + CAPABILITY_HEAD_BYTES, capability->proof_count, secret, secret_bytes, text,
                      next + identity_bytes - text);

@@ -35,7 +35,13 @@ static inline size_t checksums_bytes(size_t data_bytes)
 
 void block_checksums(const uint8_t *data, size_t size, uint8_t *checksums);
 
-/* --- GetChunk: proto/wormfs/v1/chunk.proto --- */
+/* --- GetChunk and PutChunk: proto/wormfs/v1/chunk.proto --- */
+
+/* A part of the message that was parsed. */
+struct span {
+    const uint8_t *bytes;
+    size_t size;
+};
 
 struct chunk_key {
     uint64_t file, stripe_id;
@@ -45,8 +51,7 @@ struct chunk_key {
 struct get_request {
     struct chunk_key key;
     uint32_t disk, offset_bytes, length_bytes;
-    const uint8_t *capability; /* points into the message */
-    size_t capability_bytes;
+    struct span capability;
 };
 
 /* Refuses the requests of background work, and those with fields of later releases. */
@@ -57,21 +62,49 @@ bool parse_get_request(const uint8_t *message, size_t size, struct get_request *
 /* `message` has space for the checksums and GET_REPLY_OVERHEAD_BYTES. Returns the length. */
 size_t pack_get_reply(uint32_t offset_bytes, const uint8_t *checksums, uint32_t size, uint8_t *message);
 
+/* All that a chunk's header says. */
+struct chunk_fields {
+    struct span cluster_id, checksums;
+    struct chunk_key key;
+    uint64_t stripe_index;
+    uint32_t stripe_size_bytes, stripe_length_bytes, length_bytes, k, m, codec;
+    bool is_compressed;
+};
+
+struct put_request {
+    struct chunk_fields fields;
+    uint32_t disk;
+    struct span capability;
+    bool defers_flush;
+};
+
+/* As parse_get_request. It also refuses a chunk that is empty, or whose header would not be one sound block. */
+bool parse_put_request(const uint8_t *message, size_t size, size_t data_bytes, struct put_request *request);
+
+#define PUT_REPLY_MAX_BYTES 11
+
+/* Returns the length. */
+size_t pack_put_reply(uint64_t ticket, uint8_t message[PUT_REPLY_MAX_BYTES]);
+
 /* --- chunk files with one header block: codec/chunk_format.py --- */
 
 #define CHUNK_HEADER_BYTES 4096
 #define CHUNK_CHECKSUMS_MAX 369
 #define CHUNK_MAX_BYTES (CHUNK_CHECKSUMS_MAX * BLOCK_BYTES)
 
-struct chunk_header {
-    struct chunk_key key;
-    uint32_t length_bytes;
-    const uint8_t *cluster_id, *checksums; /* they point into the block */
-    size_t cluster_id_bytes;
+/* Refuses a header that needs repair. */
+bool parse_chunk_header(const uint8_t block[CHUNK_HEADER_BYTES], struct chunk_fields *fields);
+
+#define HEADER_PARITY_BYTES 64 /* of each codeword */
+
+/* The generator polynomial of codec/header_parity.py without its first term, times each element of the field. */
+struct parity_table {
+    uint8_t multiples[256][HEADER_PARITY_BYTES];
 };
 
-/* Refuses a header that needs repair. */
-bool parse_chunk_header(const uint8_t block[CHUNK_HEADER_BYTES], struct chunk_header *header);
+/* `fields`: from parse_put_request. */
+void pack_chunk_header(const struct chunk_fields *fields, const struct parity_table *table,
+                       uint8_t block[CHUNK_HEADER_BYTES]);
 
 /* --- capabilities: core/auth/capabilities.py --- */
 
@@ -86,9 +119,9 @@ struct capability {
 
 bool parse_capability(const uint8_t *bytes, size_t size, struct capability *capability);
 
-/* Whether the capability proves that `identity` may read this stripe. `secret`: of the key that it names. */
-bool proves_reading(const struct capability *capability, const uint8_t *secret, size_t secret_bytes,
-                    const char *identity, const struct chunk_key *key);
+/* Whether it has the proof for `identity`, this stripe and this place (0: to read). `secret`: of the key that it names. */
+bool proves(const struct capability *capability, const uint8_t *secret, size_t secret_bytes, const char *identity,
+            const struct chunk_key *key, uint64_t place);
 
 static inline uint64_t big_endian(const uint8_t *bytes, int size)
 {

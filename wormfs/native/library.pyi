@@ -12,28 +12,61 @@ def start(limit: int, /) -> None: ...
 # As codec/checksums.py. Releases the GIL for long data.
 def block_checksums(data: _Buffer, /) -> bytes: ...
 
-# The disks of one node, from which the threads serve GetChunk (reads.h).
+# The disks of one node, for which the threads serve requests (server.h).
 @final
 class ChunkServer:
-    # `long_bytes`: reads from this length on bypass the page cache. `seek_s`, `bytes_s`: see slow_disks.py.
+    # `methods`: the numbers of GetChunk, PutChunk and ForwardChunk. `parity`: see header_parity.py.
+    # `long_bytes`: I/O from this length on bypasses the page cache. `seek_s`, `bytes_s`: see slow_disks.py.
     def __init__(
         self,
         *,
-        method: int,
+        methods: tuple[int, ...],
         readers_max: int,
         long_bytes: int,
         seek_s: float,
         bytes_s: float,
         bounds_s: tuple[float, ...],
+        parity: bytes,
     ) -> None: ...
+    # Let the threads read from a disk (reads.h).
     def serve_disk(self, number: int, chunks_path: bytes, cluster_id: str, takes_direct: bool, /) -> None: ...
+    # Also stops its DiskWriter. For any thread.
     def stop_disk(self, number: int, /) -> None: ...
     # The number and the secret of each key for capabilities.
     def set_keys(self, keys: list[tuple[int, bytes]], /) -> None: ...
     # Since the last call: the fields of an io_meter.Usage.
     def take_usage(self, number: int, /) -> tuple[float, float]: ...
-    # Since the last call: the bytes that were served, and a Timing's buckets and total.
-    def take_counts(self) -> tuple[int, list[int], float]: ...
+    # Of methods[index], since the last call: the bytes of chunks, and a Timing's buckets and total.
+    def take_counts(self, index: int, /) -> tuple[int, list[int], float]: ...
+    # From now on the threads begin to write no chunk of a stripe up to this id.
+    def fence(self, stripe_id: int, /) -> None: ...
+
+_Header: TypeAlias = tuple[str, int, int, int, int, int, int, int, int, int, int, bytes]
+
+# Lets the threads write chunks on one disk (writes.h). After `close`, only `stop` and `take_usage` work.
+@final
+class DiskWriter:
+    def __init__(
+        self, server: ChunkServer, number: int, chunks_path: bytes, temporary_path: bytes, cluster_id: str, /
+    ) -> None: ...
+    # The fields of `struct allowance`.
+    def allow(
+        self, size: int, chunk_bytes: int, series: int, takes_direct: bool, defers: bool, /
+    ) -> None: ...
+    # Until the next `allow`, Python gets all puts, also those that a thread is writing. For any thread.
+    def stop(self) -> None: ...
+    # The chunks that were placed: the first fields of a ChunkHeader, whether it is compressed, the descriptor
+    # (now the caller's), the path, whether it bypassed the cache, the series, the ticket, whether its client
+    # waits for `answer`, and its age in seconds.
+    def take(self) -> list[tuple[_Header, bool, int, str, bool, int, int, bool, float]]: ...
+    def answer(self, ticket: int, is_durable: bool, /) -> None: ...
+    # The keys of the chunks that threads are writing, and for how many seconds the first has done so.
+    def running(self) -> tuple[list[tuple[int, int, int]], float]: ...
+    # As ChunkServer.take_usage.
+    def take_usage(self) -> tuple[float, float]: ...
+    # A descriptor that is readable until `take`, once a client waits or half of the allowance is placed.
+    def fileno(self) -> int: ...
+    def close(self) -> None: ...
 
 # Frames on one socket (link.h). The threads must have been started.
 # In the child of a fork, `close` and `reap` do nothing, and the other methods raise OSError.
@@ -71,9 +104,17 @@ class Link:
     def acknowledge(self) -> bool: ...
     # Signal when more of the queue is sent, until the next `acknowledge`. False: the queue is empty.
     def signal_progress(self) -> bool: ...
-    # Let the threads answer GetChunk. With an `identity` they want a capability for one of the shares.
-    def serve_reads(self, server: ChunkServer, identity: str | None, shares: tuple[int, ...], /) -> None: ...
-    def stop_reads(self) -> None: ...
+    # Let the threads answer those of the server's methods that the client may call. With an `identity` they
+    # want a capability for one of the shares. Each share comes with whether it may be written.
+    def serve_chunks(
+        self,
+        server: ChunkServer,
+        may_call: tuple[bool, ...],
+        identity: str | None,
+        shares: tuple[tuple[int, bool], ...],
+        /,
+    ) -> None: ...
+    def stop_serving(self) -> None: ...
     # Then no thread uses the socket or pinned memory. Returns as `reap`.
     def close(self) -> list[int]: ...
 

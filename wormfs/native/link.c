@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 #include "plans.h"
-#include "reads.h"
+#include "server.h"
 
 #define STAGING_BYTES (32 << 10)
 #define STEP_BYTES (512 << 10) /* for one call of the transport: whoever pauses the link waits for it */
@@ -281,7 +281,7 @@ static bool end_frame(struct link *link)
     link->incoming = NULL;
     link->filling = NULL;
     struct expectation *planned = take_planned(link, &incoming->header);
-    bool is_job = planned ? plan_take_reply(planned, incoming) : link->reader && reads_take(link, incoming);
+    bool is_job = planned ? plan_take_reply(planned, incoming) : link->rights && server_take(link, incoming);
     free(planned);
     if (!is_job)
         link_deliver(link, incoming);
@@ -605,7 +605,7 @@ void link_close(struct link *link)
 void link_unreference(struct link *link)
 {
     if (!--link->references) {
-        reader_free(link->reader);
+        rights_free(link->rights);
         free(link);
     }
 }

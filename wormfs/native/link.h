@@ -1,7 +1,7 @@
 /* One connection whose frames the threads send and receive.
  *
  * At most one thread *owns* a link at a time, and only the owner uses its socket. A thread never waits for the peer.
- * Received frames go to the inbox, which Python empties; requests for chunks may go to reads.c instead, and
+ * Received frames go to the inbox, which Python empties; requests for chunks may go to server.c instead, and
  * their replies to plans.c. */
 #pragma once
 #include "formats.h"
@@ -44,7 +44,7 @@ struct expectation {
     struct iovec targets[];
 };
 
-struct reader;
+struct rights;
 
 struct link {
     struct job job;
@@ -53,7 +53,7 @@ struct link {
     int signal; /* an eventfd: Python has something to take */
     int references;
     size_t message_max_bytes;
-    struct reader *reader; /* see reads.h */
+    struct rights *rights; /* see server.h */
     bool is_server;
 
     bool is_started, is_owned, is_scheduled, is_closed;

@@ -82,7 +82,8 @@ PyMODINIT_FUNC PyInit_library(void)
     PyObject *module = has_libraries() && !PyType_Ready(&memory_type) ? PyModule_Create(&definition) : NULL;
 
     if (module && (PyModule_AddType(module, &link_type) || PyModule_AddType(module, &server_type) ||
-                   PyModule_AddType(module, &plans_type) || PyModule_AddIntMacro(module, HEADROOM_BYTES)))
+                   PyModule_AddType(module, &plans_type) || PyModule_AddType(module, &writer_type) ||
+                   PyModule_AddIntMacro(module, HEADROOM_BYTES)))
         Py_CLEAR(module);
     return module;
 }

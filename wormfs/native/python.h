@@ -5,9 +5,9 @@
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
 
-#include "reads.h"
+#include "server.h"
 
-extern PyTypeObject memory_type, server_type, link_type, plans_type;
+extern PyTypeObject memory_type, server_type, link_type, plans_type, writer_type;
 
 typedef struct {
     PyObject_HEAD

@@ -284,46 +284,52 @@ static PyObject *py_output(Link *self, PyObject *unused)
     return Py_BuildValue("(nni)", size, count, error);
 }
 
-static PyObject *py_serve_reads(Link *self, PyObject *arguments)
+static PyObject *py_serve_chunks(Link *self, PyObject *arguments)
 {
     ChunkServer *server;
     const char *identity;
     PyObject *shares;
+    int may_call[METHOD_COUNT];
 
-    if (!PyArg_ParseTuple(arguments, "O!zO!", &server_type, &server, &identity, &PyTuple_Type, &shares))
+    if (!PyArg_ParseTuple(arguments, "O!(ppp)zO!", &server_type, &server, &may_call[GET_CHUNK], &may_call[PUT_CHUNK],
+                          &may_call[FORWARD_CHUNK], &identity, &PyTuple_Type, &shares))
         return NULL;
-    struct reader *reader = calloc(1, sizeof *reader + PyTuple_GET_SIZE(shares) * sizeof *reader->shares);
-    if (!reader || (identity && !(reader->identity = strdup(identity))))
+    struct rights *rights = calloc(1, sizeof *rights + PyTuple_GET_SIZE(shares) * sizeof *rights->shares);
+    if (!rights || (identity && !(rights->identity = strdup(identity))))
         PyErr_NoMemory();
-    else if (is_ours(self) && self->link->reader) /* only Python sets it */
-        PyErr_SetString(PyExc_ValueError, "a link has one reader for life");
+    else if (is_ours(self) && self->link->rights) /* only Python sets them */
+        PyErr_SetString(PyExc_ValueError, "a link gets rights only once");
     for (Py_ssize_t at = 0; at < PyTuple_GET_SIZE(shares) && !PyErr_Occurred(); at++) {
-        unsigned long long share = PyLong_AsUnsignedLongLong(PyTuple_GET_ITEM(shares, at));
+        unsigned long long share;
+        int is_writable;
 
-        if (share <= UINT32_MAX) /* no capability names another */
-            reader->shares[reader->share_count++] = share;
+        /* No capability names a higher share. */
+        if (PyArg_Parse(PyTuple_GET_ITEM(shares, at), "(Kp)", &share, &is_writable) && share <= UINT32_MAX)
+            rights->shares[rights->share_count++] = (struct share){share, is_writable};
     }
     struct link *link = PyErr_Occurred() ? NULL : lock_link(self);
     if (!link) {
-        free(reader ? reader->identity : NULL);
-        free(reader);
+        free(rights ? rights->identity : NULL);
+        free(rights);
         return NULL;
     }
-    reader->server = server->server;
-    reader->server->references++;
-    link->reader = reader;
+    for (int method = 0; method < METHOD_COUNT; method++)
+        rights->may_call[method] = may_call[method];
+    rights->server = server->server;
+    rights->server->references++;
+    link->rights = rights;
     pool_unlock();
     Py_RETURN_NONE;
 }
 
-static PyObject *py_stop_reads(Link *self, PyObject *unused)
+static PyObject *py_stop_serving(Link *self, PyObject *unused)
 {
     struct link *link = lock_link(self);
 
     if (!link)
         return NULL;
-    if (link->reader)
-        link->reader->is_revoked = true;
+    if (link->rights)
+        memset(link->rights->may_call, 0, sizeof link->rights->may_call);
     pool_unlock();
     Py_RETURN_NONE;
 }
@@ -352,8 +358,8 @@ PyTypeObject link_type = {
         {"fileno", (PyCFunction)py_fileno, METH_NOARGS},
         {"acknowledge", (PyCFunction)py_acknowledge, METH_NOARGS},
         {"signal_progress", (PyCFunction)py_signal_progress, METH_NOARGS},
-        {"serve_reads", (PyCFunction)py_serve_reads, METH_VARARGS},
-        {"stop_reads", (PyCFunction)py_stop_reads, METH_NOARGS},
+        {"serve_chunks", (PyCFunction)py_serve_chunks, METH_VARARGS},
+        {"stop_serving", (PyCFunction)py_stop_serving, METH_NOARGS},
         {"close", (PyCFunction)py_close, METH_NOARGS},
         {NULL},
     },

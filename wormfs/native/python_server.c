@@ -1,17 +1,25 @@
 /* library.ChunkServer */
 #include "python.h"
 
+#include "reads.h"
+#include "writes.h"
+
 static PyObject *server_new(PyTypeObject *type, PyObject *arguments, PyObject *keywords)
 {
-    static char *names[] = {"method", "readers_max", "long_bytes", "seek_s", "bytes_s", "bounds_s", NULL};
+    static char *names[] = {"methods", "readers_max", "long_bytes", "seek_s", "bytes_s", "bounds_s", "parity", NULL};
     struct server made = {.references = 1};
     PyObject *bounds;
+    const char *parity;
+    Py_ssize_t parity_bytes;
 
-    if (!PyArg_ParseTupleAndKeywords(arguments, keywords, "$IinddO!", names, &made.method, &made.readers_max,
-                                     &made.long_bytes, &made.seek_s, &made.bytes_s, &PyTuple_Type, &bounds))
+    if (!PyArg_ParseTupleAndKeywords(arguments, keywords, "$(III)inddO!y#", names, &made.methods[GET_CHUNK],
+                                     &made.methods[PUT_CHUNK], &made.methods[FORWARD_CHUNK], &made.readers_max,
+                                     &made.long_bytes, &made.seek_s, &made.bytes_s, &PyTuple_Type, &bounds, &parity,
+                                     &parity_bytes))
         return NULL;
-    if (PyTuple_GET_SIZE(bounds) > BOUNDS_MAX || made.readers_max < 1)
-        return PyErr_Format(PyExc_ValueError, "more than %d bounds, or no reader", BOUNDS_MAX);
+    if (PyTuple_GET_SIZE(bounds) > BOUNDS_MAX || made.readers_max < 1 || parity_bytes != sizeof made.parity)
+        return PyErr_Format(PyExc_ValueError, "more than %d bounds, no reader, or a wrong table", BOUNDS_MAX);
+    memcpy(&made.parity, parity, parity_bytes);
     for (; made.bound_count < PyTuple_GET_SIZE(bounds); made.bound_count++)
         made.bounds_s[made.bound_count] = PyFloat_AsDouble(PyTuple_GET_ITEM(bounds, made.bound_count));
     ChunkServer *self = PyErr_Occurred() ? NULL : (ChunkServer *)type->tp_alloc(type, 0);
@@ -55,6 +63,21 @@ static PyObject *server_stop_disk(ChunkServer *self, PyObject *arguments)
         return NULL;
     pool_lock();
     disk_stop(self->server, number);
+    for (struct item *each = self->server->writers.first; each; each = each->next)
+        if (((struct writer *)each)->number == number)
+            writer_stop((struct writer *)each);
+    pool_unlock();
+    Py_RETURN_NONE;
+}
+
+static PyObject *server_fence(ChunkServer *self, PyObject *argument)
+{
+    uint64_t stripe_id = PyLong_AsUnsignedLongLong(argument);
+
+    if (PyErr_Occurred())
+        return NULL;
+    pool_lock();
+    self->server->fence = stripe_id > self->server->fence ? stripe_id : self->server->fence;
     pool_unlock();
     Py_RETURN_NONE;
 }
@@ -97,11 +120,17 @@ static PyObject *server_set_keys(ChunkServer *self, PyObject *arguments)
     Py_RETURN_NONE;
 }
 
-static PyObject *server_take_counts(ChunkServer *self, PyObject *unused)
+static PyObject *server_take_counts(ChunkServer *self, PyObject *arguments)
 {
+    unsigned method;
+
+    if (!PyArg_ParseTuple(arguments, "I", &method))
+        return NULL;
+    if (method >= METHOD_COUNT)
+        return PyErr_Format(PyExc_IndexError, "there are %d methods", METHOD_COUNT);
     pool_lock();
-    struct counts counts = self->server->counts;
-    self->server->counts = (struct counts){0};
+    struct counts counts = self->server->counts[method];
+    self->server->counts[method] = (struct counts){0};
     pool_unlock();
     PyObject *buckets = PyList_New(self->server->bound_count + 1);
     for (int at = 0; buckets && at <= self->server->bound_count; at++) {
@@ -126,7 +155,8 @@ PyTypeObject server_type = {
         {"stop_disk", (PyCFunction)server_stop_disk, METH_VARARGS},
         {"take_usage", (PyCFunction)server_take_usage, METH_VARARGS},
         {"set_keys", (PyCFunction)server_set_keys, METH_VARARGS},
-        {"take_counts", (PyCFunction)server_take_counts, METH_NOARGS},
+        {"take_counts", (PyCFunction)server_take_counts, METH_VARARGS},
+        {"fence", (PyCFunction)server_fence, METH_O},
         {NULL},
     },
 };

@@ -39,5 +39,7 @@ NOTICES = frozenset((METADATA_TELL_OWN.number, METADATA_RECALL_DONE.number))  # 
 _WRITE_CHUNKS = CHUNKS_PUT_CHUNK, CHUNKS_PUT_STRIPE, CHUNKS_FORWARD_CHUNK  # noqa: F405
 MOVE_CHUNKS = frozenset(each.number for each in (*_WRITE_CHUNKS, CHUNKS_GET_CHUNK, REBUILDS_READ_CHUNKS))  # noqa: F405
 """A connection that has called one of these will mostly carry chunks."""
+SERVED_IN_THREADS = CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK, CHUNKS_FORWARD_CHUNK  # noqa: F405
+"""The data threads answer these where they can. The order is that of `enum method` in native/server.h."""
 STREAMED = frozenset((METADATA_TELL_OWN.number,))  # noqa: F405
 """Notices that nobody waits for: a server may read them in batches."""

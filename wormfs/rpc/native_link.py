@@ -21,7 +21,8 @@ from wormfs.core.errors import ProtocolError, UnavailableError
 from wormfs.native import library
 from wormfs.rpc.frames import KIND_REPLY, Buffer, parse_header
 from wormfs.rpc.link import QUEUED_FRAMES_MAX, DataSink, Frame, FrameLink, OutgoingFrame
-from wormfs.rpc.registry import DataBuffer, ReceivedBuffer
+from wormfs.rpc.methods import SERVED_IN_THREADS
+from wormfs.rpc.registry import DataBuffer, ReceivedBuffer, Registry
 from wormfs.rpc.tls import TlsSocket
 from wormfs.system import descriptors
 
@@ -84,14 +85,21 @@ class NativeLink:
         """For plans, which send their requests themselves."""
         return self._native
 
-    def serve_reads(self, server: library.ChunkServer, principal: Principal) -> None:
-        """Let the threads answer this client's GetChunk. The caller has checked its permissions."""
-        identity = None if principal.grants is None else principal.short
-        self._native.serve_reads(server, identity, tuple(principal.grants or ()))
+    def serve_chunks(self, registry: Registry, principal: Principal) -> None:
+        """Let the threads answer this client's requests for chunks, as far as it has the permissions."""
+        if registry.chunk_server is None:
+            return
+        entries = (registry.by_number.get(each.number) for each in SERVED_IN_THREADS)
+        self._native.serve_chunks(
+            registry.chunk_server,
+            tuple(each is not None and each.permission in principal.permissions for each in entries),
+            None if principal.grants is None else principal.short,
+            tuple((share, not grant.read_only) for share, grant in (principal.grants or {}).items()),
+        )
 
-    def stop_reads(self) -> None:
+    def stop_serving(self) -> None:
         """All further requests come to the event loop."""
-        self._native.stop_reads()
+        self._native.stop_serving()
 
     @property
     def lost(self) -> UnavailableError | None:

@@ -132,7 +132,7 @@ class Registry:
         self.timings: defaultdict[str, Timing] = defaultdict(Timing)
         """Of the requests that the servers answered, by the method's short name."""
         self.chunk_server: library.ChunkServer | None = None
-        """With it the data threads answer GetChunk where they can, instead of the handler."""
+        """With it the data threads answer SERVED_IN_THREADS where they can, instead of the handlers."""
         self._role: Registry | None = None
 
     def named(self, name: str) -> RegistryEntry | None:

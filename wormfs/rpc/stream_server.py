@@ -53,7 +53,7 @@ from wormfs.rpc.frames import (
     pack_frame,
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink
-from wormfs.rpc.methods import CHUNKS_GET_CHUNK, MOVE_CHUNKS, NOTICES, STREAMED, number_of
+from wormfs.rpc.methods import MOVE_CHUNKS, NOTICES, STREAMED, number_of
 from wormfs.rpc.native_link import Link, NativeLink, in_threads
 from wormfs.rpc.registry import (
     Answer,
@@ -158,7 +158,7 @@ class ServerConnection:
         self.principal = principal
         self._context = RequestContext(self, "stream", principal)
         if isinstance(self._link, NativeLink):
-            self._link.stop_reads()
+            self._link.stop_serving()
 
     def push(self, message: Message) -> None:
         """See Connection."""
@@ -252,9 +252,7 @@ class ServerConnection:
         link = self._link = in_threads(self._link, is_server=True)
         if isinstance(link, NativeLink):
             self._nursery.start_soon(link.write_queued)
-            server, reads = self._registry.chunk_server, self._registry.by_number.get(CHUNKS_GET_CHUNK.number)
-            if server is not None and reads is not None and reads.permission in self.principal.permissions:
-                link.serve_reads(server, self.principal)
+            link.serve_chunks(self._registry, self.principal)
         return link
 
     async def _serve_notices(self, first: Frame) -> Frame | None:

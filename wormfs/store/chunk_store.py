@@ -27,6 +27,7 @@ from wormfs.core.errors import (
 from wormfs.core.limits import LISTING_PAGE_DEFAULT
 from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
+from wormfs.native import library
 from wormfs.store import chunk_listing, chunk_reader, chunk_writer, layout
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer
 from wormfs.store.catalog_folder import trim_catalog
@@ -170,6 +171,11 @@ class ChunkStore:
         async with trio.open_nursery() as nursery:
             for lane in self._lanes.values():
                 nursery.start_soon(self._check_disk, lane, probe)
+
+    def let_threads_write(self, server: library.ChunkServer, *, defers: bool) -> None:
+        """Have the data threads write users' chunks on the present disks. `defers`: they may give tickets."""
+        for lane in self._lanes.values():
+            lane.writes.let_threads_write(server, defers=defers)
 
     def serves(self, disk: int) -> bool:
         """Whether the disk is one of this node's."""

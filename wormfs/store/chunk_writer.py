@@ -272,12 +272,12 @@ class ChunkWriter:
                 target = f"{self.disk.path}/{layout.CATALOG_NAME}/{layout.catalog_name(key)}"
             else:
                 target = self.disk.find(key)
-            if os.path.lexists(target):
+            if os.path.lexists(target) or not self._rename(linux.rename_new, put.temporary, target):
                 if not put.replace and not self._may_repeat(put, target):
                     raise ExistsError(f"the disk has chunk {key.index} of this stripe already")
                 self._sync(put)
                 put.has_replaced = True
-            self._rename(put.temporary, target)
+                self._rename(os.rename, put.temporary, target)
             put.temporary, put.path = "", target
 
     def _may_repeat(self, put: Put, target: str) -> bool:
@@ -287,17 +287,20 @@ class ChunkWriter:
         found = inspect(self.disk, put.header.key, target, True, BufferPool())
         return found is None or (bool(found.problem) and found.header == put.header)
 
-    def _rename(self, source: str, target: str) -> None:
+    def _rename(self, rename: Callable[[str, str], None], source: str, target: str) -> bool:
+        """False: the data threads have placed the same chunk just now."""
         for _ in range(_MKDIR_TRIES):
             try:
-                os.rename(source, target)
+                rename(source, target)
+            except FileExistsError:
+                return False
             except FileNotFoundError:
                 if not self.disk.is_there():
                     raise
                 # The folder's first chunk; or a delete removed the empty folder just now.
                 self._make_folders(os.path.dirname(target))
             else:
-                return
+                return True
         raise UnavailableError(f"{target}: its folder vanished {_MKDIR_TRIES} times while placing the chunk")
 
     def _make_folders(self, folder: str) -> None:

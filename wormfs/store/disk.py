@@ -300,11 +300,20 @@ class Disk:
             self._measure_space()  # the count is a guess between health checks; ask before refusing
             if lack := self._lacks(length_bytes, frees_space):
                 raise NoSpaceError(f"{self.path}: {lack}")
-        self.free_bytes -= length_bytes
-        self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
+        self.count_stored(length_bytes)
         if frees_space:
             with self._accounting:
                 self._debt_bytes += length_bytes
+
+    def count_stored(self, length_bytes: int) -> None:
+        """Count a chunk for which `has_space` was true."""
+        self.free_bytes -= length_bytes
+        self.free_inodes = max(0, self.free_inodes - _CHUNK_INODES)
+
+    def has_space(self, length_bytes: int, chunk_count: int) -> bool:
+        """Whether so many chunks, of this length together, fit without a reserve. No I/O."""
+        lacks_inodes = self.total_inodes and self.free_inodes < _RESERVE_INODES + chunk_count * _CHUNK_INODES
+        return not (self._has_refused_space or lacks_inodes or self._lacks(length_bytes, frees_space=False))
 
     def repay(self, length_bytes: int) -> None:
         """So much of the space that `take_space` has lent is free again."""

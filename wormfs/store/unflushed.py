@@ -1,7 +1,8 @@
 """The deferred puts of one disk that are not durable yet, and their tickets. No I/O.
 
 Tickets count up from a random number, which is drawn anew after every lapse of the disk (`Disk.lapses`) and
-in every process. So a ticket of the current series that is no longer listed here is durable.
+in every process. So a ticket of a current series that is no longer listed here is durable. The data threads
+have a series of their own.
 """
 
 import secrets
@@ -37,6 +38,22 @@ class Deferred:
     done: trio.Event = field(default_factory=trio.Event)
 
 
+class _Series:
+    """The tickets that were given out since one lapse of the disk."""
+
+    def __init__(self) -> None:
+        self.lapses = -1
+        self.given = range(0)
+
+    def renew(self, lapses: int) -> None:
+        if self.lapses != lapses:
+            first = 1 + secrets.randbits(62)
+            self.lapses, self.given = lapses, range(first, first)
+
+    def extend(self, ticket: int) -> None:
+        self.given = range(self.given.start, max(self.given.stop, ticket + 1))
+
+
 class Unflushed:
     """A chunk is listed from its answer until the end of the round that flushes it."""
 
@@ -44,8 +61,7 @@ class Unflushed:
         self._disk = disk
         self._chunks: dict[int, Deferred] = {}  # by ticket, oldest first
         self._chunks_max = max(2, min(CHUNKS_MAX, descriptors.limit() // _DESCRIPTOR_SHARE))
-        self._lapses = -1
-        self._series = range(0)  # the tickets given out since that lapse
+        self._series, self._threads_series = _Series(), _Series()
 
     def __len__(self) -> int:
         return len(self._chunks)
@@ -55,25 +71,49 @@ class Unflushed:
         """Whether further deferred puts must wait."""
         return self._fill(list(self._chunks.values())) >= 1
 
+    @property
+    def free_bytes(self) -> int:
+        """How much more may be listed, if no chunk counts as shorter than `chunk_min_bytes`."""
+        return max(0, int(MAX_BYTES * (1 - self._fill(list(self._chunks.values())))))
+
+    @property
+    def chunk_min_bytes(self) -> int:
+        """Chunks of this length reach both limits together."""
+        return -(-MAX_BYTES // self._chunks_max)
+
     def _fill(self, chunks: Sequence[Deferred]) -> float:
         return max(len(chunks) / self._chunks_max, sum(each.put.length_bytes for each in chunks) / MAX_BYTES)
 
     def add(self, put: Put, lapses: int, now_s: float) -> int:
         """List a chunk, and return its ticket. `lapses`: the disk's count from before it was written."""
-        if self._lapses != lapses:
-            first = 1 + secrets.randbits(62)
-            self._lapses, self._series = lapses, range(first, first)
-        ticket = self._series.stop
-        self._series = range(self._series.start, ticket + 1)
+        self._series.renew(lapses)
+        ticket = self._series.given.stop
+        self._series.extend(ticket)
         self._chunks[ticket] = Deferred(put, ticket, now_s)
         return ticket
+
+    def series_for_threads(self) -> int:
+        """The first of the tickets that the data threads give to the chunks that they write from now on."""
+        self._threads_series.renew(self._disk.lapses)
+        return self._threads_series.given.start
+
+    def add_with_ticket(self, put: Put, series: int, ticket: int, since_s: float) -> None:
+        """List a chunk of the data threads."""
+        if series == self._threads_series.given.start:
+            self._threads_series.extend(ticket)
+        self._chunks[ticket] = Deferred(put, ticket, since_s)
+
+    def knows(self, ticket: int) -> bool:
+        """Whether the ticket was given out since the disk's last lapse."""
+        both = self._series, self._threads_series
+        return any(each.lapses == self._disk.lapses and ticket in each.given for each in both)
 
     def check(self, tickets: Iterable[int]) -> None:
         """Raise StaleError unless all tickets were given out since the disk's last lapse."""
         disk = self._disk
         if not disk.online:
             raise StaleError(f"disk {disk.number} is offline ({disk.problem}): write the chunks again")
-        if any(self._lapses != disk.lapses or ticket not in self._series for ticket in tickets):
+        if not all(map(self.knows, tickets)):
             raise StaleError(
                 f"disk {disk.number} may have lost chunks in a restart or a failed sync: write them again"
             )

@@ -1,12 +1,14 @@
 """The writes of one disk: which of them share a round, and which round is next.
 
 Two threads do the work (chunk_writer.py). One runs rounds, which make chunks and deletes durable. The other
-hands deferred puts to the file system, so that they do not wait for a round.
+hands deferred puts to the file system, so that they do not wait for a round. The data threads do the latter,
+too (native_puts.py).
 """
 
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final
@@ -15,10 +17,12 @@ import trio
 
 from wormfs.core.errors import DiskError, StaleError, UnavailableError, WormError
 from wormfs.core.types import ChunkKey
+from wormfs.native import library
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
 from wormfs.store.chunk_writer import ChunkWriter, Put, Removal
 from wormfs.store.disk import Disk
 from wormfs.store.disk_threads import DiskThreads
+from wormfs.store.native_puts import NativePuts
 from wormfs.store.turns import Rank, Turns
 from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Deferred, Unflushed
 
@@ -41,6 +45,7 @@ _BULK_BYTES: Final = 128 << 10
 """A synced chunk of this length is mostly a pack of a bulk copy: its flush serves the copy's stripes, too."""
 _NEXT_FILE_S: Final = 0.3
 """For so long after the flush of a stream, a spinning disk expects the writer's next file."""
+_COLLECT_S: Final = AGE_MAX_S / 2
 _CLOSE_S: Final = 1.0
 _STOPPING: Final = "the node is stopping"
 _RANKS_IN_ROUND: Final = {
@@ -163,7 +168,7 @@ class _PutQueue:
             return taken, None
         with self._lock:  # from now on the thread takes no put, even if the disk comes back
             self._batch = None
-            self._disk.fail(f"no answer to a write within {self._timeout_s:g} s", may_return=True)
+            _fail_hanging(self._disk, self._timeout_s)
         error = _offline(self._disk)
         for each in taken:
             each.put.buffer.disown()
@@ -203,6 +208,16 @@ class WriteLane:
         self._turns = Turns()
         self._shared_until_s = self._streams_until_s = -inf
         self._has_stopped = False
+        self._timeout_s = timeout_s
+        self._nursery: trio.Nursery | None = None
+        self._native: NativePuts | None = None
+
+    def let_threads_write(self, server: library.ChunkServer, *, defers: bool) -> None:
+        """From now until run() ends. Without a free descriptor it does nothing: call it again."""
+        if self._native is None and self._nursery is not None:
+            with suppress(OSError):
+                self._native = NativePuts(server, self._disk, self._unflushed, defers=defers)
+                self._nursery.start_soon(self._watch_threads, self._native)
 
     async def put(self, put: Put) -> int:
         """Returns the ticket of a deferred put, else 0. Raises as ChunkStore.put."""
@@ -216,6 +231,7 @@ class WriteLane:
 
     async def flush(self, tickets: Sequence[int]) -> None:
         """Raises StaleError."""
+        self._collect()
         self._unflushed.check(tickets)
         chunks = self._unflushed.ask(tickets, trio.current_time())
         self._synced.wake.set()
@@ -237,21 +253,27 @@ class WriteLane:
 
     def unfinished(self) -> set[ChunkKey]:
         """Chunks that may still appear on the disk."""
-        return self._synced.unfinished() | self._deferred.unfinished()
+        in_threads = self._native.unfinished() if self._native else set()
+        return self._synced.unfinished() | self._deferred.unfinished() | in_threads
 
     async def run(self) -> None:
         """Work until cancelled. Then flush all deferred puts that were answered."""
         self._has_stopped = False
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._place_deferred)
-                nursery.start_soon(self._run_rounds)
+            async with trio.open_nursery() as self._nursery:
+                self._nursery.start_soon(self._place_deferred)
+                self._nursery.start_soon(self._run_rounds)
         finally:
-            self._has_stopped = True
+            self._has_stopped, self._nursery = True, None
+            if self._native:
+                self._native.end()
             self.fail_waiting(UnavailableError(_STOPPING))
             while self._unflushed.ask((), trio.current_time()) and self._disk.online:
                 await self._round(Rank.STREAM)
             await self._give_up_unflushed()
+            if self._native:
+                self._native.close()
+                self._native = None
 
     def fail_waiting(self, error: WormError) -> None:
         """End the puts and deletes that no thread has taken."""
@@ -266,10 +288,27 @@ class WriteLane:
         chunks = self._unflushed.ask((), trio.current_time())
         for each in chunks:
             each.put.error = _offline(self._disk)
-        self._unflushed.settle(chunks)
+        self._settle(chunks)
         if chunks:  # to close a file that was written may wait for its disk
             with trio.move_on_after(_CLOSE_S, shield=True):
                 await self._closer.run(_close, chunks)
+
+    def _settle(self, chunks: Sequence[Deferred]) -> None:
+        self._unflushed.settle(chunks)
+        if self._native:
+            self._native.answer(chunks)
+
+    def _collect(self) -> None:
+        if self._native and self._native.collect():
+            self._synced.wake.set()
+
+    async def _watch_threads(self, native: NativePuts) -> None:
+        while True:
+            if native.longest_write_s > self._timeout_s:
+                _fail_hanging(self._disk, self._timeout_s)
+            self._collect()
+            with trio.move_on_after(_COLLECT_S):
+                await native.wait()
 
     async def _place_deferred(self) -> None:
         queue = self._deferred
@@ -290,6 +329,7 @@ class WriteLane:
 
     async def _run_rounds(self) -> None:
         while True:
+            self._collect()
             if not self._disk.online:
                 self.fail_waiting(_offline(self._disk))
                 await self._give_up_unflushed()
@@ -343,7 +383,7 @@ class WriteLane:
             put.error = put.error or hang
         for removal in removed:
             removal.error = removal.error or hang
-        self._unflushed.settle(flushed)
+        self._settle(flushed)
         if self._disk.spins and any(put.is_long for put in placed):
             self._streams_until_s = trio.current_time() + _NEXT_FILE_S
         self._turns.ended(rank, trio.current_time())
@@ -355,6 +395,10 @@ class WriteLane:
 def _close(chunks: Iterable[Deferred]) -> None:
     for each in chunks:
         each.put.close()
+
+
+def _fail_hanging(disk: Disk, timeout_s: float) -> None:
+    disk.fail(f"no answer to a write within {timeout_s:g} s", may_return=True)
 
 
 def _offline(disk: Disk) -> DiskError:

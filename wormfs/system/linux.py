@@ -13,7 +13,7 @@ P_PIDFD = 3
 """For os.waitid (linux/wait.h)."""
 TCP_NOTSENT_LOWAT = 25
 """For setsockopt (linux/tcp.h)."""
-_RWF_NOWAIT = 8  # linux/fs.h
+_RWF_NOWAIT, _RENAME_NOREPLACE = 8, 1  # linux/fs.h
 _SYNC_FILE_RANGE_WRITE, _SYNC_FILE_RANGE_WRITE_AND_WAIT = 2, 7  # linux/fs.h
 _MFD_CLOEXEC = 1  # linux/memfd.h
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # the same on every architecture but Alpha and MIPS
@@ -57,6 +57,17 @@ def write_out(descriptor: int, *, wait: bool) -> None:
     result = _libc.sync_file_range(descriptor, ctypes.c_int64(0), ctypes.c_int64(0), flags)
     if result and ctypes.get_errno() not in (errno.ENOSYS, errno.EOPNOTSUPP):
         _checked(result)
+
+
+def rename_new(source: str, target: str) -> None:
+    """As os.rename, but raises FileExistsError for a target that exists, if the file system can do that."""
+    rename = getattr(_libc, "renameat2", None)
+    if rename is not None:
+        result = rename(_AT_FDCWD, os.fsencode(source), _AT_FDCWD, os.fsencode(target), _RENAME_NOREPLACE)
+        if not result or ctypes.get_errno() not in (errno.EINVAL, errno.ENOSYS):
+            _checked(result)
+            return
+    os.rename(source, target)
 
 
 def bind_mount(source: Path, target: Path, *, read_only: bool) -> None:

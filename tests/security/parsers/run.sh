@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 command -v clang >/dev/null || { echo 'fuzzing the parsers needs clang: apt-get install clang libclang-rt-dev' >&2; exit 1; }
-targets=(frame_header get_request chunk_header capability whole_link)
+targets=(frame_header get_request put_request chunk_header capability whole_link)
 each_s=$((${1:-60} / ${#targets[@]} + 1))
 for target in "${targets[@]}"; do
   folder=build/fuzz/$target

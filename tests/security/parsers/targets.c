@@ -14,6 +14,8 @@
 #include "plans.c"
 #include "pool.c"
 #include "reads.c"
+#include "server.c"
+#include "writes.c"
 
 static void frame_header(const uint8_t *input, size_t size)
 {
@@ -33,20 +35,36 @@ static void get_request(const uint8_t *input, size_t size)
 {
     struct get_request request;
 
-    if (parse_get_request(input, size, &request) && request.capability)
-        assert(request.capability >= input && request.capability + request.capability_bytes <= input + size);
+    if (parse_get_request(input, size, &request) && request.capability.bytes)
+        assert(request.capability.bytes >= input && request.capability.bytes + request.capability.size <= input + size);
+}
+
+/* The first three bytes are the length of the data. A request that is accepted must make a header that is, too. */
+static void put_request(const uint8_t *input, size_t size)
+{
+    static const struct parity_table table;
+    uint8_t block[CHUNK_HEADER_BYTES];
+    struct put_request request;
+    struct chunk_fields read, *asked = &request.fields;
+
+    if (size < 3 || !parse_put_request(input + 3, size - 3, big_endian(input, 3), &request))
+        return;
+    pack_chunk_header(asked, &table, block);
+    assert(parse_chunk_header(block, &read) && read.length_bytes == big_endian(input, 3));
+    assert(read.k == asked->k && read.m == asked->m && read.key.index == asked->key.index && read.codec == asked->codec);
+    assert(!memcmp(read.checksums.bytes, asked->checksums.bytes, asked->checksums.size));
 }
 
 static void chunk_header(const uint8_t *input, size_t size)
 {
     uint8_t block[CHUNK_HEADER_BYTES] = {0};
-    struct chunk_header header;
+    struct chunk_fields header;
 
     memcpy(block, input, MIN(size, sizeof block));
-    put_big_endian(block + AT_CRC, 4, crc32_of(crc32_of(0, block, AT_CRC), block + AT_CRC + 4, PROTECTED_END - AT_CRC - 4));
+    put_big_endian(block + AT_CRC, 4, header_crc(block));
     if (parse_chunk_header(block, &header)) {
-        assert(header.checksums + checksums_bytes(header.length_bytes) <= block + PROTECTED_END);
-        assert(header.cluster_id + header.cluster_id_bytes <= block + AT_FILE);
+        assert(header.checksums.bytes + checksums_bytes(header.length_bytes) <= block + PROTECTED_END);
+        assert(header.cluster_id.bytes + header.cluster_id.size <= block + AT_FILE);
     }
 }
 
@@ -55,7 +73,7 @@ static void capability(const uint8_t *input, size_t size)
     struct capability parsed;
 
     if (parse_capability(input, size, &parsed))
-        assert(!proves_reading(&parsed, (const uint8_t *)"secret", 6, "client/laptop", &(struct chunk_key){1, 2, 3}));
+        assert(!proves(&parsed, (const uint8_t *)"secret", 6, "client/laptop", &(struct chunk_key){1, 2, 3}, 0));
 }
 
 /* --- a whole link: the input is its stream, and also says how the stream is cut --- */
@@ -85,7 +103,7 @@ static void make_stream(const uint8_t *input, size_t size)
 {
     stream.next = stream.end = 0;
     while (size >= 5 && stream.end < sizeof stream.bytes / 2) {
-        struct frame_header header = {input[1] % 4, input[0] % 8, 1, 1000, MIN(input[2], size - 5), input[3] * input[4]};
+        struct frame_header header = {input[1] % 4, input[0] % 8, input[0] / 8 % 4, 1000, MIN(input[2], size - 5), input[3] * input[4]};
         uint8_t *next = stream.bytes + stream.end;
 
         pack_frame_header(&header, next);
@@ -125,15 +143,20 @@ static void free_targets(struct expectation *expectation)
     free(expectation);
 }
 
-static void serve_reads(struct link *link, bool is_bound)
+/* No path leads anywhere, so all requests come back. */
+static struct writer *serve_chunks(struct link *link, bool is_bound)
 {
     struct server *server = malloc(sizeof *server);
 
-    *server = (struct server){.references = 1, .method = 1, .readers_max = 1, .bytes_s = 1, .key_count = 1};
+    *server = (struct server){.references = 1, .methods = {1, 2, 3}, .readers_max = 1, .bytes_s = 1, .key_count = 1};
     server->keys[0].size = 1;
     disk_serve(server, 1, "/dev/null", "cluster", false);
-    link->reader = calloc(1, sizeof *link->reader + sizeof *link->reader->shares);
-    *link->reader = (struct reader){server, false, is_bound ? strdup("client/laptop") : NULL, 1};
+    link->rights = calloc(1, sizeof *link->rights + sizeof *link->rights->shares);
+    *link->rights = (struct rights){server, {true, true, true}, is_bound ? strdup("client/laptop") : NULL, 1};
+    link->rights->shares[0].is_writable = true;
+    struct writer *writer = writer_open(server, 0, "/dev/null", "/dev/null", "c");
+    writer_allow(writer, (struct allowance){.size = 1 << 16, .chunk_bytes = 1, .series = 1});
+    return writer;
 }
 
 /* Do what Python may do between two turns of the threads. */
@@ -155,6 +178,7 @@ static void whole_link(const uint8_t *input, size_t size)
     struct plans plans = {.device = -1, .signal = -1};
     uint8_t content[256];
     struct plan plan = {.plans = &plans, .content = {content, sizeof content}};
+    struct writer *writer = NULL;
     struct job *job;
 
     if (!size)
@@ -168,7 +192,7 @@ static void whole_link(const uint8_t *input, size_t size)
     for (int request_id = 0; request_id < 3 && !link->is_server; request_id++)
         expect(link, request_id);
     if (link->is_server)
-        serve_reads(link, input[0] & 2);
+        writer = serve_chunks(link, input[0] & 2);
     else
         expect_for_plan(link, 3, &plan);
     link_start(link);
@@ -183,6 +207,10 @@ static void whole_link(const uint8_t *input, size_t size)
     while (link->expectations.count)
         free_targets(queue_pop(&link->expectations));
     link_unreference(link);
+    if (writer) {
+        writer_stop(writer);
+        writer_close(writer);
+    }
     while ((job = queue_pop(&pool.jobs)))
         job->run(job);
     assert(plans.ended.count == !(input[0] & 1) && !plans.answering);

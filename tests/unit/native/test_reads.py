@@ -2,10 +2,9 @@
 
 import os
 import random
-import subprocess
 import zlib
-from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field, replace
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 
@@ -14,13 +13,13 @@ import trio
 import trio.testing
 
 from tests.support.waiting import until
-from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put, put_as
-from wormfs.codec.checksums import block_checksums
+from tests.unit.native.chunk_node import BOUND, KEY, OTHER, ROOT, SECRET, SHARE, hanging, offered
+from tests.unit.store.samples import CLUSTER, content_of, get, header_of, put, put_as
 from wormfs.codec.chunk_format import ONE_BLOCK_CHUNK_MAX_BYTES, pack_header
 from wormfs.codec.header_parity import parity_of
-from wormfs.core.auth.access import EVERYTHING, Permission, Principal
+from wormfs.core.auth.access import EVERYTHING, Permission
 from wormfs.core.auth.capabilities import issue
-from wormfs.core.auth.rights import CapabilityKey, ShareGrant
+from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.errors import (
     CapabilityError,
     ChunkCorruptError,
@@ -33,111 +32,11 @@ from wormfs.core.errors import (
     WrongChunkError,
 )
 from wormfs.core.types import ChunkKey
-from wormfs.node.chunks import service
-from wormfs.node.chunks.drain import Drain
 from wormfs.rpc import methods as m
-from wormfs.rpc import stream_server
-from wormfs.rpc.admission import Admission
 from wormfs.rpc.chunk_ids import id_from, key_from
-from wormfs.rpc.native_link import NativeLink, use_threads
-from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import connect
+from wormfs.rpc.native_link import NativeLink
 from wormfs.rpc.v1 import chunk_pb2
-from wormfs.store.chunk_store import ChunkStore
 from wormfs.store.layout import FolderLayout
-
-KEY, OTHER = ChunkKey(70, 0x123456789A, 1), ChunkKey(70, 0x123456789B, 1)
-ROOT = Principal("root", permissions=EVERYTHING)
-SECRET, SHARE = CapabilityKey(7, b"k" * 32), 3
-BOUND = Principal(
-    "10.0.0.2:1",
-    "wormfs://c/client/laptop",
-    permissions=Permission.CONNECT | Permission.MOUNT | Permission.READ,
-    grants={SHARE: ShareGrant(SHARE)},
-)
-
-
-@dataclass
-class Node:
-    store: ChunkStore
-    registry: Registry = field(default_factory=Registry)
-    keys: list = field(default_factory=lambda: [SECRET])
-    damaged: list = field(default_factory=list)
-    in_python: int = 0  # reads that the handler got
-    chunks = connection = reconnect = None
-
-    @property
-    def disk(self):
-        return self.store.served_disks()[0]
-
-    async def get(self, key=KEY, offset=0, length=0, *, disk=1, timeout_s=20, **more):
-        """The offset and the bytes."""
-        request = chunk_pb2.GetChunkRequest(
-            disk=disk, chunk=id_from(key), offset_bytes=offset, length_bytes=length, **more
-        )
-        room = memoryview(bytearray(length + 32768 if 0 < length < 1 << 20 else 7 << 20))
-        reply = await self.connection.call(m.CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, into=[room])
-        data = bytes(room[: reply.data_bytes])
-        assert reply.message.checksums == reply.checksums == block_checksums(data)
-        return reply.message.offset_bytes, data
-
-
-@pytest.fixture
-def serving(tmp_path, monkeypatch):
-    """`async with serving(principal) as node`: the connection has moved to the threads."""
-    monkeypatch.setattr(service, "WINDOW_S", 0.01)
-
-    @asynccontextmanager
-    async def serve(principal=ROOT):
-        async def admit(sock, _):
-            return sock, principal
-
-        async def counted(*arguments):
-            node.in_python += 1
-            return await entry.handler(*arguments)
-
-        monkeypatch.setattr(stream_server, "admit", admit)
-        use_threads(2)
-        store = ChunkStore([open_disk(tmp_path / "d1"), open_disk(tmp_path / "d2", 2)], cluster_id=CLUSTER)
-        node = Node(store)
-        for disk in store.served_disks():
-            disk.spins = False
-        node.chunks = service.ChunkService(
-            lambda: store, store.pool, Drain(), lambda *found: node.damaged.append(found), lambda: node.keys
-        )
-        node.chunks.register(node.registry)
-        entry = node.registry.by_number[m.CHUNKS_GET_CHUNK.number]
-        node.registry.by_number[m.CHUNKS_GET_CHUNK.number] = replace(entry, handler=counted)
-        async with trio.open_nursery() as nursery:
-            await nursery.start(store.run)
-            nursery.start_soon(node.chunks.serve_in_threads, node.registry)
-            admission = Admission()
-            streams = partial(stream_server.serve_streams, admission=admission)
-            addresses = await nursery.start(streams, node.registry, ["127.0.0.1:0"])
-
-            async def reconnect():
-                node.connection = await connect(nursery, addresses, timeout_s=20, for_chunks=True)
-                first = m.CHUNKS_GET_CHUNK if Permission.READ in principal.permissions else m.CHUNKS_PUT_CHUNK
-                with pytest.raises(WormError):
-                    await node.connection.call(first, first.request(), timeout_s=20)
-                assert all(isinstance(each._link, NativeLink) for each in admission.admitted)
-                return node.connection
-
-            node.reconnect = reconnect
-            await reconnect()
-            node.in_python = 0
-            yield node
-            nursery.cancel_scope.cancel()
-        store.close()
-
-    return serve
-
-
-async def offered(node):
-    """Wait until the threads know the disks and keys as they are now."""
-    meter = node.disk.reads
-    before = meter.take_others
-    await until(lambda: meter.take_others is not before, "the threads are told")
 
 
 @pytest.mark.parametrize("layout", FolderLayout)
@@ -390,21 +289,6 @@ async def test_many_reads_at_once_each_get_their_own_bytes(serving):
             for number in range(600):
                 nursery.start_soon(read, number)
         assert node.in_python < 600
-
-
-@asynccontextmanager
-async def hanging(folder):
-    """A mount point whose every call hangs until the end of the block, and then fails."""
-    folder.mkdir(exist_ok=True)
-    device = os.open("/dev/fuse", os.O_RDWR)
-    options = f"fd={device},rootmode=40000,user_id=0,group_id=0"
-    mount = ["mount", "-i", "--no-canonicalize", "-t", "fuse", "-o", options, "hanging", folder]
-    try:
-        subprocess.run(mount, pass_fds=[device], check=True)  # noqa: ASYNC221
-        yield
-    finally:
-        os.close(device)
-        subprocess.run(["umount", "--lazy", folder], check=False)  # noqa: ASYNC221
 
 
 @pytest.mark.process

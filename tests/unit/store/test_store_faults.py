@@ -20,6 +20,7 @@ from wormfs.core.errors import DiskError, NoSpaceError, NotFoundError, Unavailab
 from wormfs.core.types import ChunkKey
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
 from wormfs.store.disk import Disk
+from wormfs.system import linux
 
 KEY = ChunkKey(12, 34, 5)
 
@@ -149,13 +150,14 @@ def failing(real: Callable[..., object], code: int, only: str = "") -> Callable[
     return call
 
 
-@pytest.mark.parametrize("call", ["pwrite", "fdatasync", "fsync", "rename"])
+@pytest.mark.parametrize("call", ["pwrite", "fdatasync", "fsync", "rename_new"])
 async def test_an_io_error_while_writing_takes_the_disk_offline(
     store: ChunkStore, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     await put(store, KEY, 4096)
     with monkeypatch.context() as patch:
-        patch.setattr(os, call, failing(getattr(os, call), errno.EIO))
+        module = os if hasattr(os, call) else linux
+        patch.setattr(module, call, failing(getattr(module, call), errno.EIO))
         with pytest.raises(DiskError, match=r"Input/output error"):
             await put(store, ChunkKey(1, 1, 1), 4096)
     status = store.disks()[0]

@@ -6,6 +6,7 @@ It also measures how much users read and write, so that background work can keep
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 import trio
 
@@ -25,7 +26,7 @@ from wormfs.core.errors import (
 from wormfs.core.lru import LruDict
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.drain import Drain
-from wormfs.node.chunks.native_reads import NativeReads
+from wormfs.node.chunks.native_chunks import NativeChunks
 from wormfs.node.chunks.rebuilding import CHUNKS_MAX, READ_MAX_BYTES, ChunkRebuilder, answer_with
 from wormfs.rpc import methods as m
 from wormfs.rpc.chunk_ids import id_from, key_from
@@ -38,6 +39,7 @@ from wormfs.store.chunk_store import ChunkStore
 
 WINDOW_S = 1.0
 _REMEMBERED_DELETES = 200_000
+_LAST_STRIPE_ID = 2**64 - 1
 _TICKETS_MAX = 1000
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
@@ -128,7 +130,7 @@ class ChunkCounts:
     deleted: int = 0
     damaged: int = 0
     refresh: Callable[[], object] = bool
-    """Adds what the data threads have served. Call it before reading counts, or the timing of GetChunk."""
+    """Adds what the data threads have served. Call it before reading counts, or the timings of requests."""
 
 
 class ChunkService:
@@ -159,6 +161,7 @@ class ChunkService:
         self._is_trusted = True
         self.counts = ChunkCounts()
         self._deleted = LruDict[tuple[int, ChunkKey], None](_REMEMBERED_DELETES)
+        self._fence: Callable[[int], object] = bool  # leaves the puts of stripes up to this id to `_put`
 
     def register(self, registry: Registry, *, rebuilds: bool = True) -> None:
         """Add the handlers. `rebuilds=False`: for a hosted node, which may not read from other nodes.
@@ -184,16 +187,29 @@ class ChunkService:
             registry.add(m.REBUILDS_READ_CHUNKS, self._read_whole)
 
     async def serve_in_threads(self, registry: Registry) -> None:
-        """Let the data threads answer users' reads where they can, until cancelled."""
+        """Let the data threads answer users' reads and puts where they can, until cancelled."""
         if not has_threads():
             return
-        reads = NativeReads(registry.timings[m.CHUNKS_GET_CHUNK.short_name], self._note_read)
-        registry.chunk_server, self.counts.refresh = reads.server, reads.collect
+        threads = NativeChunks(registry, self._note_served)
+        registry.chunk_server, self.counts.refresh = threads.server, threads.collect
+        self._fence = threads.server.fence
+        self._fence(max((key.stripe_id for _, key in self._deleted), default=0))
+        self._drain.on_stop = partial(self._fence, _LAST_STRIPE_ID)
         while True:
             store = self._get_store()
-            reads.offer(store.served_disks() if store else (), self._keys())
-            reads.collect()
+            threads.offer(store.served_disks() if store else (), self._keys())
+            if store and not self._drain.stopping:
+                store.let_threads_write(threads.server, defers=self._is_trusted)
+            threads.collect()
             await trio.sleep(WINDOW_S)
+
+    def _note_served(self, method: m.Method[Any, Any], count: int, length_bytes: int) -> None:
+        if method is m.CHUNKS_GET_CHUNK:
+            self._note_read(length_bytes)
+        else:
+            self.counts.written += count
+            self.counts.written_bytes[False] += length_bytes
+            self._users.note(length_bytes)
 
     def _note_read(self, length_bytes: int) -> None:
         self.counts.read_bytes[False] += length_bytes
@@ -351,6 +367,7 @@ class ChunkService:
         keys = [key_from(chunk) for chunk in request.chunks]
         for key in keys:
             self._deleted.put((request.disk, key), None)
+            self._fence(key.stripe_id)
         await self._store().let_writers_pass(request.disk)
         failed = await self._store().delete(request.disk, keys)
         self.counts.deleted += len(keys) - len(failed)
