@@ -11,7 +11,6 @@ import time
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import trio
 
@@ -76,11 +75,11 @@ def frame(cluster: HostedCluster, folder: Path) -> None:
     begin_anew(cluster, folder)
     victim = disks_of(cluster)["host/anna/box-1"]["disk"]
 
-    async def put(peer: Any, stripe: Any, request: Any, chunk: Any, **more: Any) -> Any:
+    def put(peer, stripe, request, chunk, done, **more):
         if request.disk == victim:
             chunk = memoryview(os.urandom(len(chunk)))
             request.checksums = block_checksums(chunk)
-        return await chunk_calls.put_chunk(peer, stripe, request, chunk, **more)
+        return chunk_calls.start_put(peer, stripe, request, chunk, done, **more)
 
     async def write() -> None:
         async with open_filesystem([cluster.server.streams], label="framer") as fs:
@@ -91,7 +90,7 @@ def frame(cluster: HostedCluster, folder: Path) -> None:
             await fs.release(handle)
 
     use(cluster.server.machine(Kind.CLIENT, "framer"))
-    with replaced(stripe_writer, "put_chunk", put):
+    with replaced(stripe_writer, "start_put", put):
         trio.run(write)
     use(None)
     wait_until(lambda: counted(disks_of(cluster)["host/anna/box-1"], "wrong") > 0, "the host is blamed")

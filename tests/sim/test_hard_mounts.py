@@ -402,12 +402,12 @@ def test_a_loss_that_only_a_killed_writer_met_is_reported_by_sync(monkeypatch):
 
 @pytest.mark.unsampled
 def test_chunks_that_are_refused_for_good_are_an_error(monkeypatch):
-    async def refuse(*_, **__):
+    def refuse(*_, **__):
         raise RefusedError("no right to write")
 
     async def story(site, fs):
         with monkeypatch.context() as refusing:
-            refusing.setattr("wormfs.client.content.stripe_writer.put_chunk", refuse)
+            refusing.setattr("wormfs.client.content.stripe_writer.start_put", refuse)
             handle = await dirty(fs, b"file", PART)
             with pytest.raises(WormError, match="no right to write"), trio.fail_after(LONG_S):
                 await fs.fsync(handle)

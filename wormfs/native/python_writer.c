@@ -173,6 +173,17 @@ static PyObject *py_take_usage(DiskWriter *self, PyObject *unused)
     return Py_BuildValue("(dd)", usage.busy_ns / 1e9, usage.done_ns / 1e9);
 }
 
+static PyObject *py_held_bytes(DiskWriter *self, PyObject *unused)
+{
+    struct writer *writer = lock_writer(self);
+
+    if (!writer)
+        return NULL;
+    size_t size = writer->held_bytes;
+    pool_unlock();
+    return PyLong_FromSize_t(size);
+}
+
 static PyObject *writer_fileno(DiskWriter *self, PyObject *unused)
 {
     return self->writer ? PyLong_FromLong(self->writer->signal) : raise_errno(EBADF);
@@ -190,6 +201,7 @@ PyTypeObject writer_type = {
         {"take", (PyCFunction)py_take_placed, METH_NOARGS},
         {"answer", (PyCFunction)py_answer, METH_VARARGS},
         {"running", (PyCFunction)py_running, METH_NOARGS},
+        {"held_bytes", (PyCFunction)py_held_bytes, METH_NOARGS},
         {"take_usage", (PyCFunction)py_take_usage, METH_NOARGS},
         {"fileno", (PyCFunction)writer_fileno, METH_NOARGS},
         {"close", (PyCFunction)py_close_writer, METH_NOARGS},

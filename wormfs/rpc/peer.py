@@ -1,8 +1,10 @@
 """One connection to a node, made on demand and shared by all calls of a client or of the master."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
+from typing import Any
 
 import trio
 
@@ -11,7 +13,7 @@ from wormfs.rpc.frames import Buffer
 from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.methods import CHUNKS_ECHO, Method, Reply, Request
 from wormfs.rpc.staggering import start_staggered
-from wormfs.rpc.stream_client import CallReply, StreamConnection, connect
+from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection, connect
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.settings.client import ClientOptions
 
@@ -25,6 +27,7 @@ _DIRECT_AGAIN_MAX_S = 3600.0
 _DRAIN_LOOK_S = 0.5
 _ECHO = chunk_pb2.EchoMessage(padding=bytes(10_000))  # more than a jumbo frame
 _ECHO_PAUSE_S = 0.5
+_CLOSED = "the connections to the nodes are being closed"
 
 
 async def connect_side_by_side(
@@ -262,11 +265,7 @@ class Peer:
                 method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
             )
         except UnavailableError as error:
-            # A node that misses the short timeout of a hedged read is slow, not failed. If a trusted node has
-            # answered other calls meanwhile, only a disk is at fault.
-            answers = reply_count != self.reply_count and not self.owner
-            if not isinstance(error, DeadlineError) or (timeout_s > self._options.hedge_s and not answers):
-                self.mark_suspect()
+            self._note_unavailable(error, timeout_s, reply_count)
             is_silent = reply_count == self.reply_count and timeout_s >= self._options.chunk_read_s
             if not self.owner or old is None or not is_silent:
                 raise
@@ -285,3 +284,62 @@ class Peer:
             self._put_off_direct(2 * self._direct_pause_s)
             self._nursery.start_soon(self._try_direct, connection)
         return reply
+
+    def _note_unavailable(self, error: UnavailableError, timeout_s: float, reply_count: int) -> None:
+        """`reply_count`: from before the call."""
+        # A node that misses the short timeout of a hedged read is slow, not failed. If a trusted node has
+        # answered other calls meanwhile, only a disk is at fault.
+        answers = reply_count != self.reply_count and not self.owner
+        if not isinstance(error, DeadlineError) or (timeout_s > self._options.hedge_s and not answers):
+            self.mark_suspect()
+
+    def start(
+        self,
+        method: Method[Request, Reply],
+        request: Request,
+        done: Done[CallReply[Reply]],
+        *,
+        timeout_s: float,
+        repeatable: bool = False,
+        **more: Any,
+    ) -> Cancel:
+        """As `call`, for a caller that waits for many calls together. `done` is never called within this.
+
+        A task for each call would cost more than the call. So there is one only where `call` must wait for a
+        connection, or has more rules to keep. Raises UnavailableError if no task can be started.
+        """
+        live, reply_count = self._connection, self.reply_count
+
+        def ended(result: CallReply[Reply] | WormError) -> None:
+            if isinstance(result, UnavailableError):
+                self._note_unavailable(result, timeout_s, reply_count)
+            self.reply_count += isinstance(result, CallReply)
+            done(result)
+
+        if live is not None and not live.is_relayed:
+            with suppress(WormError):  # nothing was sent, and `call` finds the same
+                if cancel := live.start(method, request, ended, timeout_s=timeout_s, **more):
+                    return cancel
+        call = partial(self.call, method, request, timeout_s=timeout_s, repeatable=repeatable, **more)
+        return self.start_task(call, done)
+
+    def start_task[T](self, call: Callable[[], Awaitable[T]], done: Done[T]) -> Cancel:
+        """As `start`, for a `call` that stops using its buffers as soon as it is cancelled."""
+        scope = trio.CancelScope()
+
+        async def run() -> None:
+            result: T | WormError = UnavailableError(_CLOSED)
+            try:
+                with scope:
+                    result = await call()
+            except WormError as error:
+                result = error
+            finally:
+                if not scope.cancel_called:
+                    done(result)
+
+        try:
+            self._nursery.start_soon(run)
+        except RuntimeError:  # the nursery has ended, as when a node's role changes
+            raise UnavailableError(_CLOSED) from None
+        return scope.cancel

@@ -14,6 +14,7 @@ import ssl
 import weakref
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from time import perf_counter
 from typing import Any, cast
 
@@ -81,11 +82,19 @@ class CallReply[Reply: Message]:
     """Of the blocks that each view of `into` has got, if the link has computed them."""
 
 
+type Done[Result] = Callable[[Result | WormError], None]
+"""Gets the result of a call for which no task waits. It runs in the connection's task: it must not raise,
+and must not start or cancel calls."""
+type Cancel = Callable[[], None]
+"""Ends such a call, unless it has ended. Its buffers are free at once, and its Done is not called."""
+
+
 class _Call:
     """A call that waits for its reply."""
 
     __slots__ = (
         "deadline",
+        "done",
         "method",
         "outgoing",
         "patience",
@@ -113,6 +122,7 @@ class _Call:
         self.deadline = deadline
         self.pushes_seen = pushes_seen
         self.task: trio.lowlevel.Task | None = None  # while it is parked
+        self.done: Done[CallReply[Any]] | None = None  # instead of a task
         self.result: outcome.Outcome[Any] | None = None
         self.served_us = 0
         self.outgoing: OutgoingFrame | None = None
@@ -122,6 +132,8 @@ class _Call:
         self.result = result
         if self.task is not None:
             trio.lowlevel.reschedule(self.task, result)
+        elif self.done is not None:
+            self.done(result.value if isinstance(result, outcome.Value) else cast(Any, result).error)
 
 
 class StreamConnection:
@@ -194,10 +206,54 @@ class StreamConnection:
         `longest_s`: while bytes cross the connection, the call may outlast `timeout_s`, up to this time.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
-        if self.closed.is_set():
-            raise self._unavailable()
         listener = hops.listener
         began_s = perf_counter() if listener else 0.0
+        request_id, call = self._send(method, request, timeout_s, data, into, longest_s)
+        try:
+            if idle_until is not None and len(self._pending) == 1:
+                self._wait_in_place(call, idle_until)
+            reply: CallReply[Reply] = (
+                call.result.unwrap() if call.result else await self._park(request_id, call)
+            )
+        finally:
+            if listener:
+                listener(hops.Hop(method.short_name, began_s, perf_counter(), call.served_us / 1e6))
+        return reply
+
+    def start(
+        self,
+        method: Method[Request, Reply],
+        request: Request,
+        done: Done[CallReply[Reply]],
+        *,
+        timeout_s: float,
+        data: Sequence[Buffer] = (),
+        into: Sequence[memoryview] = (),
+        longest_s: float = 0.0,
+    ) -> Cancel | None:
+        """As `call`, without a task. None: use `call`. Raises if the request cannot be sent."""
+        if hops.listener is not None:
+            return None
+        request_id, call = self._send(method, request, timeout_s, data, into, longest_s)
+        call.done = done
+        self._keep_deadline(call)
+        return partial(self._cancel, request_id)
+
+    def _cancel(self, request_id: int) -> None:
+        if request_id in self._pending:
+            self._abandon(request_id)
+
+    def _send(
+        self,
+        method: Method[Any, Any],
+        request: Message,
+        timeout_s: float,
+        data: Sequence[Buffer],
+        into: Sequence[memoryview],
+        longest_s: float,
+    ) -> tuple[int, _Call]:
+        if self.closed.is_set():
+            raise self._unavailable()
         request_id = self._next_id
         timeout_ms = min(int(max(timeout_s, longest_s) * 1000) + 1, TIMEOUT_MAX_MS)
         data_bytes = sum(memoryview(buffer).nbytes for buffer in data) if data else 0
@@ -221,16 +277,7 @@ class StreamConnection:
         self.meter.sent_bytes += len(frame) + data_bytes
         self._next_id = request_id + 1
         self._pending[request_id] = call
-        try:
-            if idle_until is not None and len(self._pending) == 1:
-                self._wait_in_place(call, idle_until)
-            reply: CallReply[Reply] = (
-                call.result.unwrap() if call.result else await self._park(request_id, call)
-            )
-        finally:
-            if listener:
-                listener(hops.Hop(method.short_name, began_s, perf_counter(), call.served_us / 1e6))
-        return reply
+        return request_id, call
 
     def _wait_in_place(self, call: _Call, busy_descriptor: int) -> None:
         def handle(frame: Frame) -> bool:
@@ -245,12 +292,15 @@ class StreamConnection:
             self.close()
         self._is_prompt = self.is_local and perf_counter() - began_s < _PROMPT_S
 
-    async def _park(self, request_id: int, call: _Call) -> Any:
-        call.task = trio.lowlevel.current_task()
+    def _keep_deadline(self, call: _Call) -> None:
         if call.deadline < self._wake_at:
             self._wake_at = call.deadline
             if self._timer is not None:
                 self._timer.deadline = call.deadline
+
+    async def _park(self, request_id: int, call: _Call) -> Any:
+        call.task = trio.lowlevel.current_task()
+        self._keep_deadline(call)
 
         def abort(_: object) -> trio.lowlevel.Abort:
             self._abandon(request_id)
@@ -545,6 +595,9 @@ class _HostedConnection(StreamConnection):
             raise hosted_rules.believed_error(error) from None
         hosted_rules.trim_reply(request, reply.message)
         return reply
+
+    def start(self, *_: Any, **__: Any) -> None:
+        """Only `call` keeps the rules."""
 
     def _handle(self, frame: Frame) -> None:
         self._count(frame)

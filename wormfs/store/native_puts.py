@@ -88,6 +88,11 @@ class NativePuts:
         return {ChunkKey(*key) for key in self._writer.running()[0]}
 
     @property
+    def held_bytes(self) -> int:
+        """What the threads have taken and `collect` has not listed, counted as in Unflushed.free_bytes."""
+        return self._writer.held_bytes()
+
+    @property
     def longest_write_s(self) -> float:
         """The time that the oldest write under way has taken so far."""
         return self._writer.running()[1]

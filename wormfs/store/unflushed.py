@@ -67,11 +67,6 @@ class Unflushed:
         return len(self._chunks)
 
     @property
-    def is_full(self) -> bool:
-        """Whether further deferred puts must wait."""
-        return self._fill(list(self._chunks.values())) >= 1
-
-    @property
     def free_bytes(self) -> int:
         """How much more may be listed, if no chunk counts as shorter than `chunk_min_bytes`."""
         return max(0, int(MAX_BYTES * (1 - self._fill(list(self._chunks.values())))))

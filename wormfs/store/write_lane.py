@@ -307,6 +307,8 @@ class WriteLane:
             if native.longest_write_s > self._timeout_s:
                 _fail_hanging(self._disk, self._timeout_s)
             self._collect()
+            if self._deferred.oldest():  # they may wait for puts that the threads have dropped since
+                self._deferred.wake.set()
             with trio.move_on_after(_COLLECT_S):
                 await native.wait()
 
@@ -315,7 +317,9 @@ class WriteLane:
         while True:
             if not self._disk.online:
                 queue.fail_waiting(_offline(self._disk))
-            if not queue.oldest() or self._unflushed.is_full:
+            self._collect()
+            held_bytes = self._native.held_bytes if self._native else 0
+            if not queue.oldest() or self._unflushed.free_bytes <= held_bytes:
                 await queue.sleep()
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()

@@ -64,6 +64,9 @@ class Connection:
         self.busy = 0
         self.traffic = Traffic()
 
+    def start(self, *_, **__):
+        """Each call gets a task."""
+
     async def call(self, method: m.Method[Any, Any], _: object, **__: object) -> CallReply[Any]:
         if method is m.CLUSTER_HEARTBEAT:
             self._network.heartbeats_s.append(trio.current_time())

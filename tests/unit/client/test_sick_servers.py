@@ -99,6 +99,9 @@ class Connection:
     def traffic(self) -> Traffic:
         return Traffic(int(trio.current_time() * 1e6) if self.queued_bytes else 0)
 
+    def start(self, *_, **__):
+        """Each call gets a task."""
+
     async def call(self, method, request, *, timeout_s, data=(), into=(), **_) -> CallReply[Any]:
         cluster, length = self._cluster, request.ByteSize() + sum(map(len, [*data, *into]))
         is_lost = self._address == "node:3" and length > cluster.lost_over_bytes

@@ -158,18 +158,18 @@ async def test_a_writer_that_avoids_a_silent_server_waits_for_no_garbage(tmp_pat
 )
 async def test_a_writer_tells_the_master_which_suspects_were_full(tmp_path, monkeypatch, errors, expected):
     async with space_world(tmp_path, (3,)) as world:
-        left, put_chunk, told, place = list(errors), stripe_writer.put_chunk, [], placing.place
+        left, start_put, told, place = list(errors), stripe_writer.start_put, [], placing.place
 
-        async def put(peer, stripe, request, *arguments, **options):
+        def put(peer, stripe, request, *arguments, **options):
             if left and request.disk == 1:
                 raise left.pop()("refused")
-            return await put_chunk(peer, stripe, request, *arguments, **options)
+            return start_put(peer, stripe, request, *arguments, **options)
 
         def note(nodes, policy, request, *arguments, **options):
             told.append(list(request.full_disks))
             return place(nodes, policy, request, *arguments, **options)
 
-        monkeypatch.setattr(stripe_writer, "put_chunk", put)
+        monkeypatch.setattr(stripe_writer, "start_put", put)
         monkeypatch.setattr(placing, "FULL_S", 0)
         monkeypatch.setattr(placing, "place", note)
         inode = await world.make(world.random.randbytes(STRIPE_BYTES), flushes=True)

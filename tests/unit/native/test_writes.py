@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+import trio.testing
 
 from tests.support.waiting import until
 from tests.unit.native.chunk_node import BOUND, KEY, OTHER, ROOT, SECRET, SHARE, hanging, offered
@@ -84,6 +85,7 @@ async def prepare(node, key=KEY):
     await offered(node)
     await put(node.store, ChunkKey(1, key.stripe_id, 0), 1)
     await node.store.flush(1)
+    await trio.testing.wait_all_tasks_blocked()
 
 
 def open_chunks(node):
@@ -218,7 +220,8 @@ async def test_a_failed_sync_voids_the_tickets_and_fails_a_waiting_put(serving, 
         assert node.in_python == 1
 
 
-async def test_a_chunk_that_was_written_across_a_lapse_has_no_good_ticket(serving, syncs):
+async def test_a_chunk_that_was_written_across_a_lapse_has_no_good_ticket(serving, syncs, monkeypatch):
+    monkeypatch.setattr(write_lane, "_COLLECT_S", 3600)
     async with serving() as node:
         await prepare(node)
         node.disk.lapses += 1  # the threads have not heard of it
@@ -324,8 +327,10 @@ async def test_unflushed_chunks_are_bounded_and_then_all_are_stored(serving, syn
             for number in range(1000):
                 nursery.start_soon(put_and_note, number)
             await until(lambda: len(tickets) + node.in_python >= 1000, "all are taken")
-            assert 200 < len(open_chunks(node)) <= unflushed.CHUNKS_MAX + 65  # and one batch of Python's
+            await until(lambda: len(tickets) >= unflushed.CHUNKS_MAX, "the limit is reached")
+            open_count = len(open_chunks(node))
             syncs.allowed.set()
+        assert open_count <= unflushed.CHUNKS_MAX + 65  # and one batch of Python's
         await flush(node, *tickets)
         assert (len(set(tickets)), open_chunks(node)) == (1000, [])
 

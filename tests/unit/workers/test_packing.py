@@ -75,11 +75,13 @@ async def test_a_file_costs_one_request_and_a_scan_few(
 ) -> None:
     requests = []
 
-    async def counted(*args: Any, **options: Any) -> Any:
-        requests.append(args)
-        return await chunk_calls.get_chunk(*args, **options)
+    def counted(*arguments):
+        requests.append(arguments)
+        return get_request(*arguments)
 
-    monkeypatch.setattr(stripe_reader, "get_chunk", counted)
+    get_request = chunk_calls.get_request
+    monkeypatch.setattr(chunk_calls, "get_request", counted)
+    monkeypatch.setattr(stripe_reader, "get_request", counted)
     async with space_world(tmp_path) as world:
         inodes = await world.make_many(14, size_bytes=9000)
         await world.pack()

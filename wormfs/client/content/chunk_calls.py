@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 
 from wormfs.codec.checksums import block_checksums, verify_blocks
-from wormfs.core.errors import ChunkSizeError, RefusedError
+from wormfs.core.errors import ChunkSizeError, RefusedError, WormError
 from wormfs.rpc.methods import CHUNKS_FLUSH_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK
 from wormfs.rpc.peer import Peer
-from wormfs.rpc.stream_client import StreamConnection
+from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, types_pb2
 
 
@@ -71,9 +71,45 @@ async def get_chunk(
     answer = await peer.call(
         CHUNKS_GET_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, into=[out], repeatable=True
     )
+    return _checked(request, answer, out)
+
+
+def start_get(
+    peer: Peer,
+    request: chunk_pb2.GetChunkRequest,
+    out: memoryview,
+    done: Done[chunk_pb2.GetChunkReply],
+    *,
+    timeout_s: float,
+    longest_s: float,
+) -> Cancel:
+    """As `get_chunk`; see Peer.start."""
+
+    def ended(answer: CallReply[chunk_pb2.GetChunkReply] | WormError) -> None:
+        try:
+            result = answer if isinstance(answer, WormError) else _checked(request, answer, out)
+        except WormError as error:
+            result = error
+        done(result)
+
+    return peer.start(
+        CHUNKS_GET_CHUNK,
+        request,
+        ended,
+        timeout_s=timeout_s,
+        longest_s=longest_s,
+        into=[out],
+        repeatable=True,
+    )
+
+
+def _checked(
+    request: chunk_pb2.GetChunkRequest, answer: CallReply[chunk_pb2.GetChunkReply], out: memoryview
+) -> chunk_pb2.GetChunkReply:
+    chunk, start = request.chunk, request.offset_bytes
     if answer.data_bytes != len(out) or answer.message.offset_bytes != start:
         raise ChunkSizeError(
-            f"stripe {stripe.stripe_id} chunk {index}: asked for {len(out)} bytes at {start}, "
+            f"stripe {chunk.stripe_id} chunk {chunk.index}: asked for {len(out)} bytes at {start}, "
             f"got {answer.data_bytes} at {answer.message.offset_bytes}"
         )
     if answer.checksums != answer.message.checksums:
@@ -96,12 +132,31 @@ async def put_chunk(
     Raises what the node raises, and RefusedError for plain bytes and a hosted node: a file may stop being
     encrypted after its stripe was placed.
     """
+    _suit_to_host(peer, stripe, request)
+    reply = await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, data=[chunk])
+    return reply.message
+
+
+def start_put(
+    peer: Peer,
+    stripe: types_pb2.Stripe,
+    request: chunk_pb2.PutChunkRequest,
+    chunk: memoryview,
+    done: Done[CallReply[chunk_pb2.PutChunkReply]],
+    *,
+    timeout_s: float,
+    longest_s: float,
+) -> Cancel:
+    """As `put_chunk`; see Peer.start. It raises that RefusedError itself."""
+    _suit_to_host(peer, stripe, request)
+    return peer.start(CHUNKS_PUT_CHUNK, request, done, timeout_s=timeout_s, longest_s=longest_s, data=[chunk])
+
+
+def _suit_to_host(peer: Peer, stripe: types_pb2.Stripe, request: chunk_pb2.PutChunkRequest) -> None:
     if peer.owner and not stripe.seal:
         raise RefusedError(f"stripe {stripe.stripe_id} is not encrypted, so no hosted node may have it")
     if peer.owner:
         request.defer_flush = False
-    reply = await peer.call(CHUNKS_PUT_CHUNK, request, timeout_s=timeout_s, longest_s=longest_s, data=[chunk])
-    return reply.message
 
 
 async def flush_chunks(peer: Peer, disk: int, tickets: Sequence[int], *, timeout_s: float) -> None:
@@ -118,7 +173,6 @@ def put_request(
     request = chunk_pb2.PutChunkRequest(
         cluster_id=cluster_id,
         disk=stripe.disks[index],
-        chunk=chunk_pb2.ChunkId(file=stripe.file or inode, stripe_id=stripe.stripe_id, index=index),
         k=stripe.k,
         m=stripe.m,
         codec=stripe.codec,
@@ -127,6 +181,8 @@ def put_request(
         stripe_length_bytes=payload_bytes(stripe),
         compressed=bool(stripe.compressed_bytes),
     )
+    chunk = request.chunk
+    chunk.file, chunk.stripe_id, chunk.index = stripe.file or inode, stripe.stripe_id, index
     if stripe.capability:
         request.capability = stripe.capability
     return request

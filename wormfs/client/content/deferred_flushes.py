@@ -16,6 +16,7 @@ from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import WormError
+from wormfs.rpc.stream_client import Cancel, Done
 from wormfs.rpc.v1 import types_pb2
 
 LINGER_S = 0.8
@@ -104,14 +105,22 @@ class FlushBatch:
     size_bytes: int = 0
     tickets: defaultdict[int, list[int]] = field(default_factory=lambda: defaultdict(list))  # by disk
     sent: trio.Event = field(default_factory=trio.Event)
-    ended: defaultdict[int, trio.Event] = field(default_factory=lambda: defaultdict(trio.Event))
-    errors: dict[int, WormError] = field(default_factory=dict)
+    results: dict[int, WormError | None] = field(default_factory=dict)  # of the flushes that have ended
+    _watchers: defaultdict[int, dict[Done[None], None]] = field(default_factory=lambda: defaultdict(dict))
 
-    async def flushed(self, disk: int) -> None:
-        """Wait for the flush of a disk that gave tickets. Raises its error."""
-        await self.ended[disk].wait()
-        if error := self.errors.get(disk):
-            raise error.copy()
+    def watch(self, disk: int, done: Done[None]) -> Cancel:
+        """Tell `done` how the flush of a disk that gave tickets ends. If it has ended, that is at once."""
+        watchers = self._watchers[disk]
+        watchers[done] = None
+        if disk in self.results:
+            self.note_ended(disk, self.results[disk])
+        return lambda: watchers.pop(done, None)
+
+    def note_ended(self, disk: int, error: WormError | None) -> None:
+        """The flush of a disk has ended."""
+        self.results[disk], watchers = error, self._watchers[disk]
+        while watchers:
+            watchers.popitem()[0](error and error.copy())
 
 
 class DeferredFlushes:
@@ -224,5 +233,6 @@ class DeferredFlushes:
             peer = self._peers.peer_of_disk(disk)
             await flush_chunks(peer, disk, batch.tickets[disk], timeout_s=self._options.chunk_write_s)
         except WormError as error:
-            batch.errors[disk] = error
-        batch.ended[disk].set()
+            batch.note_ended(disk, error)
+        else:
+            batch.note_ended(disk, None)

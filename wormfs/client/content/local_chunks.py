@@ -57,6 +57,7 @@ class LocalChunks:
 
         try:
             await trio.to_thread.run_sync(read_in_thread, abandon_on_cancel=True, limiter=self._threads)
+            await trio.lowlevel.checkpoint_if_cancelled()  # the thread may have ended just before
         except OSError, WormError:
             backoff.failed()
             return False

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.chunk_calls import get_chunk, payload_bytes
+from wormfs.client.content.chunk_calls import get_chunk, get_request, payload_bytes, start_get
 from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.client.content.true_stripes import read_true
 from wormfs.client.master.peers import PeerTable
@@ -31,6 +31,7 @@ from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import coded_length_bytes
 from wormfs.core.types import ChunkKey
+from wormfs.rpc.stream_client import Cancel
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.encryption import ShareKey
 
@@ -51,7 +52,7 @@ class _Gather:
     length: int
     have: dict[int, memoryview] = field(default_factory=dict)
     problems: dict[int, WormError] = field(default_factory=dict)
-    running: set[int] = field(default_factory=set)
+    running: dict[int, Cancel] = field(default_factory=dict)
     slow: set[int] = field(default_factory=set)  # no read relies on these
     is_plain: bool = True  # it fetches only the wanted chunks, and none has failed
     scratch: list[bytearray] = field(default_factory=list)  # for chunks that were not wanted
@@ -71,19 +72,6 @@ class StripeReader:
     def note_overdue(self, stripe_id: int, chunk: int, start: int) -> None:
         """A call for this range has waited for `hedge_s` in vain, so `read_range` skips its lone call."""
         self._overdue.put((stripe_id, chunk, start), True)
-
-    async def _read_local(self, inode: int, stripe: types_pb2.Stripe, chunk: int, out: memoryview) -> bool:
-        """Fill `out` from a disk of this machine, if it is for a whole chunk. False: ask the node."""
-        peers, disk = self._peers, stripe.disks[chunk]
-        if self._local is None or len(out) != stripe.chunk_length_bytes:
-            return False
-        link = peers.connection_of_disk(disk)
-        if link is None or not link.opens_chunk_files or disk in peers.spinning_disks:
-            return False
-        key = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk)
-        with trio.move_on_after(self._options.chunk_read_s):
-            return await self._local.read(peers.disk_paths[disk], peers.cluster_id, key, out)
-        return False
 
     async def read_full(self, inode: int, stripe: types_pb2.Stripe, out: memoryview) -> None:
         """Fill `out` (k * chunk_length bytes) with the stripe's data chunks, encrypted ones as they are.
@@ -138,12 +126,14 @@ class StripeReader:
     async def _read_chunks(
         self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]
     ) -> None:
+        await trio.lowlevel.checkpoint_if_cancelled()
         gather = _Gather(inode, stripe, start, length)
         try:
-            async with trio.open_nursery() as nursery:
-                await self._drive(gather, wanted, nursery)
-                nursery.cancel_scope.cancel()
-            # Raised outside the nursery, which would wrap the error in an exception group.
+            try:
+                await self._drive(gather, wanted)
+            finally:
+                for cancel in gather.running.values():
+                    cancel()
             missing = [j for j in wanted if j not in gather.have]
             if missing and len(gather.have) < stripe.k:
                 raise self._kind_of_failure(stripe, gather)(self._explain(stripe, gather))
@@ -157,7 +147,7 @@ class StripeReader:
             for buffer in gather.scratch:
                 self._pool.release(buffer)
 
-    async def _drive(self, gather: _Gather, wanted: dict[int, memoryview], nursery: trio.Nursery) -> None:
+    async def _drive(self, gather: _Gather, wanted: dict[int, memoryview]) -> None:
         """Start fetches until all wanted chunks, or any k chunks, have arrived, or none is left to fetch."""
         stripe, have, running = gather.stripe, gather.have, gather.running
         doubtful = {j for j in wanted if self._peers.likely_down(stripe.disks[j])}
@@ -170,8 +160,10 @@ class StripeReader:
             if (out := wanted.get(j)) is None:
                 gather.scratch.append(self._pool.acquire(gather.length))
                 out = memoryview(gather.scratch[-1])
-            running.add(j)
-            nursery.start_soon(self._fetch, gather, j, out)
+            try:
+                running[j] = self._start_fetch(gather, j, out)
+            except WormError as error:
+                gather.problems[j] = error
 
         for j in wanted:
             if j not in doubtful:
@@ -190,26 +182,44 @@ class StripeReader:
             with trio.move_on_at(hedge_at_s) as scope:
                 await gather.changed.park()
             if scope.cancelled_caught:  # slow, not failed: fetch other chunks, too
-                gather.slow |= running
-                while queue and len(have) + len(running - gather.slow) < stripe.k:
+                gather.slow.update(running)
+                while queue and len(have) + len(running.keys() - gather.slow) < stripe.k:
                     start(queue.pop(0))
                 hedge_at_s = trio.current_time() + self._options.hedge_s
 
-    async def _fetch(self, gather: _Gather, chunk: int, out: memoryview) -> None:
+    def _start_fetch(self, gather: _Gather, chunk: int, out: memoryview) -> Cancel:
         inode, stripe, start = gather.inode, gather.stripe, gather.start
         each_s, all_s = self._options.chunk_read_s, self._options.deadline_s
-        try:
-            peer = self._peers.peer_of_disk(stripe.disks[chunk])
-            if not await self._read_local(inode, stripe, chunk, out):
-                await get_chunk(peer, inode, stripe, chunk, start, out, timeout_s=each_s, longest_s=all_s)
-            gather.have[chunk] = out
-        except WormError as error:
-            gather.problems[chunk] = error
-            log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, error.message)
-        finally:
-            gather.running.discard(chunk)
+        peers, local, disk = self._peers, self._local, stripe.disks[chunk]
+        peer = peers.peer_of_disk(disk)
+
+        def done(result: object) -> None:
+            del gather.running[chunk]
+            if isinstance(result, WormError):
+                gather.problems[chunk] = result
+                log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, result.message)
+            else:
+                gather.have[chunk] = out
             if not (gather.is_plain and gather.running and chunk in gather.have):  # else nothing is to decide
                 gather.changed.unpark_all()
+
+        if local is None or len(out) != stripe.chunk_length_bytes or not self._is_local(disk):
+            request = get_request(inode, stripe, chunk, start, len(out))
+            return start_get(peer, request, out, done, timeout_s=each_s, longest_s=all_s)
+        key, path = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk), peers.disk_paths[disk]
+
+        async def read_locally() -> None:
+            with trio.move_on_after(each_s):
+                if await local.read(path, peers.cluster_id, key, out):
+                    return
+            await get_chunk(peer, inode, stripe, chunk, start, out, timeout_s=each_s, longest_s=all_s)
+
+        return peer.start_task(read_locally, done)
+
+    def _is_local(self, disk: int) -> bool:
+        """Whether this process may read the disk's chunk files itself."""
+        link = self._peers.connection_of_disk(disk)
+        return link is not None and link.opens_chunk_files and disk not in self._peers.spinning_disks
 
     def _kind_of_failure(self, stripe: types_pb2.Stripe, gather: _Gather) -> type[TooFewChunksError]:
         if any(isinstance(error, RefusedError) for error in gather.problems.values()):

@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.chunk_calls import payload_bytes, put_chunk, put_request
+from wormfs.client.content.chunk_calls import payload_bytes, put_request, start_put
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.computing import compute
 from wormfs.client.content.deferred_flushes import Deferral
@@ -52,6 +52,7 @@ from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.placement.doubts import Doubts
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
 from wormfs.rpc.native_link import has_threads
+from wormfs.rpc.stream_client import CallReply, Cancel, Done
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
 from wormfs.security.encryption import ShareKey, encrypt_stripe
 
@@ -288,13 +289,15 @@ class StripeWriter:
     async def _flush(self, attempt: _Attempt, deferral: Deferral, tickets: Mapping[int, int]) -> _Failures:
         batch, failures = await deferral.flushes.join(deferral, tickets), _Failures()
 
-        async def flushed(index: int) -> None:
+        def flushed(index: int, done: Done[Any]) -> Cancel | None:
+            def ended(error: WormError | None) -> None:
+                failures.refused |= isinstance(error, StaleError)  # the node has restarted; its disk is sound
+                done(error)
+
             if (disk := attempt.stripe.disks[index]) in tickets:
-                try:
-                    await batch.flushed(disk)
-                except StaleError:  # the node has restarted, and its disk is sound
-                    failures.refused = True
-                    raise
+                return batch.watch(disk, ended)
+            done(None)
+            return None
 
         await self._for_each_chunk(attempt, flushed, failures)
         if failures.disks:
@@ -432,18 +435,21 @@ class StripeWriter:
 
         requests = [self._request(attempt, index, each) for index, each in enumerate(checksums)]
 
-        async def put(index: int) -> None:
-            disk = stripe.disks[index]
-            reply = await put_chunk(
-                self._peers.peer_of_disk(disk),
+        def put(index: int, done: Done[Any]) -> Cancel:
+            def ended(result: CallReply[chunk_pb2.PutChunkReply] | WormError) -> None:
+                if isinstance(result, CallReply) and result.message.ticket:
+                    failures.tickets[stripe.disks[index]] = result.message.ticket
+                done(result)
+
+            return start_put(
+                self._peers.peer_of_disk(stripe.disks[index]),
                 stripe,
                 requests[index],
                 chunks[index],
+                ended,
                 timeout_s=self._options.chunk_write_s,
                 longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
             )
-            if reply.ticket:
-                failures.tickets[disk] = reply.ticket
 
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
             if not await self._put_whole(attempt, requests, view, failures):
@@ -482,17 +488,26 @@ class StripeWriter:
         return True
 
     async def _for_each_chunk(
-        self, attempt: _Attempt, step: Callable[[int], Awaitable[None]], failures: _Failures
+        self, attempt: _Attempt, start: Callable[[int, Done[Any]], Cancel | None], failures: _Failures
     ) -> None:
-        """Do a step for all chunks side by side, and note the disks that fail or fall behind."""
+        """Start a step for all chunks, wait, and note the disks that fail or fall behind."""
         # A stripe that is written again may meet further disks that hang, and the waits add up.
         stripe, straggler_s = attempt.stripe, self._options.straggler_s / (2 if attempt.is_retry else 1)
         stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._needed)
-        async with trio.open_nursery() as nursery:
-            for index in range(len(stripe.disks)):
-                nursery.start_soon(self._try, stripe, step, index, failures, stragglers)
+        cancels: dict[int, Cancel | None] = {}
+        await trio.lowlevel.checkpoint_if_cancelled()
+        try:
+            for index, disk in enumerate(stripe.disks):
+                done = partial(self._note_ended, stripe, disk, failures, stragglers)
+                try:
+                    cancels[disk] = start(index, done)
+                except WormError as error:
+                    done(error)
             await stragglers.wait()
-            nursery.cancel_scope.cancel()
+        finally:
+            for disk in stragglers.waiting:
+                if cancel := cancels.get(disk):
+                    cancel()
         for disk in stragglers.waiting:
             self._peers.note_late(disk)
             failures.disks.append(disk)
@@ -500,18 +515,11 @@ class StripeWriter:
                 failures.hosted.append(disk)
             failures.messages.append(f"disk {disk}: {stragglers.grace_s:.2g} s behind the other disks")
 
-    async def _try(
-        self,
-        stripe: types_pb2.Stripe,
-        step: Callable[[int], Awaitable[None]],
-        index: int,
-        failures: _Failures,
-        stragglers: Stragglers,
+    def _note_ended(
+        self, stripe: types_pb2.Stripe, disk: int, failures: _Failures, stragglers: Stragglers, error: object
     ) -> None:
-        disk = stripe.disks[index]
-        try:
-            await step(index)
-        except WormError as error:
+        """`error`: the step's result."""
+        if isinstance(error, WormError):
             stragglers.note_ended(disk, is_durable=False)
             if isinstance(error, UnavailableError) and stragglers.waited_s > self._options.hedge_s:
                 self._peers.note_late(disk)
