@@ -1,4 +1,4 @@
-"""`make bench-peers`: WormFS, GlusterFS, MooseFS and SeaweedFS on three servers and two clients, in one run.
+"""`make bench-peers`: WormFS, GlusterFS, MooseFS, SeaweedFS and CephFS on three servers, in one run.
 
 The systems take turns, and start empty for each workload. JSON and Markdown tables are saved in bench-results
 after each turn. Needs root. Exits 1 if a turn failed, or if `wormfs` misses a goal.
@@ -15,15 +15,15 @@ from benches.peers import command_line, deployed, goals, workloads
 from benches.peers.command_line import hardware_of, some_of, within
 from benches.peers.comparison import Comparison
 from benches.peers.site import PLAIN, SSD
-from benches.peers.systems import IN_SHARE, OURS, PEERS, running
+from benches.peers.systems import ALL_PEERS, CEPH, IN_SHARE, OURS, PEERS, running
 from benches.programs import BenchError, MissingProgramError
 from benches.rows import Row
 
-SLOW = ("gluster", "seaweedfs")
+SLOW = ("gluster", "seaweedfs", CEPH)
 _EXAMPLES = """
   make bench-peers BENCH="--systems wormfs moosefs --round-trip-ms 1"
   make bench-peers BENCH="--systems wormfs moosefs --only day,move --disks hdd"
-  make bench-peers BENCH="--systems wormfs moosefs --only day --link-mbit 1000"
+  make bench-peers BENCH="--systems wormfs moosefs ceph --only day --disks hdd --link-mbit 1000"
   make bench-peers BENCH="--systems wormfs --only media --rounds 1 --scale 0.1"
 """
 
@@ -43,7 +43,7 @@ def main() -> int:
             report = f"On {where}, scale {options.scale:g}.\n\n{found.as_markdown()}"
             path.with_suffix(".md").write_text(report, encoding="utf-8")
     print(f"{report}\nwritten to {path} and .md")
-    missed = goals.missed(found, hardware.disks)
+    missed = goals.missed(found, hardware)
     if missed:
         print(f"bench: short of what is wanted: {'; '.join(missed)}", file=sys.stderr)
     return 1 if missed or found.problems else 0
@@ -76,7 +76,7 @@ def _measure(
             with running(system, folder) as (mount, found.versions[system]):
                 return _standard_rows([mount], parts, options.scale, folder)
         with deployed.started(system, folder, hardware_of(options)) as (site, found.versions[system]):
-            elections = None if system in PEERS else deployed.elections(site)
+            elections = None if system in ALL_PEERS else deployed.elections(site)
             if workload == workloads.DAY:
                 rows = daybench.day_rows(site, options.scale, parts)
             elif workload == workloads.MOVE:
@@ -108,10 +108,12 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     parts = "; ".join(
         f"{name} ({', '.join(each)})" if each[1:] else name for name, each in workloads.PARTS.items()
     )
-    parser.add_argument("--systems", nargs="+", choices=[*systems, IN_SHARE], help="in this order (all)")
+    parser.add_argument(
+        "--systems", nargs="+", choices=[*systems, IN_SHARE, CEPH], help="in this order (all)"
+    )
     parser.add_argument("--one-machine", action="store_true", help="servers and one mount on one machine")
     parser.add_argument("--rounds", type=within(1, 100), default=3, help="rounds to take the median of (3)")
-    parser.add_argument("--slow-rounds", type=within(1, 100), help=f"fewer rounds for {' and '.join(SLOW)}")
+    parser.add_argument("--slow-rounds", type=within(1, 100), help=f"fewer rounds for {', '.join(SLOW)}")
     parser.add_argument("--scale", type=within(0.001, 100.0), default=1.0, help="size of the work (1.0)")
     parser.add_argument(
         "--only",
@@ -125,7 +127,7 @@ def parse_options(arguments: Sequence[str] | None = None) -> argparse.Namespace:
     local = [system for system in options.systems if system not in deployed.SYSTEMS]
     options.one_machine |= bool(local)  # such systems have no other form
     needs_servers = [
-        *({IN_SHARE} & set(options.systems)),
+        *({IN_SHARE, CEPH} & set(options.systems)),
         *(each for each in workloads.chosen(options.only) if each != workloads.STANDARD),
         *(["--disks, --link-mbit or --round-trip-ms"] if hardware_of(options) != PLAIN else []),
     ]

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from statistics import geometric_mean
 from typing import Any, NamedTuple
 
-from benches.peers.systems import IN_SHARE, OURS, PEERS
+from benches.peers.systems import ALL_PEERS, IN_SHARE, OURS
 from benches.peers.workloads import STANDARD
 from benches.results import figure, markdown_table
 from benches.rows import Row, medians
@@ -107,11 +107,13 @@ class Comparison:
         return "\n".join([*tables, *notes])
 
     def _systems(self) -> list[str]:
-        return [system for system in (*OURS, IN_SHARE, *PEERS) if system in self.rounds]
+        return [system for system in (*OURS, IN_SHARE, *ALL_PEERS) if system in self.rounds]
 
     def _pairs(self) -> list[tuple[str, str]]:
         systems = self._systems()
-        return [(ours, peer) for ours in systems if ours not in PEERS for peer in systems if peer in PEERS]
+        return [
+            (ours, peer) for ours in systems if ours not in ALL_PEERS for peer in systems if peer in ALL_PEERS
+        ]
 
     def _units(self) -> dict[str, str]:
         return {name: row.unit for each in self._systems() for name, row in self.rows(each).items()}

@@ -1,6 +1,6 @@
 """The file systems as people deploy them: three servers and two client machines, each in a namespace.
 
-WormFS has the set-up of docs/operate/operations.md, with etcd and TLS. No peer encrypts.
+WormFS has the set-up of docs/operate/operations.md, with etcd and TLS. Of the peers, only Ceph encrypts.
 """
 
 import os
@@ -14,7 +14,7 @@ from pathlib import Path
 import yaml
 
 from benches import fs, programs
-from benches.peers import systems
+from benches.peers import ceph, systems
 from benches.peers.host import Host
 from benches.peers.site import PLAIN, Hardware, Site, open_site
 
@@ -105,6 +105,7 @@ SYSTEMS: dict[str, Callable[[Site], str]] = {
     "gluster": _gluster,
     "moosefs": lambda site: systems.moosefs_on(site.servers, site.clients),
     "seaweedfs": lambda site: systems.seaweedfs_on(site.servers, site.clients),
+    systems.CEPH: ceph.start,
 }
 """Each function starts a system, mounts it on both clients, and returns a text with its version."""
 

@@ -144,6 +144,9 @@ PEERS: dict[str, Callable[[Host], str]] = {
     "seaweedfs": lambda host: seaweedfs_on([host] * 3, [host]),
 }
 """Each function starts and mounts a peer, and returns a text with its version."""
+CEPH = "ceph"
+"""On three servers only."""
+ALL_PEERS = (*PEERS, CEPH)
 
 
 @contextmanager

@@ -5,6 +5,7 @@ import pytest
 from benches.peers import goals, workloads
 from benches.peers.__main__ import parse_options
 from benches.peers.comparison import Comparison
+from benches.peers.site import Hardware
 from benches.peers.spinning_disks import BUSY, Counts
 from benches.rows import Row
 
@@ -63,18 +64,29 @@ def test_the_counts_of_the_disks_are_medians_for_one_unit_of_work() -> None:
 
 
 def test_the_goals_of_the_day_depend_on_the_disks() -> None:
-    found = day(write_film=0.7, postgres_4_clients=0.5, git_clone=8)
-    assert goals.missed(found, "ssd") == []
-    assert goals.missed(found, "hdd") == [
-        "write_film: ratio 0.70 of 0.8",
+    found = day(append_lines=0.7, postgres_4_clients=0.5, git_clone=8)
+    assert goals.missed(found, Hardware("ssd")) == []
+    assert goals.missed(found, Hardware("hdd")) == [
+        "append_lines: ratio 0.70 of 0.8",
         "the day's mean: ratio 1.41 of 1.5",
     ]
+
+
+def test_ceph_has_goals_on_spinning_disks_with_slow_links() -> None:
+    found = day(write_film=0.85, postgres_4_clients=2.9)
+    found.rounds["ceph"], found.versions["ceph"] = found.rounds["moosefs"], ""
+    assert goals.missed(found, Hardware("hdd", link_mbit_s=1000)) == [
+        "write_film: ratio 0.85 of 0.9",
+        "beside Ceph, write_film: ratio 0.85 of 1.0",
+        "beside Ceph, postgres_4_clients: ratio 2.90 of 3.0",
+    ]
+    assert "wormfs / ceph" in found.as_markdown()
 
 
 def test_busy_disks_and_failovers_miss_goals() -> None:
     found = day(read_film=2, write_film=2)
     found.failovers["wormfs"] = 2
-    assert goals.missed(found, "hdd") == [
+    assert goals.missed(found, Hardware("hdd")) == [
         "read_film: disks busy for 9.0 ms, at most 8",
         "wormfs: 2 failovers",
     ]
