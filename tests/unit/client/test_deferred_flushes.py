@@ -16,6 +16,7 @@ from tests.unit.client.masters import Kernel
 from tests.unit.client.test_journal import Memory
 from tests.unit.node.space_world import OPTIONS, space_world
 from wormfs.client.content import deferred_flushes
+from wormfs.client.content.commits import Commits
 from wormfs.client.delegated import closed_files
 from wormfs.client.delegated.closed_files import ClosedStripes
 from wormfs.client.filesystem import open_filesystem
@@ -144,6 +145,28 @@ async def test_a_stream_is_flushed_in_batches_and_committed_only_then(tmp_path, 
         assert flushes.ticket_counts[:6] == [12] * 6
         assert sum(flushes.ticket_counts) == 3 * 40
         await world.check()
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_the_stripes_of_one_flush_share_their_commits(tmp_path, monkeypatch, fails):
+    async def counted(commits, state, stripes, *more, **named):
+        counts.append(len(stripes))
+        if fails and len(counts) == 1:
+            raise UnavailableError("no master")
+        await send(commits, state, stripes, *more, **named)
+
+    counts, send = [], Commits.send
+    async with mounted(tmp_path) as world:
+        monkeypatch.setattr(Commits, "send", counted)
+        handle = await written(world, 20 * STRIPE)
+        with pytest.raises(UnavailableError) if fails else nullcontext():
+            await world.one.fsync(handle)
+        assert sorted(counts) == [4, 16]
+        assert len(own_stripes(world, handle.inode)) == 20 - fails * counts[0]
+        await world.one.fsync(handle)
+        await world.one.release(handle)
+        assert len(own_stripes(world, handle.inode)) == 20
+        await check(world)
 
 
 async def test_an_fsync_flushes_once_although_its_last_stripe_is_late(tmp_path, flushes):

@@ -26,6 +26,7 @@ from wormfs.client.content.flush_plan import (
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.kept_writes import KeptWrites
 from wormfs.client.content.pieces import BUFFER_SHARE, PIECES_MAX, Buffer, DirtyStripe, Piece
+from wormfs.client.content.stripe_commits import StripeCommits
 from wormfs.client.content.stripe_merger import StripeMerger
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
 from wormfs.client.journal.records import JournalRecord
@@ -82,6 +83,7 @@ class FileWriter:
         self.stripes = StripeWriter(session.peers, session, pool, options)
         self.merger = StripeMerger(session, self.stripes, maps, pool)
         self.commits = Commits(session, maps)
+        self._stripe_commits = StripeCommits(self.commits)
         self._flushes = DeferredFlushes(session.peers, nursery, options)
         self._slots = self.stripes.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
@@ -247,7 +249,7 @@ class FileWriter:
                     stripe = await self.merger.store(state, index, storing.dirty, keeps=keeps)
             elif (stripe := await self._store_deferred(state, index, storing, storing.deferral)) is None:
                 return
-            await self.commits.send(state, [stripe], [])
+            await self._stripe_commits.commit(state, stripe)
         except WormError as error:
             self._failed(state, {index: storing}, error)
             if stripe is not None:  # the next attempt stores another one

@@ -41,6 +41,7 @@ class Stragglers:
         self._replies: dict[Peer, int] = {}  # of each node, at the first look
         self._sent: dict[Peer, tuple[int, int]] = {}  # `sent_bytes` at the last look, and after this stripe
         self._began_s = self._moved_s = trio.current_time()
+        self._ended = trio.lowlevel.ParkingLot()
         self._scope = trio.CancelScope()
 
     @property
@@ -53,6 +54,7 @@ class Stragglers:
         self.waiting.discard(disk)
         self._durable += is_durable
         if not self.waiting:
+            self._ended.unpark()
             self._scope.cancel()
         elif is_durable and self._scope.deadline == inf:
             self._moved_s = trio.current_time()  # on a slow network, all disks are slow and uneven
@@ -65,8 +67,12 @@ class Stragglers:
     async def wait(self) -> None:
         """Return when all puts have ended, or when those in `waiting` are to be given up."""
         look_s = self._straggler_s / _LOOKS
+        with trio.move_on_after(look_s):  # most stripes end here, which costs less than a cancellation
+            if self.waiting:
+                await self._ended.park()
+        if not self.waiting:
+            return
         with self._scope:
-            await trio.sleep(look_s)
             while (left_s := self._left_s()) > 0:  # noqa: ASYNC110 - traffic has no event
                 await trio.sleep(min(look_s, left_s))
 
