@@ -10,7 +10,7 @@ case ${1:-address} in
   *) sed -n '2,3s/^# //p' "$0" >&2; exit 2 ;;
 esac
 shift || true
-[ $# -gt 0 ] || set -- tests/unit/native tests/unit/rpc -m '' -k 'test_links or test_plans or test_reads or test_writes or threads'
+[ $# -gt 0 ] || set -- tests/unit/native tests/unit/rpc -m '' -k 'test_links or test_plans or test_reads or test_writes or test_ciphers or threads'
 
 copy=$(mktemp -d)
 trap 'rm -rf "$copy"' EXIT

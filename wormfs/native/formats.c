@@ -314,6 +314,35 @@ void pack_chunk_header(const struct chunk_fields *fields, const struct parity_ta
     add_parity(block, table);
 }
 
+/* --- encrypted blocks -------------------------------------------------------------------------------------- */
+
+#define PLAIN_BLOCK_BYTES (BLOCK_BYTES - TAG_BYTES)
+
+size_t sealed_bytes(size_t plain_bytes)
+{
+    return plain_bytes + (plain_bytes + PLAIN_BLOCK_BYTES - 1) / PLAIN_BLOCK_BYTES * TAG_BYTES;
+}
+
+bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *plain, uint8_t *sealed,
+                  size_t plain_bytes)
+{
+    struct cipher *cipher = cipher_open(key, encrypts);
+    uint8_t nonce[NONCE_BYTES] = {0};
+    bool is_done = cipher;
+
+    for (size_t at = 0; is_done && at < plain_bytes; at += PLAIN_BLOCK_BYTES) {
+        size_t size = plain_bytes - at < PLAIN_BLOCK_BYTES ? plain_bytes - at : PLAIN_BLOCK_BYTES;
+
+        put_big_endian(nonce + NONCE_BYTES - 8, 8, number++);
+        is_done = cipher_apply(cipher, encrypts, nonce, plain + at, sealed + sealed_bytes(at), size);
+        if (!is_done && !encrypts)
+            memset(plain + at, 0, size);
+    }
+    if (cipher)
+        cipher_close(cipher);
+    return is_done;
+}
+
 /* --- capabilities ------------------------------------------------------------------------------------------ */
 
 #define CAPABILITY_HEAD_BYTES 8

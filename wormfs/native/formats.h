@@ -106,6 +106,15 @@ struct parity_table {
 void pack_chunk_header(const struct chunk_fields *fields, const struct parity_table *table,
                        uint8_t block[CHUNK_HEADER_BYTES]);
 
+/* --- encrypted blocks: security/encryption.py --- */
+
+/* The length of so many bytes with the tags of their blocks. */
+size_t sealed_bytes(size_t plain_bytes);
+
+/* `number`: the nonce of the first block. False: as cipher_open and cipher_apply; no forged bytes are left. */
+bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *plain, uint8_t *sealed,
+                  size_t plain_bytes);
+
 /* --- capabilities: core/auth/capabilities.py --- */
 
 #define IDENTITY_MAX_BYTES 256

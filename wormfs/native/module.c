@@ -41,6 +41,41 @@ static PyObject *py_block_checksums(PyObject *module, PyObject *argument)
     return checksums;
 }
 
+static PyObject *crypt_with(PyObject *arguments, const char *format, bool encrypts)
+{
+    unsigned long long number;
+    Py_buffer plain, sealed;
+    Py_ssize_t key_bytes;
+    const uint8_t *key;
+    PyObject *is_done = NULL;
+
+    if (!PyArg_ParseTuple(arguments, format, &key, &key_bytes, &number, &plain, &sealed))
+        return NULL;
+    if (key_bytes != CIPHER_KEY_BYTES || (size_t)sealed.len != sealed_bytes(plain.len)) {
+        PyErr_SetString(PyExc_ValueError, "the key or the blocks have a wrong length");
+    } else {
+        PyThreadState *state = plain.len > WITH_GIL_MAX_BYTES ? PyEval_SaveThread() : NULL;
+        bool result = crypt_blocks(key, number, encrypts, plain.buf, sealed.buf, plain.len);
+
+        if (state)
+            PyEval_RestoreThread(state);
+        is_done = PyBool_FromLong(result);
+    }
+    PyBuffer_Release(&plain);
+    PyBuffer_Release(&sealed);
+    return is_done;
+}
+
+static PyObject *py_encrypt_blocks(PyObject *module, PyObject *arguments)
+{
+    return crypt_with(arguments, "y#Ky*w*", true);
+}
+
+static PyObject *py_decrypt_blocks(PyObject *module, PyObject *arguments)
+{
+    return crypt_with(arguments, "y#Kw*y*", false);
+}
+
 /* The path of an extension module, as bytes. NULL: it is missing, or built into the interpreter. */
 static PyObject *file_of(const char *name)
 {
@@ -73,6 +108,8 @@ static struct PyModuleDef definition = {
     (PyMethodDef[]){
         {"start", py_start, METH_VARARGS},
         {"block_checksums", py_block_checksums, METH_O},
+        {"encrypt_blocks", py_encrypt_blocks, METH_VARARGS},
+        {"decrypt_blocks", py_decrypt_blocks, METH_VARARGS},
         {NULL},
     },
 };

@@ -3,6 +3,8 @@
 Each write has a random salt, and so a cipher key of its own. The nonce is the place of the bytes. So a tag
 proves that the bytes belong to this write and to this place. The key does not derive from the stripe id,
 because a power cut or a restored backup can make the master give out an id again.
+
+The C library does the blocks of stripes without the GIL. After any failure there, Python does them again.
 """
 
 import hashlib
@@ -26,6 +28,7 @@ from wormfs.core.model.encryption import (
     inline_head,
     runs,
 )
+from wormfs.native import library
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
@@ -42,16 +45,16 @@ class ShareKey(NamedTuple):
         return f"<ShareKey {self.number}>"  # secrets must not get into logs
 
 
-def _cipher(secret: bytes, salt: bytes, purpose: bytes) -> AESGCM:
-    return AESGCM(hashlib.blake2b(salt, key=secret, person=purpose, digest_size=KEY_BYTES).digest())
+def _derived_key(secret: bytes, salt: bytes, purpose: bytes) -> bytes:
+    return hashlib.blake2b(salt, key=secret, person=purpose, digest_size=KEY_BYTES).digest()
 
 
-def _stripe_cipher(secret: bytes, salt: bytes) -> AESGCM:
-    return _cipher(secret, salt, b"wormfs stripe")
+def _stripe_key(secret: bytes, salt: bytes) -> bytes:
+    return _derived_key(secret, salt, b"wormfs stripe")
 
 
 def _inline_cipher(secret: bytes, salt: bytes) -> AESGCM:
-    return _cipher(secret, salt, b"wormfs extent")
+    return AESGCM(_derived_key(secret, salt, b"wormfs extent"))
 
 
 def encrypt_stripe(
@@ -62,12 +65,14 @@ def encrypt_stripe(
     `data`: `length_bytes` of the file, and padding for `parts` equal chunks. `out`: for coded_length_bytes().
     """
     encryption = Encryption(key.number, parts, secrets.token_bytes(SALT_BYTES))
-    encrypt = _stripe_cipher(key.secret, encryption.salt).encrypt_into
+    secret = _stripe_key(key.secret, encryption.salt)
     end = 0
     for run in runs(length_bytes, parts, 0, len(data)):
         out[end : run.coded_start_bytes] = bytes(run.coded_start_bytes - end)  # old bytes of the buffer
         end = run.coded_start_bytes + run.coded_length_bytes
-        _each_block(run, data[run.start_bytes : run.end_bytes], out[run.coded_start_bytes : end], encrypt)
+        plain, encrypted = data[run.start_bytes : run.end_bytes], out[run.coded_start_bytes : end]
+        if library is None or not library.encrypt_blocks(secret, _first_nonce(run), plain, encrypted):
+            _each_block(run, plain, encrypted, AESGCM(secret).encrypt_into)
     out[end:] = bytes(len(out) - end)
     return encryption
 
@@ -75,11 +80,15 @@ def encrypt_stripe(
 def decrypt_run(
     key: ShareKey, encryption: Encryption, run: BlockRun, encrypted: memoryview, out: memoryview
 ) -> None:
-    """Decrypt some blocks of a stripe. `encrypted`: their encrypted bytes. `out`: run.length_bytes long.
+    """Decrypt some blocks of a stripe. `encrypted` and `out` begin with them, and may be longer.
 
     Raises DecryptionError.
     """
-    decrypt = _stripe_cipher(key.secret, encryption.salt).decrypt_into
+    secret = _stripe_key(key.secret, encryption.salt)
+    out, encrypted = out[: run.length_bytes], encrypted[: run.coded_length_bytes]
+    if library is not None and library.decrypt_blocks(secret, _first_nonce(run), out, encrypted):
+        return
+    decrypt = AESGCM(secret).decrypt_into
 
     def decrypt_block(nonce: bytes, to: memoryview, _: None, block: memoryview) -> int:
         return decrypt(nonce, block, None, to)
@@ -92,13 +101,17 @@ def decrypt_run(
         ) from None
 
 
+def _first_nonce(run: BlockRun) -> int:
+    return (run.part << _BLOCKS_BITS) + run.first_block
+
+
 def _each_block(
     run: BlockRun,
     plain: memoryview,
     encrypted: memoryview,
     do: Callable[[bytes, memoryview, None, memoryview], int],
 ) -> None:
-    number = (run.part << _BLOCKS_BITS) + run.first_block
+    number = _first_nonce(run)
     for start in range(0, run.length_bytes, PLAIN_BLOCK_BYTES):
         block = plain[start : start + PLAIN_BLOCK_BYTES]
         at = start // PLAIN_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES

@@ -4,6 +4,7 @@ Small ranges are read in checksum blocks. The *payload* of a stripe is what gets
 file's bytes, or what compression made of them.
 """
 
+from collections.abc import Sequence
 from functools import partial
 
 import trio
@@ -11,6 +12,7 @@ import trio
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import payload_bytes
 from wormfs.client.content.compressed_stripes import FrameReader, decompress_stripe
+from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.parallel_reads import read_each
@@ -42,10 +44,18 @@ def _padded_payload_bytes(stripe: types_pb2.Stripe) -> int:
 
 
 def _decrypt(
-    inode: int, stripe: types_pb2.Stripe, key: ShareKey, run: BlockRun, encrypted: memoryview, out: memoryview
+    inode: int,
+    stripe: types_pb2.Stripe,
+    key: ShareKey,
+    wanted: Sequence[BlockRun],
+    encrypted: memoryview,
+    out: memoryview,
 ) -> None:
+    encryption = Encryption.unpack(stripe.seal)
     try:
-        decrypt_run(key, Encryption.unpack(stripe.seal), run, encrypted, out)
+        for run in wanted:
+            blocks = encrypted[run.coded_start_bytes - wanted[0].coded_start_bytes :]
+            decrypt_run(key, encryption, run, blocks, out[run.start_bytes - wanted[0].start_bytes :])
     except DecryptionError as error:
         raise DecryptionError(f"stripe {stripe.stripe_id} of inode {inode}: {error.message}") from None
 
@@ -100,35 +110,33 @@ class StripeContent:
         buffer = acquire(coded_bytes(stripe))
         with memoryview(buffer)[: coded_bytes(stripe)] as encrypted:
             await self._stripes.read_full(inode, stripe, encrypted)
-            for run in runs(payload_bytes(stripe), encryption.parts, 0, len(out)):
-                blocks = encrypted[run.coded_start_bytes : run.coded_start_bytes + run.coded_length_bytes]
-                plain = out[run.start_bytes : run.end_bytes]
-                if mended := await self._open_run(inode, stripe, key, run, blocks, plain):
-                    encrypted[:] = mended
-                blocks.release()
+            await self._open_runs(
+                inode,
+                stripe,
+                key,
+                list(runs(payload_bytes(stripe), encryption.parts, 0, len(out))),
+                encrypted,
+                out,
+            )
         self.pool.release(buffer)
 
-    async def _open_run(
+    async def _open_runs(
         self,
         inode: int,
         stripe: types_pb2.Stripe,
         key: ShareKey,
-        run: BlockRun,
+        wanted: Sequence[BlockRun],
         encrypted: memoryview,
         out: memoryview,
-    ) -> bytes | None:
-        """Decrypt blocks into `out`. If a hosted node has forged them, returns the true data chunks."""
+    ) -> None:
+        """Decrypt consecutive runs. Both buffers begin with the first. Forged blocks are read from others."""
         try:
-            _decrypt(inode, stripe, key, run, encrypted, out)
+            await compute_if_long(len(out), partial(_decrypt, inode, stripe, key, wanted, encrypted, out))
         except DecryptionError:
             mended = await self._stripes.read_past_forgery(inode, stripe, key)
             if mended is None:
                 raise
-            _decrypt(
-                inode, stripe, key, run, memoryview(mended)[run.coded_start_bytes :][: len(encrypted)], out
-            )
-            return mended
-        return None
+            _decrypt(inode, stripe, key, wanted, memoryview(mended)[wanted[0].coded_start_bytes :], out)
 
     async def read_range(
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
@@ -158,7 +166,7 @@ class StripeContent:
             encrypted, plain = bytearray(run.coded_length_bytes), bytearray(run.length_bytes)
             coded_end = run.coded_start_bytes + run.coded_length_bytes
             await self._read_coded(inode, stripe, run.coded_start_bytes, coded_end, memoryview(encrypted))
-            await self._open_run(inode, stripe, key, run, memoryview(encrypted), memoryview(plain))
+            await self._open_runs(inode, stripe, key, [run], memoryview(encrypted), memoryview(plain))
             low, high = max(start, run.start_bytes), min(end, run.end_bytes)
             out[low - start : high - start] = memoryview(plain)[
                 low - run.start_bytes : high - run.start_bytes

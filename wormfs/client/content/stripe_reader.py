@@ -7,11 +7,13 @@ from the same range of any k others. Of copies, and of parity, those in the clie
 import logging
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import get_chunk, get_request, payload_bytes, start_get
+from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.client.content.true_stripes import read_true
 from wormfs.client.master.peers import PeerTable
@@ -139,7 +141,8 @@ class StripeReader:
                 raise self._kind_of_failure(stripe, gather)(self._explain(stripe, gather))
             if missing:
                 codec = get_codec(stripe.codec, stripe.k, stripe.m)
-                codec.decode(gather.have, missing, [wanted[j] for j in missing])
+                decode = partial(codec.decode, gather.have, missing, [wanted[j] for j in missing])
+                await compute_if_long(stripe.k * length, decode)
                 for j in gather.slow.difference(gather.have):
                     self._peers.probe_node_of(stripe.disks[j])
         finally:

@@ -18,7 +18,7 @@ import trio
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import payload_bytes, put_request, start_put
 from wormfs.client.content.compressed_stripes import compress_stripe
-from wormfs.client.content.computing import compute
+from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.server_parity import ServerParity
 from wormfs.client.content.stragglers import Stragglers
@@ -51,7 +51,6 @@ from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.stripes import chunk_length_bytes
 from wormfs.core.placement.doubts import Doubts
 from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
-from wormfs.rpc.native_link import has_threads
 from wormfs.rpc.stream_client import CallReply, Cancel, Done
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
 from wormfs.security.encryption import ShareKey, encrypt_stripe
@@ -61,8 +60,6 @@ log = logging.getLogger(__name__)
 STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 """Space after a stripe's bytes in a buffer: k chunks, each rounded up, are a little longer."""
 ALLOCATE_AHEAD_MAX = 16
-ENCODED_IN_LOOP_MAX_BYTES = 1 << 20
-"""Up to this length, the way to a thread and back costs the event loop as much as the work."""
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
 _REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
@@ -327,7 +324,7 @@ class StripeWriter:
         if key is None:
             stripe.chunk_length_bytes = chunk_length_bytes(payload_bytes(stripe), stripe.k)
             return await self._put_all(attempt, payload)
-        encrypted = self._encrypt(attempt, payload, key)
+        encrypted = await self._encrypt(attempt, payload, key)
         failures = await self._put_all(attempt, encrypted)
         self._pool.release(encrypted)
         return failures
@@ -337,7 +334,7 @@ class StripeWriter:
         repeats = payload_bytes(attempt.stripe) == attempt.stripe_size_bytes
         return (self._pool.acquire if repeats else self._pool.acquire_at_least)(length_bytes)
 
-    def _encrypt(self, attempt: _Attempt, buffer: bytearray, key: ShareKey) -> bytearray:
+    async def _encrypt(self, attempt: _Attempt, buffer: bytearray, key: ShareKey) -> bytearray:
         """Encrypt a stripe into another buffer, and note in its record how."""
         stripe = attempt.stripe
         length, parts = payload_bytes(stripe), stripe.k
@@ -347,7 +344,8 @@ class StripeWriter:
         encrypted_bytes = parts * stripe.chunk_length_bytes
         encrypted = self._buffer_for(attempt, encrypted_bytes)
         with memoryview(buffer)[:plain_bytes] as data, memoryview(encrypted)[:encrypted_bytes] as out:
-            stripe.seal = encrypt_stripe(key, data, length, parts, out).pack()
+            encryption = await compute_if_long(length, partial(encrypt_stripe, key, data, length, parts, out))
+        stripe.seal = encryption.pack()
         return encrypted
 
     async def _placement(
@@ -430,9 +428,7 @@ class StripeWriter:
             return [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
 
         failures = _Failures()
-        in_thread = data_end > ENCODED_IN_LOOP_MAX_BYTES and has_threads()
-        checksums = await compute(encode) if in_thread else encode()
-
+        checksums = await compute_if_long(data_end, encode)
         requests = [self._request(attempt, index, each) for index, each in enumerate(checksums)]
 
         def put(index: int, done: Done[Any]) -> Cancel:
