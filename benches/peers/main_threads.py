@@ -5,6 +5,7 @@ So one divided by a figure is the most that a mount, a node or the whole cluster
 
 import os
 import random
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ _SMALL_READS = 2000
 _SYNCS = 800
 _WRITERS = 16
 _NEW_FILES = 200
+_IDLE_S = 5
 
 
 @dataclass(frozen=True)
@@ -37,7 +39,9 @@ class Cluster:
 
 def measure(cluster: Cluster) -> Figures:
     """Milliseconds of main threads. Drops the machine's page cache."""
-    return _large_file(cluster) | _commits(cluster)
+    # Timers run during all work, and count in the other rows. The faster that work, the smaller their part.
+    (idle,) = _each_ms(lambda: time.sleep(_IDLE_S), _IDLE_S, cluster.servers)
+    return _large_file(cluster) | _commits(cluster) | {"all nodes: an idle second": idle}
 
 
 def _main_threads_ms(pids: Sequence[int]) -> float:
