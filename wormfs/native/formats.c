@@ -318,12 +318,12 @@ void pack_chunk_header(const struct chunk_fields *fields, const struct parity_ta
 
 #define PLAIN_BLOCK_BYTES (BLOCK_BYTES - TAG_BYTES)
 
-size_t sealed_bytes(size_t plain_bytes)
+size_t encrypted_bytes(size_t plain_bytes)
 {
     return plain_bytes + (plain_bytes + PLAIN_BLOCK_BYTES - 1) / PLAIN_BLOCK_BYTES * TAG_BYTES;
 }
 
-bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *plain, uint8_t *sealed,
+bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *plain, uint8_t *encrypted,
                   size_t plain_bytes)
 {
     struct cipher *cipher = cipher_open(key, encrypts);
@@ -334,7 +334,7 @@ bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *p
         size_t size = plain_bytes - at < PLAIN_BLOCK_BYTES ? plain_bytes - at : PLAIN_BLOCK_BYTES;
 
         put_big_endian(nonce + NONCE_BYTES - 8, 8, number++);
-        is_done = cipher_apply(cipher, encrypts, nonce, plain + at, sealed + sealed_bytes(at), size);
+        is_done = cipher_apply(cipher, encrypts, nonce, plain + at, encrypted + encrypted_bytes(at), size);
         if (!is_done && !encrypts)
             memset(plain + at, 0, size);
     }

@@ -109,10 +109,10 @@ void pack_chunk_header(const struct chunk_fields *fields, const struct parity_ta
 /* --- encrypted blocks: security/encryption.py --- */
 
 /* The length of so many bytes with the tags of their blocks. */
-size_t sealed_bytes(size_t plain_bytes);
+size_t encrypted_bytes(size_t plain_bytes);
 
 /* `number`: the nonce of the first block. False: as cipher_open and cipher_apply; no forged bytes are left. */
-bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *plain, uint8_t *sealed,
+bool crypt_blocks(const uint8_t *key, uint64_t number, bool encrypts, uint8_t *plain, uint8_t *encrypted,
                   size_t plain_bytes);
 
 /* --- capabilities: core/auth/capabilities.py --- */
@@ -128,7 +128,7 @@ struct capability {
 
 bool parse_capability(const uint8_t *bytes, size_t size, struct capability *capability);
 
-/* Whether it has the proof for `identity`, this stripe and this place (0: to read). `secret`: of the key that it names. */
+/* Whether it has the proof for `identity`, this stripe and this place (0: to read). `secret`: of its key. */
 bool proves(const struct capability *capability, const uint8_t *secret, size_t secret_bytes, const char *identity,
             const struct chunk_key *key, uint64_t place);
 

@@ -104,13 +104,13 @@ struct cipher *cipher_open(const uint8_t key[CIPHER_KEY_BYTES], bool encrypts)
 }
 
 bool cipher_apply(struct cipher *cipher, bool encrypts, const uint8_t nonce[NONCE_BYTES], uint8_t *plain,
-                  uint8_t *sealed, int plain_bytes)
+                  uint8_t *encrypted, int plain_bytes)
 {
-    uint8_t *to = encrypts ? sealed : plain, *tag = sealed + plain_bytes;
+    uint8_t *to = encrypts ? encrypted : plain, *tag = encrypted + plain_bytes;
     int count = 0;
 
     return evp.begin(cipher, NULL, NULL, NULL, nonce, encrypts) == 1 &&
-           evp.update(cipher, to, &count, encrypts ? plain : sealed, plain_bytes) == 1 && count == plain_bytes &&
+           evp.update(cipher, to, &count, encrypts ? plain : encrypted, plain_bytes) == 1 && count == plain_bytes &&
            (encrypts || evp.control(cipher, SET_TAG, TAG_BYTES, tag) == 1) && evp.end(cipher, to, &count) == 1 &&
            (!encrypts || evp.control(cipher, GET_TAG, TAG_BYTES, tag) == 1);
 }

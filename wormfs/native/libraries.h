@@ -23,8 +23,8 @@ bool has_proof(const uint8_t *proofs, size_t count, const uint8_t *key, size_t k
 
 /* AES-256-GCM with one key, for one thread. NULL: OpenSSL is missing, or has failed. */
 struct cipher *cipher_open(const uint8_t key[CIPHER_KEY_BYTES], bool encrypts);
-/* `sealed` has the encrypted bytes and then the tag. Only the side that is the result is written.
+/* `encrypted` has the encrypted bytes and then the tag. Only the side that is the result is written.
  * False: the tag is wrong, or OpenSSL has failed. */
 bool cipher_apply(struct cipher *cipher, bool encrypts, const uint8_t nonce[NONCE_BYTES], uint8_t *plain,
-                  uint8_t *sealed, int plain_bytes);
+                  uint8_t *encrypted, int plain_bytes);
 void cipher_close(struct cipher *cipher);

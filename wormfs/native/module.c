@@ -44,25 +44,25 @@ static PyObject *py_block_checksums(PyObject *module, PyObject *argument)
 static PyObject *crypt_with(PyObject *arguments, const char *format, bool encrypts)
 {
     unsigned long long number;
-    Py_buffer plain, sealed;
+    Py_buffer plain, encrypted;
     Py_ssize_t key_bytes;
     const uint8_t *key;
     PyObject *is_done = NULL;
 
-    if (!PyArg_ParseTuple(arguments, format, &key, &key_bytes, &number, &plain, &sealed))
+    if (!PyArg_ParseTuple(arguments, format, &key, &key_bytes, &number, &plain, &encrypted))
         return NULL;
-    if (key_bytes != CIPHER_KEY_BYTES || (size_t)sealed.len != sealed_bytes(plain.len)) {
+    if (key_bytes != CIPHER_KEY_BYTES || (size_t)encrypted.len != encrypted_bytes(plain.len)) {
         PyErr_SetString(PyExc_ValueError, "the key or the blocks have a wrong length");
     } else {
         PyThreadState *state = plain.len > WITH_GIL_MAX_BYTES ? PyEval_SaveThread() : NULL;
-        bool result = crypt_blocks(key, number, encrypts, plain.buf, sealed.buf, plain.len);
+        bool result = crypt_blocks(key, number, encrypts, plain.buf, encrypted.buf, plain.len);
 
         if (state)
             PyEval_RestoreThread(state);
         is_done = PyBool_FromLong(result);
     }
     PyBuffer_Release(&plain);
-    PyBuffer_Release(&sealed);
+    PyBuffer_Release(&encrypted);
     return is_done;
 }
 

@@ -14,7 +14,8 @@ static PyObject *writer_new(PyTypeObject *type, PyObject *arguments, PyObject *k
     ChunkServer *server;
     unsigned number;
 
-    if (!PyArg_ParseTuple(arguments, "O!Iyys", &server_type, &server, &number, &chunks_path, &temporary_path, &cluster_id))
+    if (!PyArg_ParseTuple(arguments, "O!Iyys", &server_type, &server, &number, &chunks_path, &temporary_path,
+                          &cluster_id))
         return NULL;
     DiskWriter *self = (DiskWriter *)type->tp_alloc(type, 0);
     if (!self)

@@ -78,7 +78,8 @@ static bool write_file(struct write *write, struct placed *placed)
 
     if (snprintf(temporary, PATH_MAX, "%s/t%" PRIx64, write->writer->temporary_path, write->ticket) >= PATH_MAX)
         return false;
-    int descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | (placed->is_direct ? O_DIRECT : 0), 0600);
+    int flags = O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | (placed->is_direct ? O_DIRECT : 0);
+    int descriptor = open(temporary, flags, 0600);
     if (descriptor < 0)
         return false;
     if (write_all(descriptor, header, CHUNK_HEADER_BYTES + placed->fields.length_bytes, placed->is_direct)) {
@@ -273,7 +274,8 @@ bool writes_take(struct request *request)
     struct write *write;
 
     if (!frame->data ||
-        !parse_put_request(frame->bytes + FRAME_HEADER_BYTES, frame->header.message_bytes, frame->header.data_bytes, &put) ||
+        !parse_put_request(frame->bytes + FRAME_HEADER_BYTES, frame->header.message_bytes, frame->header.data_bytes,
+                           &put) ||
         !(writer = find_writer(request->link->rights->server, &put)))
         return false;
     size_t size = put.fields.length_bytes, least = writer->allowance.chunk_bytes, counted = size > least ? size : least;
@@ -365,7 +367,7 @@ void writer_answer(struct writer *writer, uint64_t ticket, bool is_durable)
     FOR_EACH(struct write, write, before, &writer->awaited)
         if (write->ticket == ticket) {
             queue_remove(&writer->awaited, before, write);
-            if (!is_durable) {
+            if (!is_durable || write->put.fields.key.stripe_id <= writer->server->fence) {
                 give_up(write);
                 return;
             }

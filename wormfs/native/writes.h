@@ -10,7 +10,7 @@
 
 /* Which puts the threads take now. */
 struct allowance {
-    size_t size;        /* of all chunks that they have, and Python has not taken. 0: none */
+    size_t size;        /* the limit on the bytes that Python has not taken over yet */
     size_t chunk_bytes; /* a shorter chunk counts as so long, because it keeps a descriptor open */
     uint64_t series;    /* the first ticket. A new one starts the count again */
     bool takes_direct;  /* O_DIRECT works here */
@@ -61,7 +61,7 @@ void writer_allow(struct writer *writer, struct allowance allowance);
 void writer_stop(struct writer *writer);
 /* The caller closes their descriptors, and frees them. */
 struct queue writer_take_placed(struct writer *writer);
-/* The flush of an awaited chunk has ended. After a failure Python gets the request. */
+/* The flush of an awaited chunk has ended. After a failure, or if it may be deleted, Python gets the request. */
 void writer_answer(struct writer *writer, uint64_t ticket, bool is_durable);
 /* Lists the chunks that threads are writing, and returns their number. `since_ns`: when the first one began. */
 int writer_running(const struct writer *writer, struct chunk_key keys[WRITES_AT_ONCE], int64_t *since_ns);

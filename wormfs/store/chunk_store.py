@@ -10,6 +10,7 @@ import resource
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -112,6 +113,8 @@ class ChunkStore:
             )
         if disk.number < 1 or (disk.number in self._lanes and self._lanes[disk.number].disk.online):
             raise InvalidError(f"{disk.path}: disk number {disk.number} is not free")
+        if disk.number in self._lanes:
+            self._lanes[disk.number].writes.stop()
         lane = self._lanes[disk.number] = _Lane(disk, self.pool, self._options)
         if self._nursery is not None:
             lane.start(self._nursery)
@@ -174,8 +177,15 @@ class ChunkStore:
 
     def let_threads_write(self, server: library.ChunkServer, *, defers: bool) -> None:
         """Have the data threads write users' chunks on the present disks. `defers`: they may give tickets."""
-        for lane in self._lanes.values():
-            lane.writes.let_threads_write(server, defers=defers)
+        for number, lane in self._lanes.items():
+            lane.writes.let_threads_write(server, partial(self.forget, number), defers=defers)
+
+    async def end_threads_puts(self) -> None:
+        """Leave all further puts to `put`, and wait for the answers to those that the threads have written."""
+        for lane, tickets in [(lane, lane.writes.end_threads_puts()) for lane in self._lanes.values()]:
+            if tickets:
+                with suppress(WormError):
+                    await lane.writes.flush(tickets)
 
     def serves(self, disk: int) -> bool:
         """Whether the disk is one of this node's."""

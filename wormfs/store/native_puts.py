@@ -5,7 +5,7 @@ them as all others, and the same rules decide whether a ticket is still good.
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import trio
@@ -26,11 +26,18 @@ class NativePuts:
     """One library.DiskWriter. Its owner calls `collect` before it looks at the unflushed chunks."""
 
     def __init__(
-        self, server: library.ChunkServer, disk: Disk, unflushed: Unflushed, *, defers: bool
+        self,
+        server: library.ChunkServer,
+        disk: Disk,
+        unflushed: Unflushed,
+        placed: Callable[[ChunkKey], None],
+        *,
+        defers: bool,
     ) -> None:
-        """`defers`: clients may get tickets. Raises OSError."""
+        """`placed` learns of each new chunk. `defers`: clients may get tickets. Raises OSError."""
         self._disk = disk
         self._unflushed = unflushed
+        self._placed = placed
         self._defers = defers
         chunks, temporary = os.fsencode(disk.chunks_path), os.fsencode(disk.temporary_path)
         self._writer = library.DiskWriter(server, disk.number, chunks, temporary, disk.cluster_id)
@@ -46,6 +53,7 @@ class NativePuts:
             put = Put(
                 header, _NO_DATA, is_deferred=True, descriptor=descriptor, path=path, is_direct=is_direct
             )
+            self._placed(header.key)
             self._disk.count_stored(round_up(HEADER_BYTES + header.chunk_length_bytes))
             self._unflushed.add_with_ticket(put, series, ticket, now_s - age_s)
             if is_awaited:
@@ -101,11 +109,12 @@ class NativePuts:
         """Return when a client waits for a flush, or half of the allowance is used."""
         await trio.lowlevel.wait_readable(self._writer)
 
-    def end(self) -> None:
-        """Take no more puts, and list the last chunks."""
+    def end(self) -> list[int]:
+        """Take no more puts, and list the last chunks. Returns the tickets of those that are awaited."""
         self._is_ending = True
         self._writer.stop()
         self.collect()
+        return list(self._awaited)
 
     def close(self) -> None:
         """Call it after `end`, when all listed chunks have had their round."""

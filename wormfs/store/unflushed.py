@@ -59,7 +59,7 @@ class Unflushed:
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
-        self._chunks: dict[int, Deferred] = {}  # by ticket, oldest first
+        self._chunks: dict[int, Deferred] = {}  # by ticket
         self._chunks_max = max(2, min(CHUNKS_MAX, descriptors.limit() // _DESCRIPTOR_SHARE))
         self._series, self._threads_series = _Series(), _Series()
 
@@ -126,7 +126,7 @@ class Unflushed:
         """Ask for the chunks that are too old or too many. Returns when the next one is too old."""
         unasked = [each for each in self._chunks.values() if each.rank is None]
         is_crowded = self._fill(unasked) >= 0.5
-        for each in unasked:
+        for each in sorted(unasked, key=lambda each: each.since_s):
             if not is_crowded and now_s < each.since_s + AGE_MAX_S:
                 return each.since_s + AGE_MAX_S
             each.rank = Rank.STREAM

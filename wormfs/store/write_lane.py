@@ -212,12 +212,25 @@ class WriteLane:
         self._nursery: trio.Nursery | None = None
         self._native: NativePuts | None = None
 
-    def let_threads_write(self, server: library.ChunkServer, *, defers: bool) -> None:
-        """From now until run() ends. Without a free descriptor it does nothing: call it again."""
+    def let_threads_write(
+        self, server: library.ChunkServer, placed: Callable[[ChunkKey], None], *, defers: bool
+    ) -> None:
+        """See NativePuts. Without a free descriptor it does nothing: call it again."""
         if self._native is None and self._nursery is not None:
             with suppress(OSError):
-                self._native = NativePuts(server, self._disk, self._unflushed, defers=defers)
+                self._native = NativePuts(server, self._disk, self._unflushed, placed, defers=defers)
                 self._nursery.start_soon(self._watch_threads, self._native)
+
+    def end_threads_puts(self) -> list[int]:
+        """Returns the tickets of the puts that still wait for their answer."""
+        tickets = self._native.end() if self._native else []
+        self._synced.wake.set()
+        return tickets
+
+    def stop(self) -> None:
+        """End run()."""
+        if self._nursery is not None:
+            self._nursery.cancel_scope.cancel()
 
     async def put(self, put: Put) -> int:
         """Returns the ticket of a deferred put, else 0. Raises as ChunkStore.put."""

@@ -169,6 +169,25 @@ async def test_the_stripes_of_one_flush_share_their_commits(tmp_path, monkeypatc
         await check(world)
 
 
+async def test_a_refused_stripe_does_not_fail_the_others_of_its_commit(tmp_path, monkeypatch):
+    async def refusing(commits, state, stripes, *more):
+        if any(stripe.index == 2 for stripe in stripes):
+            raise StaleError("its disk has left")
+        await send(commits, state, stripes, *more)
+
+    send = Commits.send
+    async with mounted(tmp_path) as world:
+        with monkeypatch.context() as patch:
+            patch.setattr(Commits, "send", refusing)
+            handle = await written(world, 10 * STRIPE)
+            with pytest.raises(StaleError):
+                await world.one.fsync(handle)
+        assert [each.index for each in own_stripes(world, handle.inode)] == [0, 1, *range(3, 10)]
+        await world.one.fsync(handle)
+        await world.one.release(handle)
+        await check(world)
+
+
 async def test_an_fsync_flushes_once_although_its_last_stripe_is_late(tmp_path, flushes):
     async with mounted(tmp_path) as world:
         handle = await written(world, 2 * STRIPE)

@@ -4,7 +4,7 @@ import errno
 import os
 import random
 import stat
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -15,7 +15,7 @@ import trio.testing
 
 from tests.support.waiting import until
 from tests.unit.native.chunk_node import BOUND, KEY, OTHER, ROOT, SECRET, SHARE, hanging, offered
-from tests.unit.store.samples import CLUSTER, content_of, get, put
+from tests.unit.store.samples import CLUSTER, content_of, get, open_disk, put
 from tests.unit.store.test_deferred_puts import Syncs
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.chunk_format import ONE_BLOCK_CHUNK_MAX_BYTES, pack_header
@@ -104,6 +104,27 @@ def syncs(monkeypatch):
     made.allowed.set()
 
 
+@asynccontextmanager
+async def syncing(node, syncs, **how):
+    """A put waits for its sync until the block ends. Gives a list for its ticket or its kind of error."""
+
+    async def put_and_note():
+        try:
+            results.append(await send(node, **how))
+        except WormError as error:
+            results.append(type(error))
+
+    results = []
+    await prepare(node)
+    syncs.began.clear()
+    syncs.allowed.clear()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(put_and_note)
+        await until(syncs.began.is_set, "the round syncs")
+        yield results
+        syncs.allowed.set()
+
+
 @BOTH
 @pytest.mark.parametrize("direct", [False, True])
 async def test_a_file_is_what_python_would_write(serving, direct, defer):
@@ -163,21 +184,11 @@ async def test_a_ticket_stands_for_a_sync_of_the_chunk_and_its_folder(serving, s
 
 
 async def test_a_put_without_a_ticket_is_answered_after_its_sync(serving, syncs):
-    async def put_and_note():
-        answers.append(await send(node, defer=True))
-
-    answers = []
-    async with serving(is_hosted=True) as node, trio.open_nursery() as nursery:  # it gives no tickets
-        await prepare(node)
-        syncs.began.clear()
-        syncs.allowed.clear()
-        nursery.start_soon(put_and_note)
-        await until(syncs.began.is_set, "the round syncs")
-        await node.get(ChunkKey(1, KEY.stripe_id, 0))
-        assert answers == []
-        syncs.allowed.set()
-        await until(lambda: answers, "the put is answered")
-        assert (answers, node.in_python) == ([0], 0)
+    async with serving(is_hosted=True) as node:  # it gives no tickets
+        async with syncing(node, syncs, defer=True) as results:
+            await node.get(ChunkKey(1, KEY.stripe_id, 0))
+            assert results == []
+        assert (results, node.in_python) == ([0], 0)
 
 
 async def test_chunks_are_flushed_although_nobody_asks(serving, syncs, monkeypatch):
@@ -194,11 +205,54 @@ async def test_a_stop_flushes_all_that_was_answered(serving, syncs):
     async with serving() as node:
         await prepare(node)
         await send(node, defer=True)
-        await node.drain.finish(0)
+        await node.drain.finish(20)
         with pytest.raises(UnavailableError, match="stopping"):
             await send(node, OTHER, defer=True)
+        assert node.in_python == 1
         node.running.cancel()
         await until(lambda: KEY.stripe_id in syncs.of("chunk") and not open_chunks(node), "it is synced")
+
+
+async def test_a_stop_waits_for_a_put_that_waits_for_its_sync(serving, syncs):
+    async with serving() as node:
+        async with trio.open_nursery() as stopping, syncing(node, syncs) as results:
+            stopping.start_soon(node.drain.finish, 20)
+            await trio.testing.wait_all_tasks_blocked()
+            assert len(stopping.child_tasks) == 1
+        assert (results, node.in_python) == ([0], 0)
+
+
+async def test_a_chunk_that_is_deleted_before_its_answer_is_not_called_durable(serving, syncs):
+    async with serving() as node:
+        async with trio.open_nursery() as deleting, syncing(node, syncs) as results:
+            deleting.start_soon(delete, node, KEY)
+            await until(lambda: not node.store.chunk_path(1, KEY).exists(), "it is deleted")
+        assert results == [StaleError]
+
+
+async def test_python_reads_the_chunk_that_the_threads_have_stored_last(serving):
+    async with serving() as node:
+        await prepare(node)
+        await send(node)
+        await get(node.store, KEY)
+        node.store.chunk_path(1, KEY).unlink()
+        await send(node, KEY, DATA[::-1])
+        assert (await get(node.store, KEY), node.in_python) == (DATA[::-1], 0)
+
+
+async def test_a_disk_that_is_added_again_leaves_no_descriptor_behind(serving):
+    async with serving() as node:
+        await prepare(node)
+        count = len(os.listdir("/proc/self/fd"))
+        for number in range(5):
+            node.disk.release("it is unmounted")
+            node.store.add_disk(open_disk(node.disk.path))
+            node.disk.spins = False
+            await until(lambda: node.store._lanes[1].writes._native, "the threads get the disk")
+            await trio.testing.wait_all_tasks_blocked()
+            await send(node, stripe(number))
+        assert len(os.listdir("/proc/self/fd")) <= count
+        assert node.in_python == 0
 
 
 async def test_a_failed_sync_voids_the_tickets_and_fails_a_waiting_put(serving, syncs):

@@ -10,7 +10,7 @@ import trio
 
 from wormfs.client.content.commits import Commits
 from wormfs.client.content.inode_state import InodeState
-from wormfs.core.errors import UnavailableError, WormError
+from wormfs.core.errors import SessionExpiredError, UnavailableError, WormError
 from wormfs.rpc.v1 import types_pb2
 
 GROUP_MAX = 16
@@ -21,11 +21,11 @@ GROUP_MAX = 16
 class _Group:
     stripes: list[types_pb2.Stripe]
     ended: trio.Event = field(default_factory=trio.Event)
-    error: WormError | None = None
+    error: WormError | None = field(default_factory=lambda: UnavailableError("the client ends"))
 
 
 class StripeCommits:
-    """The task of a group's first stripe sends the request. All stripes share its result."""
+    """The task of a group's first stripe sends the request."""
 
     def __init__(self, commits: Commits) -> None:
         self._commits = commits
@@ -33,13 +33,20 @@ class StripeCommits:
 
     async def commit(self, state: InodeState, stripe: types_pb2.Stripe) -> None:
         """Raises as Commits.send."""
-        if (group := self._open.get(state)) is not None and len(group.stripes) < GROUP_MAX:
+        group = self._open.get(state)
+        if group is not None and len(group.stripes) < GROUP_MAX:
             group.stripes.append(stripe)
             await group.ended.wait()
-            if group.error is not None:
-                raise group.error.copy()
+        else:
+            await self._send(state, group := _Group([stripe]))
+        if group.error is None:
             return
-        group = self._open[state] = _Group([stripe])
+        if len(group.stripes) == 1 or isinstance(group.error, UnavailableError | SessionExpiredError):
+            raise group.error.copy() from group.error
+        await self._commits.send(state, [stripe], [])  # the master may have refused only another stripe
+
+    async def _send(self, state: InodeState, group: _Group) -> None:
+        self._open[state] = group
         try:
             try:
                 if len(state.storing) > 1:
@@ -48,8 +55,8 @@ class StripeCommits:
                 if self._open.get(state) is group:
                     del self._open[state]
             await self._commits.send(state, group.stripes, [])
-        except BaseException as error:
-            group.error = error if isinstance(error, WormError) else UnavailableError("the client ends")
-            raise
+            group.error = None
+        except WormError as error:
+            group.error = error
         finally:
             group.ended.set()

@@ -512,21 +512,20 @@ class StripeWriter:
             failures.messages.append(f"disk {disk}: {stragglers.grace_s:.2g} s behind the other disks")
 
     def _note_ended(
-        self, stripe: types_pb2.Stripe, disk: int, failures: _Failures, stragglers: Stragglers, error: object
+        self, stripe: types_pb2.Stripe, disk: int, failures: _Failures, stragglers: Stragglers, result: object
     ) -> None:
-        """`error`: the step's result."""
-        if isinstance(error, WormError):
+        if isinstance(result, WormError):
             stragglers.note_ended(disk, is_durable=False)
-            if isinstance(error, UnavailableError) and stragglers.waited_s > self._options.hedge_s:
+            if isinstance(result, UnavailableError) and stragglers.waited_s > self._options.hedge_s:
                 self._peers.note_late(disk)
             failures.disks.append(disk)
-            failures.messages.append(f"disk {disk}: {error.message}")
-            failures.full += [disk] if isinstance(error, NoSpaceError) else []
-            failures.refusals += isinstance(error, _REFUSALS)
-            is_excused = isinstance(error, CapabilityError) and self._doubts.excuses(trio.current_time())
+            failures.messages.append(f"disk {disk}: {result.message}")
+            failures.full += [disk] if isinstance(result, NoSpaceError) else []
+            failures.refusals += isinstance(result, _REFUSALS)
+            is_excused = isinstance(result, CapabilityError) and self._doubts.excuses(trio.current_time())
             if stripe.seal and self._peers.owner_of_disk(disk) and not is_excused:
                 failures.hosted.append(disk)
-            elif isinstance(error, RefusedError):
+            elif isinstance(result, RefusedError):
                 failures.refused = True
         else:
             self._stored_s[disk] = trio.current_time()

@@ -1,6 +1,6 @@
 """Lets a node stop without cutting work short: running work is counted, new work is refused."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 
 import trio
@@ -13,8 +13,8 @@ class Drain:
 
     def __init__(self) -> None:
         self.stopping = False
-        self.on_stop: Callable[[], object] = bool
-        """Refuses new work that does not pass `work`."""
+        self.on_stop: Callable[[], Awaitable[object]] | None = None
+        """Called when the stop begins. It ends the puts of the data threads, which `work` does not count."""
         self._count = 0
         self._idle = trio.Event()
 
@@ -34,7 +34,8 @@ class Drain:
     async def finish(self, patience_s: float) -> None:
         """Refuse new work, and wait until running work has ended, at most `patience_s`."""
         self.stopping = True
-        self.on_stop()
-        if self._count:
-            with trio.move_on_after(patience_s):
+        with trio.move_on_after(patience_s):
+            if self.on_stop is not None:
+                await self.on_stop()
+            if self._count:
                 await self._idle.wait()

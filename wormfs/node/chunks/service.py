@@ -39,7 +39,6 @@ from wormfs.store.chunk_store import ChunkStore
 
 WINDOW_S = 1.0
 _REMEMBERED_DELETES = 200_000
-_LAST_STRIPE_ID = 2**64 - 1
 _TICKETS_MAX = 1000
 _LIST_MAX = 10_000
 _DELETE_MAX = 10_000
@@ -194,12 +193,12 @@ class ChunkService:
         registry.chunk_server, self.counts.refresh = threads.server, threads.collect
         self._fence = threads.server.fence
         self._fence(max((key.stripe_id for _, key in self._deleted), default=0))
-        self._drain.on_stop = partial(self._fence, _LAST_STRIPE_ID)
         while True:
             store = self._get_store()
             threads.offer(store.served_disks() if store else (), self._keys())
             if store and not self._drain.stopping:
                 store.let_threads_write(threads.server, defers=self._is_trusted)
+                self._drain.on_stop = store.end_threads_puts
             threads.collect()
             await trio.sleep(WINDOW_S)
 
