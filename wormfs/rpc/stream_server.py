@@ -16,6 +16,7 @@ import logging
 import socket
 import types
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from functools import partial
 from time import perf_counter
 from typing import Any
 
@@ -35,9 +36,11 @@ from wormfs.core.errors import (
 )
 from wormfs.core.limits import BOUND_MESSAGE_MAX_BYTES
 from wormfs.core.repeats import RepeatFilter
+from wormfs.core.timings import Timing
 from wormfs.core.wording import plain_reason
 from wormfs.rpc import unauthenticated
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
+from wormfs.rpc.deferred import Deferred
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -145,7 +148,7 @@ class ServerConnection:
         self._carries_chunks = False  # the reader has yet to act on that
         self._registry = registry
         self._context = RequestContext(self, "stream", principal)
-        self._in_flight: dict[int, trio.CancelScope] = {}  # requests whose handlers wait
+        self._in_flight: dict[int, trio.CancelScope | Deferred[Any]] = {}  # requests that wait
         self._data_bytes = 0  # raw data held by handlers
         self._finished: trio.Event | None = None  # set when a handler ends
         self._spares: list[trio.lowlevel.Task] = []  # parked, each can become the reader
@@ -182,6 +185,8 @@ class ServerConnection:
                 self._nursery.start_soon(self._work)
         finally:
             self.closed.set()
+            for waiting in list(self._in_flight.values()):  # only deferred replies are left
+                waiting.cancel()
             self._link.close()
 
     def end(self) -> None:
@@ -336,27 +341,55 @@ class ServerConnection:
             self._answer_error(request_id, buffer, now=False)
             return False
         self._data_bytes += data_bytes
-        reply: _Reply | WormError
+        reply: _Reply | Deferred[Any] | WormError | None = None
         timing, began_s = self._registry.timings[entry.method.short_name], perf_counter()
         try:
             coroutine = entry.handler(self._context, request, buffer)
             answer = await self._drive(coroutine, request_id, scope, timeout_ms)
-            held_back = HELD_BACK if request_id in self._in_flight else 0
-            reply = _Reply(request_id, answer, held_back, _since_us(began_s))
+            if isinstance(answer, Deferred):
+                reply = answer
+            else:
+                held_back = HELD_BACK if request_id in self._in_flight else 0
+                reply = _Reply(request_id, answer, held_back, _since_us(began_s))
         except Exception as error:
             reply = self._reported(error, entry)
             timing.note_error(reply.errno)
         except BaseExceptionGroup as group:
             raise only_cancelled(group, entry.method.name, self.principal) from None
         finally:
-            timing.add(perf_counter() - began_s)
-            waited = self._in_flight.pop(request_id, None) is not None
+            if not isinstance(reply, Deferred):
+                timing.add(perf_counter() - began_s)
             self._data_bytes -= data_bytes
-            if self._finished is not None:
-                self._finished.set()
-                self._finished = None
-        self._answer(request_id, reply, began_s, waited=waited)
+            waited = self._ended(request_id)
+        if isinstance(reply, Deferred):
+            self._in_flight[request_id] = reply
+            reply.begin(partial(self._end_deferred, request_id, timing, began_s))
+        else:
+            self._answer(request_id, reply, began_s, waited=waited)
         return waited
+
+    def _ended(self, request_id: int) -> bool:
+        """Returns whether the request has waited."""
+        if self._finished is not None:
+            self._finished.set()
+            self._finished = None
+        return self._in_flight.pop(request_id, None) is not None
+
+    def _end_deferred(
+        self, request_id: int, timing: Timing, began_s: float, answer: Message | WormError | None
+    ) -> None:
+        timing.add(perf_counter() - began_s)
+        self._ended(request_id)
+        try:
+            if isinstance(answer, WormError):
+                timing.note_error(answer.errno)
+                self._answer(request_id, answer, began_s, waited=True)
+            elif answer is not None:
+                reply = _Reply(request_id, answer, HELD_BACK, _since_us(began_s))
+                self._answer(request_id, reply, began_s, waited=True)
+        except WormError as error:  # the caller also serves other connections
+            log.debug("%s: %s", self.principal, error)
+            self.end()
 
     def _answer(self, request_id: int, reply: _Reply | WormError, began_s: float, *, waited: bool) -> None:
         # The reader's replies leave together, when nothing more is there to read.
