@@ -28,6 +28,8 @@ _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _GOAWAY, _WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 _END_STREAM = _ACK = 1
 _END_HEADERS = 4
+_WINDOW_UPDATE_BYTES = 13
+_RECORD_OVERHEAD_BYTES = 22  # of TLS 1.3
 _FRAME = struct.Struct("!IBI")  # length in 24 bits and type, flags, stream
 _MESSAGE = struct.Struct("!BI")  # gRPC's prefix: compressed, length
 
@@ -70,8 +72,12 @@ def header_block(address: str, path: str, token: str, *, secure: bool) -> bytes:
 class DirectLink:
     """One connection. Made by `connect`; after an error or a cancellation it must be closed."""
 
-    def __init__(self, sock: LinkSocket) -> None:
+    def __init__(self, sock: LinkSocket, tcp: socket.socket | None = None) -> None:
+        """`tcp`: the socket below `sock`, or `sock` itself. Without it, every frame wakes a call."""
         self._sock = sock
+        self._tcp = tcp
+        self._update_bytes = _WINDOW_UPDATE_BYTES + (0 if sock is tcp else _RECORD_OVERHEAD_BYTES)
+        self._wakes_at_bytes = 1
         self._stream = -1
         self._window_bytes = _FIRST_WINDOW_BYTES  # of the connection, for what this side sends
         self._owed = _PREFACE + _frame(_SETTINGS, 0, 0)  # leaves with the next request
@@ -88,11 +94,10 @@ class DirectLink:
             context = tls.context() if tls is not None else None
             sock: socket.socket = adopt((await trio.open_tcp_stream(host, int(port))).socket)
             if tls is None or context is None:
-                return cls(sock)
+                return cls(sock, sock)
             context.set_alpn_protocols(["h2"])
-            return cls(
-                TlsSocket(await shake_hands(sock, context, server=False, name=tls.server_name or host))
-            )
+            secured = await shake_hands(sock, context, server=False, name=tls.server_name or host)
+            return cls(TlsSocket(secured), secured)
         except (OSError, ValueError, ConfigError) as error:
             raise DirectCallError(f"no connection: {error}") from error
 
@@ -120,16 +125,21 @@ class DirectLink:
 
     async def _send(self, rest: memoryview) -> None:
         while rest:
-            with suppress(BlockingIOError):
+            try:
                 rest = rest[self._sock.send(rest) :]
-            if rest:
+            except BlockingIOError:
                 await trio.lowlevel.wait_writable(self._sock.fileno())
 
     async def _reply(self, stream: int) -> bytes:
         """A server sends a message only for a call that has succeeded, so the trailers are not awaited."""
-        data = b""
+        # etcd opens its window when it has read a request, long before it replies. That frame alone is not
+        # worth a wakeup. Replies and GOAWAY are longer; after a lone RST_STREAM the call meets its deadline.
+        data, least_bytes = b"", self._update_bytes + 1
         while len(data) < _MESSAGE.size or len(data) < _MESSAGE.size + _MESSAGE.unpack_from(data)[1]:
-            kind, flags, number, payload = self._next_frame() or await self._wait_for_frame()
+            while (frame := self._next_frame()) is None:
+                await self._receive(least_bytes)
+                least_bytes = 1
+            kind, flags, number, payload = frame
             if kind == _DATA and number == stream and not flags & ~_END_STREAM:
                 data += payload
             elif kind == _GOAWAY or (number == stream and (kind == _RST_STREAM or flags & _END_STREAM)):
@@ -164,15 +174,19 @@ class DirectLink:
         self._unread = unread[end:]
         return first & 0xFF, flags, stream, unread[_FRAME.size : end]
 
-    async def _wait_for_frame(self) -> tuple[int, int, int, bytes]:
-        while (frame := self._next_frame()) is None:
-            await trio.lowlevel.wait_readable(self._sock.fileno())
-            with suppress(BlockingIOError):
-                count = self._sock.recv_into(self._buffer)
-                if not count:
-                    raise DirectCallError("the peer closed the connection")
-                self._unread += self._buffer[:count]
-        return frame
+    async def _receive(self, least_bytes: int) -> None:
+        """Wait until the kernel has so many bytes, or the connection ends. Then take what there is."""
+        if least_bytes != self._wakes_at_bytes and self._tcp is not None:
+            self._tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least_bytes)
+            self._wakes_at_bytes = least_bytes
+        await trio.lowlevel.wait_readable(self._sock.fileno())
+        try:
+            count = self._sock.recv_into(self._buffer)
+        except BlockingIOError:
+            return
+        if not count:
+            raise DirectCallError("the peer closed the connection")
+        self._unread += self._buffer[:count]
 
     def close(self) -> None:
         """End the connection, and a call that waits."""

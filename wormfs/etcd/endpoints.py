@@ -88,9 +88,9 @@ class EtcdEndpoints:
 
     async def call_directly(self, method: EtcdMethod[Reply], request: Any, timeout_s: float) -> Reply | None:
         """One try at the leader, as EtcdEndpoint.call_directly. Raises UncertainError."""
-        endpoint = self.best()
-        if self._leader is not None and self._leader[0].failed_at_s < self._leader[1]:
-            endpoint = endpoint if self._leader[0].address in self.avoided else self._leader[0]
+        endpoint, said_s = self._leader or (None, -inf)
+        if endpoint is None or endpoint.failed_at_s >= said_s or endpoint.address in self.avoided:
+            endpoint = self.best()
         began_s = trio.current_time()
         try:
             return await endpoint.call_directly(method, request, timeout_s=timeout_s, token=self._token or "")

@@ -3,13 +3,15 @@
 import pytest
 import trio
 
+from tests.support.clusters.etcd_members import EtcdMembers, make_certificates
 from tests.unit.rpc.test_etcd_client import options, shared_three, single, three, value_of  # noqa: F401
 from wormfs.etcd.channel import EtcdEndpoint
 from wormfs.etcd.client import EtcdClient
-from wormfs.etcd.direct import header_block
-from wormfs.etcd.types import compare_absent, get, put
+from wormfs.etcd.direct import DirectLink, header_block
+from wormfs.etcd.types import EtcdOptions, compare_absent, get, put
 
 pytestmark = pytest.mark.process
+WINDOW_UPDATE_BYTES = 13
 
 
 @pytest.fixture
@@ -76,3 +78,25 @@ async def test_transactions_at_the_same_time_get_their_own_replies(single, throu
         for key in (b"one", b"two"):
             nursery.start_soon(write, key)
     assert through_grpcio == []
+
+
+async def test_with_tls_a_lone_window_update_wakes_no_call(tmp_path, through_grpcio, monkeypatch):
+    """With TLS, etcd opens its window after each request of 4 KiB. An error must still wake the call."""
+    tls, reads, receive = make_certificates(tmp_path / "tls"), [], DirectLink._receive
+
+    async def noted(link, least_bytes):
+        before = len(link._unread)
+        await receive(link, least_bytes)
+        reads[-1].append(len(link._unread) - before)
+
+    monkeypatch.setattr(DirectLink, "_receive", noted)
+    with EtcdMembers(tmp_path / "etcd", tls=tls) as members:
+        async with EtcdClient(EtcdOptions(members.endpoints, tls, timeout_s=20)) as client:
+            await client.range(b"ready")
+            for length_bytes in [0, 4096, 50_000] * 10:
+                reads.append([])
+                await client.quick_txn([], [put(b"short", bytes(length_bytes))], [], timeout_s=20)
+            assert through_grpcio == []
+            assert WINDOW_UPDATE_BYTES not in [of_call[0] for of_call in reads]
+            with pytest.raises(Exception, match="key is not provided"):
+                await client.quick_txn([], [put(b"", b"x")], [], timeout_s=20)
