@@ -271,6 +271,9 @@ PLANTED: dict[str, Bug] = {
         Mastership, "is_sure", lambda mastership: not mastership.ended, ONE_WRITER, faults.MASTER_FROZEN
     ),
     "answers do not wait at all": Bug(EtcdLog, "confirm", _at_once, NAMES, faults.MASTER_DEPOSED),
+    "syncs are answered before the commit": Bug(
+        EtcdLog, "_confirmed", lambda log: log.last_sequence, CONTENT, faults.NO_FAULT
+    ),
     "replies forgotten": Bug(SqliteSessions, "put_reply", _forget, NAMES, faults.FAILOVERS),
     "replicas apply a change twice": Bug(
         replica, "apply_record", _apply_attributes_twice, NAMES, faults.MODES_CHANGED

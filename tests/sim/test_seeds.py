@@ -32,6 +32,7 @@ PLANTED_SEEDS = 20
 QUICKLY_FOUND = (
     "no epoch in the append's compares",
     "fsync saves nothing",
+    "syncs are answered before the commit",
     "lock rights are not recalled",
     "a file gets another's place in its pack",
 )

@@ -6,7 +6,6 @@ of their own.
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from random import Random
 from typing import Any, cast
 
@@ -55,6 +54,7 @@ from wormfs.metadata.operations import attributes, content, delegated, internal,
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state.sqlite_state import SqliteState
+from wormfs.rpc.deferred import Deferred
 from wormfs.rpc.map_deltas import SentPages
 from wormfs.rpc.methods import METHODS, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -328,7 +328,7 @@ class MasterService:
 
     async def _commit(
         self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None
-    ) -> filesystem_pb2.AttrReply:
+    ) -> filesystem_pb2.AttrReply | Deferred[filesystem_pb2.AttrReply]:
         if request.stripes and any(is_outdated(self.nodes, each) for each in request.stripes):
             await self._admission.admit(request.caller.session_id, context.connection)
             if self._machine.remembered(request) is None:
@@ -337,11 +337,21 @@ class MasterService:
             await self._pack_writers.check(context, request, request.stripes[0])
         reply: filesystem_pb2.AttrReply = await self._commit_plain(context, request, data)
         if request.sync:
-            with suppress(WormError):  # the commit is done; the client's Sync gets the error
+            try:
                 # Only Sync waits for a stripe. Its replacement needs the lease that a committing mount holds.
                 if all(each.inode != request.inode for each in self.delegated_queues.unflushed.not_durable()):
-                    await self._machine.log.wait_durable(self._machine.sequence)
                     reply.synced = True
+                    return await self._once_durable(context, reply)
+            except WormError:  # the commit is done; the client's Sync gets the error
+                reply.synced = False
+        return reply
+
+    async def _once_durable(self, context: RequestContext, reply: Reply) -> Reply | Deferred[Reply]:
+        """Let the reply leave when all entries so far are durable. Raises as EventLog.wait_durable."""
+        log, sequence = self._machine.log, self._machine.sequence
+        if log.waiters is not None and context.connection is not None and log.durable_sequence < sequence:
+            return Deferred(reply, log.waiters)
+        await log.wait_durable(sequence)
         return reply
 
     async def _read_changes(
@@ -375,7 +385,7 @@ class MasterService:
 
     async def _sync(
         self, context: RequestContext, request: metadata_pb2.SyncRequest, _: DataBuffer | None
-    ) -> types_pb2.Empty:
+    ) -> types_pb2.Empty | Deferred[types_pb2.Empty]:
         if request.session_id:
             # The session must have replayed its speculative replies before it may hear that its changes are
             # durable.
@@ -386,8 +396,7 @@ class MasterService:
                 (request.inode,) if request.HasField("inode") else held.opens,
                 lambda each: not request.inode and (each in held.opens or each in held.reads),
             )
-        await self._machine.log.wait_durable(self._machine.sequence)
-        return types_pb2.Empty()
+        return await self._once_durable(context, types_pb2.Empty())
 
     async def _close_files(
         self, context: RequestContext, request: metadata_pb2.CloseFilesRequest, _: DataBuffer | None

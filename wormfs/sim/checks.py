@@ -60,8 +60,10 @@ class LogWatcher:
             self.problems.append(f"entry {batch.first_sequence} was appended behind {len(self.entries)}")
         self.entries[batch.first_sequence - 1 :] = batch.entries
 
-    def answered(self, store: EtcdStore, node: str, epoch: int) -> None:
-        """A node answers a client, as master of that epoch."""
+    def answered(self, store: EtcdStore, node: str, epoch: int, durable: int = 0) -> None:
+        """A node answers a client, as master of that epoch. It says that the entry `durable` is in etcd."""
+        if durable > len(self.entries):
+            self.problems.append(f"{node} answers a sync of entry {durable}, etcd has {len(self.entries)}")
         kv = store.kvs.get(_FOLDER + b"leader")
         leader = replication_pb2.LeaderRecord.FromString(kv.value) if kv else None
         newest = _epoch(store)

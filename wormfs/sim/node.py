@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import trio
+from google.protobuf.message import Message
 
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.limits import INLINE_BUFFER_DEFAULT_BYTES
@@ -25,6 +26,7 @@ from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.node.node import run_node
 from wormfs.node.replica.etcd_health import EtcdHealth
+from wormfs.rpc.deferred import Deferred
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.settings.node import (
     ClusterConfig,
@@ -210,9 +212,22 @@ def _node_process() -> NodeProcess:
     return process
 
 
+class _NotedReply(Deferred[Message]):
+    """Calls `note` when it leaves."""
+
+    def __init__(self, reply: Deferred[Message], note: Callable[[], None]) -> None:
+        super().__init__(reply.message, reply.waiters)
+        self._note = note
+
+    def __call__(self, error: WormError | None) -> None:
+        if error is None:
+            self._note()
+        super().__call__(error)
+
+
 @contextmanager
-def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> Iterator[None]:
-    """Let nodes use this etcd. `answered` is called for each answer of a master to a client."""
+def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int, int], None]) -> Iterator[None]:
+    """Let nodes use this etcd. `answered` is as LogWatcher.answered, for each answer of a master."""
     open_replica, confirming = Replica.open, speculative_replies.confirming
     lead, follow = Replica.lead, Replica.follow
 
@@ -244,9 +259,12 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int], None]) -> I
             except UnavailableError:
                 raise
             except WormError:
-                answered(process.name, machine.epoch)
+                answered(process.name, machine.epoch, 0)
                 raise
-            answered(process.name, machine.epoch)
+            if isinstance(reply, Deferred):
+                durable = machine.log.last_sequence
+                return _NotedReply(reply, lambda: answered(process.name, machine.epoch, durable))
+            answered(process.name, machine.epoch, 0)
             return reply
 
         return answer

@@ -133,8 +133,8 @@ class World:
             sockets = SimSockets(network)
             nursery.start_soon(etcd.run)
 
-            def answered(node: str, epoch: int) -> None:
-                self._watcher.answered(etcd.store, node, epoch)
+            def answered(node: str, epoch: int, durable: int) -> None:
+                self._watcher.answered(etcd.store, node, epoch, durable)
 
             with faked_sockets(sockets), faked_surroundings(etcd, answered), shares.masters_with_keys():
                 nodes = self._make_nodes(etcd, sockets, nursery)

@@ -185,3 +185,63 @@ async def test_endless_requests_do_not_hold_a_transaction_back(world, nursery, a
         autojump_clock.jump(GATHER_S / 8)
     await world.step("take", 1)
     assert 1 < len(world.stored()) <= 1 + most
+
+
+def _wait(world, released):
+    """Append an entry, and wait for it without a task. `released` gets its number, or the error."""
+    sequence = world.log.last_sequence + 1
+    world.log.append(sequence, b"%d" % sequence)
+
+    def release(error):
+        released.append(error or sequence)
+
+    world.log.waiters.add(release)
+    return release
+
+
+async def test_a_commit_releases_its_own_waiters_and_no_later_ones(world):
+    released = []
+    _, gone, _ = [_wait(world, released) for _ in range(3)]
+    await trio.testing.wait_all_tasks_blocked()
+    _wait(world, released)
+    world.log.waiters.remove(gone)
+    await world.step("take", 0)
+    assert released == []
+    await world.step("answer", 0)
+    assert released == world.stored()[::2] == [1, 3]
+    await world.step("take", 1)
+    await world.step("answer", 1)
+    assert (released, len(world.requests)) == ([1, 3, 4], 2)
+
+
+async def test_waiters_are_released_only_while_the_mastership_is_sure(world):
+    released, world.is_prompt = [], True
+    world.mastership._valid_until_s = 0
+    _wait(world, released)
+    await trio.testing.wait_all_tasks_blocked()
+    assert (world.stored(), released) == ([1], [])
+    world.mastership._valid_until_s = float("inf")
+    world.mastership._notify()
+    await trio.testing.wait_all_tasks_blocked()
+    assert released == [1]
+
+
+async def test_the_end_of_the_mastership_fails_all_waiters_and_later_ones(world):
+    released = []
+    for _ in range(2):
+        _wait(world, released)
+    world.mastership.end("a test")
+    await trio.testing.wait_all_tasks_blocked()
+    world.log.waiters.add(released.append)
+    assert [type(each) for each in released] == [NotMasterError] * 3
+
+
+async def test_an_entry_behind_a_committed_one_lingers_for_its_whole_time(world, autojump_clock):
+    world.is_prompt = True
+    await world.send(1)
+    await trio.sleep(0.9 * LINGER_S)
+    world.log.append(2, b"2")
+    await trio.sleep(0.9 * LINGER_S)
+    assert world.stored() == [1]
+    await trio.sleep(0.2 * LINGER_S)
+    assert world.stored() == [1, 2]

@@ -165,6 +165,11 @@ class EmbeddedLog:
         """The last entry: the kernel has every appended entry, so a crash of this process loses none."""
         return self.last_sequence
 
+    @property
+    def waiters(self) -> None:
+        """None: the first task that waits makes the sync."""
+        return None
+
     def append(self, sequence: int, payload: bytes, session: int = 0) -> None:
         """Append the next entry to every copy."""
         self._add(sequence, payload)

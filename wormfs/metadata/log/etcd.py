@@ -16,7 +16,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, NoReturn, Protocol
 
 import trio
 
@@ -29,6 +29,7 @@ from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.embedded import EmbeddedLog
 from wormfs.metadata.log.etcd_keys import EtcdKeys, pack_batch
 from wormfs.metadata.log.port import MAINTENANCE, LogRecord
+from wormfs.metadata.log.waiters import CommitWaiters
 from wormfs.rpc.v1 import replication_pb2
 
 ENTRY_MAX_BYTES = 1 << 20
@@ -97,6 +98,8 @@ class EtcdLog:
         self._local = local
         self._client = client
         self._keys = keys
+        self._head_key, self._get_head = keys.head, [get(keys.head)]
+        self._same_epoch = compare_value(keys.epoch, str(mastership.epoch).encode())
         self._mastership = mastership
         self._head = head  # after the last batch that was sent
         self._sent: list[_Batch] = []  # not known to be in etcd
@@ -107,10 +110,13 @@ class EtcdLog:
         self._unsent = 0  # pending entries that are in no transaction yet, and their bytes
         self._unsent_bytes = 0
         self._waiting = 0  # tasks that wait until etcd has their entries
+        self.waiters = CommitWaiters(self._want_all, self._confirmed)
         self._is_crowded = False
-        self._wanted_sequence = 0  # entries up to this one do not linger
-        self._wanted = trio.Event()
         self._committed = local.last_sequence
+        self._wanted_sequence = self._committed  # the entries behind this one linger
+        self._lingering_until_s = 0.0
+        self._idle_senders = trio.lowlevel.ParkingLot()
+        self._is_packing = False  # a sender has the turn, and has not begun its transaction yet
         self._appended = trio.Event()
         self._moved = trio.Event()
         self._held_back = 0  # `settled` blocks that wait or run
@@ -145,7 +151,8 @@ class EtcdLog:
             raise TooLargeError(
                 f"a metadata change of {len(payload)} bytes; the log in etcd takes {ENTRY_MAX_BYTES}"
             )
-        if not self._unsent:
+        if sequence == self._wanted_sequence + 1:
+            self._lingering_until_s = trio.current_time() + LINGER_S
             self._appended.set()
         self._pending.append(LogRecord(sequence, payload))
         self._sessions.append(session)
@@ -187,9 +194,20 @@ class EtcdLog:
             self._waiting -= 1
 
     def _want(self, sequence: int) -> None:
-        if sequence > max(self._wanted_sequence, self.last_sequence - self._unsent):
-            self._wanted_sequence = sequence
-            self._wanted.set()
+        if sequence > self._wanted_sequence:
+            self._wanted_sequence = min(sequence, self.last_sequence)
+            self._wake_sender()
+
+    def _want_all(self) -> int:
+        self._want(sequence := self.last_sequence)
+        return sequence
+
+    def _confirmed(self) -> int:
+        if self._mastership.is_sure():
+            return self._committed
+        if self._mastership.ended:
+            raise self._not_master()
+        return -1
 
     async def _reach(self, sequence: int) -> None:
         while self._committed < sequence:
@@ -206,7 +224,7 @@ class EtcdLog:
 
     def hurry(self) -> None:
         """Send the pending entries without lingering."""
-        self._want(self.last_sequence)
+        self._want_all()
 
     async def confirm(self, *, hurry: bool = True) -> None:
         """Return when a reply may show the current state: etcd has all entries, this node is still master.
@@ -261,47 +279,60 @@ class EtcdLog:
 
     async def run(self) -> None:
         """Send entries to etcd until the mastership ends."""
-        turn = trio.Lock()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._wake_at_end)
-            for _ in range(TRANSACTIONS_AT_ONCE):
-                nursery.start_soon(self._send_batches, turn)
+        async with trio.open_nursery() as timers:
+            timers.start_soon(self._end_lingering)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._watch_mastership)
+                for _ in range(TRANSACTIONS_AT_ONCE):
+                    nursery.start_soon(self._send_batches)
+            timers.cancel_scope.cancel()
 
-    async def _wake_at_end(self) -> None:
-        while not self._mastership.ended:
-            await self._mastership.moved()
-        self._appended.set()
-        self._wanted.set()
-        self._notify()
+    async def _watch_mastership(self) -> None:
+        try:
+            while not self._mastership.ended:
+                await self._mastership.moved()
+                self.waiters.look()
+        finally:  # also if the role is cancelled first
+            self._idle_senders.unpark_all()
+            self._notify()
 
-    async def _send_batches(self, turn: trio.Lock) -> None:
+    async def _end_lingering(self) -> NoReturn:
         while True:
-            async with turn:
-                await self._wait_until_due()
-                if self._mastership.ended:
-                    return
-                batch = self._next_batch()
-                value = pack_batch(batch.records)
-                if self.quota is not None:
-                    await self.quota.admit(len(value))
+            if self._wanted_sequence >= self.last_sequence:
+                self._appended = trio.Event()
+                await self._appended.wait()
+            await trio.sleep_until(self._lingering_until_s)
+            if trio.current_time() >= self._lingering_until_s:
+                self.hurry()
+
+    def _is_due(self) -> bool:
+        """Whether a transaction is to begin now."""
+        is_wanted = self._wanted_sequence > self.last_sequence - self._unsent
+        return is_wanted and not self._is_packing and not (self._sent and self._is_crowded)
+
+    def _wake_sender(self) -> None:
+        """A sender that is busy looks by itself when its transaction ends."""
+        if self._is_due():
+            self._idle_senders.unpark()
+
+    async def _send_batches(self) -> None:
+        while not self._mastership.ended:
+            if not self._is_due():
+                await self._idle_senders.park()
+                continue
+            self._is_packing = True
+            if self._is_crowded and self._waiting:
+                await self._gather()
+            batch = self._next_batch()
+            value = pack_batch(batch.records)
+            if self.quota is not None:
+                await self.quota.admit(len(value))
+            self._is_packing = False
+            self._wake_sender()
             await self._commit(batch, value)
 
-    async def _wait_until_due(self) -> None:
-        """Wait for unsent entries, and then for more of them while no request needs them."""
-        if not self._unsent and not self._mastership.ended:
-            self._appended = trio.Event()
-            await self._appended.wait()
-        if self._wanted_sequence <= self.last_sequence - self._unsent and not self._mastership.ended:
-            self._wanted = trio.Event()
-            with trio.move_on_after(LINGER_S):
-                await self._wanted.wait()
-        while self._sent and self._is_crowded and not self._mastership.ended:
-            await self._moved.wait()
-        if self._is_crowded:
-            await self._gather()
-
     async def _gather(self) -> None:
-        """Let requests that have arrived already join the batch. A connection starts one in each turn."""
+        """Let requests join that have arrived. In each turn, a connection starts one that needs a task."""
         waiting, until_s = -1, trio.current_time() + GATHER_S
         while self._waiting > waiting and trio.current_time() < until_s:
             waiting = self._waiting
@@ -321,28 +352,29 @@ class EtcdLog:
         self._unsent_bytes -= size_bytes
         batch = _Batch(records, self._head, head_value(records[-1].sequence, self._mastership.epoch))
         self._head = batch.head
+        self._wanted_sequence = max(self._wanted_sequence, records[-1].sequence)
         self._sent.append(batch)
         return batch
 
     async def _commit(self, batch: _Batch, value: bytes) -> None:
-        keys, last = self._keys, batch.records[-1].sequence
-        same_head = compare_value(keys.head, batch.old_head) if batch.old_head else compare_absent(keys.head)
-        compares = [compare_value(keys.epoch, str(self._mastership.epoch).encode()), same_head]
-        changes = [put(keys.batch(last), value), put(keys.head, batch.head)]
+        key, last = self._head_key, batch.records[-1].sequence
+        same_head = compare_value(key, batch.old_head) if batch.old_head else compare_absent(key)
+        compares = [self._same_epoch, same_head]
+        changes = [put(self._keys.batch(last), value), put(key, batch.head)]
         refused, began_s = RepeatFilter(), trio.current_time()
         while self._committed < last and not self._mastership.ended:
             is_first = batch is self._sent[0]
             waited_s = trio.current_time() - began_s
             timeout_s = APPEND_TIMEOUT_S if waited_s < PATIENT_AFTER_S else PATIENT_AFTER_S
             try:
-                answer = await self._client.quick_txn(
-                    compares, changes, [get(keys.head)], timeout_s=timeout_s
-                )
-                found = [kv.value for each in answer.ranges for kv in each.kvs]
-                self._reached([batch.head] if answer.succeeded else found)
+                answer = await self._client.quick_txn(compares, changes, self._get_head, timeout_s=timeout_s)
+                if answer.succeeded:
+                    self._reached([batch.head])
+                    return
+                self._reached([kv.value for each in answer.ranges for kv in each.kvs])
                 if is_first and self._committed < last:
                     # A member with a damaged database may refuse what the others have done.
-                    self._reached([kv.value for kv in await self._client.agreed(keys.head)])
+                    self._reached([kv.value for kv in await self._client.agreed(key)])
             except (UnavailableError, EtcdFullError) as error:
                 # etcd may have done the transaction. The next try shows it: the head is ours by then.
                 if refused.is_news(error.message):
@@ -370,7 +402,7 @@ class EtcdLog:
 
     def _done(self, batch: list[LogRecord]) -> None:
         self.batch_count += 1
-        self._is_crowded = self._waiting >= CROWD
+        self._is_crowded = self._waiting + len(self.waiters) >= CROWD
         try:
             self._local.append_all(batch)
         except WormError as error:
@@ -379,15 +411,17 @@ class EtcdLog:
             self._mastership.end(f"its own copy of the log fails: {error.message}")
             self._sent.clear()
         self._committed = self._local.last_sequence
-        count = len(batch)
-        self._pending_of.subtract(self._sessions[:count])
-        self._pending_of = +self._pending_of
-        self._pending_bytes -= sum(len(record.payload) for record in batch)
-        del self._pending[:count], self._sessions[:count]
+        for record, session in zip(batch, self._sessions, strict=False):
+            self._pending_bytes -= len(record.payload)
+            self._pending_of[session] -= 1
+        del self._pending[: len(batch)], self._sessions[: len(batch)]
+        if not self._pending:  # at least once a second, see `settled`
+            self._pending_of.clear()
         self._notify()
         for listener in self.listeners:
             listener(batch)
 
     def _notify(self) -> None:
+        self.waiters.look()
         self._moved.set()
         self._moved = trio.Event()

@@ -4,6 +4,8 @@ from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
+from wormfs.rpc.deferred import Waiters
+
 MAINTENANCE = -1
 """Stands for a session in `append`: the entry is maintenance, see core.leases.ordering."""
 
@@ -29,6 +31,10 @@ class EventLog(Protocol):
     @property
     def settled_sequence(self) -> int:
         """Entries up to this one are not taken back by a crash of this process."""
+
+    @property
+    def waiters(self) -> Waiters | None:
+        """They are released when `wait_durable` and `confirm` would return. None: a task must call these."""
 
     def append(self, sequence: int, payload: bytes, session: int = 0) -> None:
         """Append the next entry. Replies that show it wait for `confirm`.

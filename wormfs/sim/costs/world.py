@@ -223,7 +223,7 @@ async def _run(
     def failed(_: SimNode, error: Exception) -> None:
         raise error
 
-    with faked_sockets(sockets), faked_surroundings(etcd, lambda _node, _epoch: None):
+    with faked_sockets(sockets), faked_surroundings(etcd, lambda *_: None):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(etcd.run)
             disks.append(SimDisk(HERE / "node-1", Random(f"{seed} disk")))

@@ -38,7 +38,7 @@ async def _run(seed: int, days: int, disks: list[SimDisk], time: Timeline) -> Ye
     def failed(node: SimNode, error: Exception) -> None:
         ended.append(f"{node.name} ended: {type(error).__name__}: {error}")
 
-    with faked_sockets(sockets), faked_surroundings(etcd, lambda _node, _epoch: None):
+    with faked_sockets(sockets), faked_surroundings(etcd, lambda *_: None):
         async with trio.open_nursery() as nursery:
 
             def make(kind: type[N]) -> N:

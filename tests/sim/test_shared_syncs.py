@@ -1,0 +1,169 @@
+"""Syncs that wait together, on three simulated servers: what they share, and what they do not."""
+
+from collections import Counter
+from contextlib import contextmanager
+
+import pytest
+import trio
+
+from tests.sim.test_hard_mounts import dirty, read, simulate
+from wormfs.client.master.kept_entries import KeptEntries
+from wormfs.core.limits import ROOT_INODE
+from wormfs.metadata.log.etcd import TRANSACTIONS_AT_ONCE
+from wormfs.rpc.stream_server import ServerConnection
+from wormfs.rpc.v1.event_pb2 import LogEntry
+from wormfs.sim.etcd import NAME as ETCD
+from wormfs.sim.seams import replaced
+
+WRITERS, ROUNDS = 16, 5
+
+
+def master_of(site):
+    return next(node for node in site.nodes if node.epoch)
+
+
+def log_of(site):
+    return master_of(site).replica.keeper.source
+
+
+def block(writer, turn):
+    return bytes([1 + writer, turn]) * 256
+
+
+async def open_files(site, mounts):
+    """One for each writer, past its first commit."""
+    files = []
+    for writer in range(WRITERS):
+        with site.on(fs := mounts[writer % len(mounts)]):
+            files.append((fs, await dirty(fs, b"%d" % writer, block(writer, 0))))
+            await fs.fsync(files[-1][1])
+    return files
+
+
+def start_writers(site, nursery, files, synced, rounds=ROUNDS):
+    async def append(writer, fs, handle):
+        for turn in range(1, 1 + rounds):
+            await fs.write(handle, turn * len(block(0, 0)), block(writer, turn))
+            await fs.fsync(handle)
+            synced[writer] += 1
+
+    for writer, (fs, handle) in enumerate(files):
+        with site.on(fs):
+            nursery.start_soon(append, writer, fs, handle)
+
+
+async def check_contents(site, rounds=ROUNDS):
+    found = await site.contents(*[b"%d" % writer for writer in range(WRITERS)])
+    assert found == [b"".join(block(each, turn) for turn in range(1 + rounds)) for each in range(WRITERS)]
+
+
+@contextmanager
+def counted():
+    """Handlers that wait in a task, and log entries that mounts must keep."""
+    counts, hand_over, keep = Counter(), ServerConnection._hand_over, KeptEntries.keep
+
+    def waits(*arguments):
+        counts["tasks"] += 1
+        hand_over(*arguments)
+
+    def keeps(kept, settled, first, entries):
+        counts["kept"] += len(entries)
+        return keep(kept, settled, first, entries)
+
+    with replaced(ServerConnection, "_hand_over", waits), replaced(KeptEntries, "keep", keeps):
+        yield counts
+
+
+@pytest.mark.parametrize("mount_count", [1, 4])
+def test_writers_share_transactions_and_need_no_tasks_and_no_kept_entries(mount_count):
+    async def story(site, fs):
+        files = await open_files(site, [fs, *[await site.mount() for _ in range(mount_count - 1)]])
+        log = log_of(site)
+        transactions, entries = log.batch_count, log.last_sequence
+        with counted() as counts:
+            async with trio.open_nursery() as nursery:
+                start_writers(site, nursery, files, Counter())
+        assert log.last_sequence - entries == WRITERS * ROUNDS
+        assert log.batch_count - transactions <= (1 + TRANSACTIONS_AT_ONCE) * ROUNDS
+        assert counts["tasks"] < WRITERS  # of the nodes' own requests
+        assert counts["kept"] == 0
+        await check_contents(site)
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("fault", ["kill", "power", "deposed", "connection"])
+@pytest.mark.parametrize("etcd_has_them", [False, True])
+def test_waiting_syncs_are_done_once_after_a_fault(fault, etcd_has_them):
+    async def story(site, fs):
+        files, synced = await open_files(site, [fs, await site.mount()]), Counter()
+        master, log = master_of(site), log_of(site)
+        before = log.last_sequence
+        link = (ETCD, master.name) if etcd_has_them else (master.name, ETCD)
+        site.network.cut(*link)
+        async with trio.open_nursery() as nursery:
+            start_writers(site, nursery, files, synced, rounds=1)
+            await trio.sleep(0.5)
+            assert (len(log.waiters), synced) == (WRITERS, Counter())
+            if fault == "connection":
+                fs.session.link.give_up_connection()
+                await trio.sleep(0.1)
+                assert len(log.waiters) == WRITERS // 2
+            elif fault == "deposed":
+                await trio.sleep(10)
+                assert len(log.waiters) == 0
+            else:
+                master.crash(power=fault == "power")
+                await master.start()
+            site.network.mend(*link)
+        written = [
+            event.file_written.inode
+            for record in log_of(site).read(before)
+            for event in LogEntry.FromString(record.payload).events
+            if event.HasField("file_written")
+        ]
+        assert sorted(written) == sorted(handle.inode for _, handle in files)
+        site.crash()
+        await site.start()
+        await check_contents(site, rounds=1)
+
+    simulate(story)
+
+
+def test_a_sync_of_a_directory_waits_for_the_commit_of_its_names():
+    async def story(site, fs):
+        link, done = (master_of(site).name, ETCD), trio.Event()
+        await fs.fsync(handle := await dirty(fs, b"old", b"bytes"))
+
+        async def sync():
+            await fs.fsync_directory(ROOT_INODE)
+            done.set()
+
+        site.network.cut(*link)
+        await fs.rename(ROOT_INODE, b"old", ROOT_INODE, b"new", 0)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(sync)
+            await trio.sleep(0.5)
+            assert not done.is_set()
+            site.network.mend(*link)
+        assert log_of(site).durable_sequence == log_of(site).last_sequence
+        await fs.release(handle)
+        assert await read(fs, b"new") == b"bytes"
+
+    simulate(story)
+
+
+def test_a_sync_that_waits_for_a_recall_holds_up_no_other():
+    async def story(site, fs):
+        files, synced, reader = await open_files(site, [fs]), Counter(), await site.mount()
+        await fs.write(files[0][1], 0, block(0, 0))
+        await fs.fsync(files[0][1])
+        with site.on(reader):
+            await reader.lookup(ROOT_INODE, b"0")
+        async with trio.open_nursery() as nursery, site.cut_off(reader):
+            start_writers(site, nursery, files, synced)
+            await trio.sleep(1)
+            assert [synced[writer] for writer in range(WRITERS)] == [0] + [ROUNDS] * (WRITERS - 1)
+        await check_contents(site)
+
+    simulate(story)
