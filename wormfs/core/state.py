@@ -160,6 +160,10 @@ class ContentView(Protocol):
     def inline_spans(self, inode: int, start_bytes: int, end_bytes: int) -> list[Span]:
         """Inline ranges that begin in [start, end), in order."""
 
+    @property
+    def all_inline_bytes(self) -> int:
+        """Bytes of the inline ranges of all files. Costs nothing."""
+
     def inline_bytes(self, inode: int, start_bytes: int, end_bytes: int) -> int:
         """Bytes of all inline ranges that begin in [start, end)."""
 

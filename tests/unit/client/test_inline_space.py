@@ -2,10 +2,12 @@
 
 import pytest
 
+from tests.support.work import Work, sizes
 from tests.unit.core.content.test_writing import FileWorld
 from wormfs.client.content.flush_plan import InlineSpace
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.pieces import DirtyStripe, Piece
+from wormfs.core.content.writing import decide_commit_write
 from wormfs.core.errors import InvalidError
 from wormfs.core.layout.file_map import WrittenStripe
 from wormfs.core.limits import INLINE_MAX_BYTES, PAGE_INLINE_MAX_BYTES, SCATTERED_MAX_BYTES
@@ -88,3 +90,27 @@ def test_what_no_stripe_lies_below_is_no_scattered_write() -> None:
     world = BothSides(1)
     assert not InlineSpace(world.client).allows(1, INLINE_MAX_BYTES + 1, 1)
     assert InlineSpace(world.client).allows(1, INLINE_MAX_BYTES, 1)
+
+
+def test_a_full_page_takes_overwrites_and_no_byte_more() -> None:
+    world = BothSides(56)
+    for number in range(PIECES):
+        world.commit(list(range(56)), number)
+    assert world.state.content.all_inline_bytes == PAGE_INLINE_MAX_BYTES
+    world.write(inline=[InlineRange(100, b"over")])
+    with pytest.raises(InvalidError, match=f"{SCATTERED_MAX_BYTES + 1} inline bytes over stripe 0"):
+        world.write(inline=[InlineRange(INLINE_MAX_BYTES - 3, b"over")])
+    assert world.state.content.all_inline_bytes == PAGE_INLINE_MAX_BYTES
+
+
+def test_a_write_costs_nothing_for_the_inline_data_of_other_stripes() -> None:
+    work = Work()
+    for count in sizes(1):
+        world = BothSides(1 + count)
+        world.commit([0], 0)
+        for number in range(PIECES):
+            world.commit(list(range(1, 1 + count)), number)
+        more = [InlineRange(2 * INLINE_MAX_BYTES, b"more")]
+        with work.counting(world.state.connection):
+            decide_commit_write(world.state, world.next(), session_id=0, inode=world.inode, inline=more)
+    work.assert_flat()

@@ -58,6 +58,7 @@ class _RangeEdit:
         self._content = content
         self._inode = inode
         self.old: dict[int, int] = dict(spans)  # rows that stay: their lengths by offset
+        self.before_bytes = sum(self.old.values())
         self.new: dict[int, InlineData] = {}
         self.given: dict[int, InlineRange] = {}  # as the writer sent them
         self.removed: list[Span] = []
@@ -128,7 +129,8 @@ class _RangeEdit:
     @property
     def total_bytes(self) -> int:
         """Bytes of all inline ranges in the range."""
-        return sum(self.old.values()) + sum(map(len, self.new.values()))
+        removed_bytes = sum([span.length_bytes for span in self.removed])
+        return self.before_bytes - removed_bytes + sum(map(len, self.new.values()))
 
 
 def inline_limit_bytes(stripe_bytes: int) -> int:
@@ -139,23 +141,25 @@ def inline_limit_bytes(stripe_bytes: int) -> int:
 def _check_inline_data_left(
     view: StateView, before: Inode, event: FileWritten, edits: Mapping[int, _RangeEdit]
 ) -> None:
-    """Raise InvalidError when a stripe's range or a page of the map would have too much inline data."""
-    pages = set()
+    """Raise InvalidError when a stripe's range or a page of the map would get too much inline data."""
+    content, pages = view.content, set()
     for index, edit in edits.items():
-        if edit.total_bytes <= INLINE_MAX_BYTES:
+        total_bytes = edit.total_bytes
+        if total_bytes <= max(INLINE_MAX_BYTES, edit.before_bytes):
             continue
         pages.add(index // FILE_MAP_PAGE_DEFAULT)
-        stripe = view.content.stripe(before.inode, index)
-        # Compaction may have replaced the stripe that the writer knows by patches.
-        patched_bytes = patches_end_bytes(
-            view.content.patches(before.inode, index, index + 1).get(index, b"")
-        )
-        if edit.total_bytes > inline_limit_bytes(max(patched_bytes, stripe.valid_bytes if stripe else 0)):
-            raise InvalidError.at(before.inode, f"{edit.total_bytes} inline bytes over stripe {index}")
+        stripe = content.stripe(before.inode, index)
+        if total_bytes > inline_limit_bytes(stripe.valid_bytes if stripe else 0):
+            # Compaction may have replaced the stripe that the writer knows by patches.
+            packed = content.patches(before.inode, index, index + 1).get(index, b"")
+            if total_bytes > inline_limit_bytes(patches_end_bytes(packed)):
+                raise InvalidError.at(before.inode, f"{total_bytes} inline bytes over stripe {index}")
+    left_bytes = PAGE_INLINE_MAX_BYTES - sum([len(inline_range.data) for inline_range in event.extents])
+    if min(before.allocated_bytes, content.all_inline_bytes) <= left_bytes:
+        return  # a page may have thousands of rows to add up
     page_bytes = before.stripe_size_bytes * FILE_MAP_PAGE_DEFAULT
     for page in pages:
-        held_bytes = view.content.inline_bytes(before.inode, page * page_bytes, (page + 1) * page_bytes)
-        if held_bytes + sum(len(inline_range.data) for inline_range in event.extents) > PAGE_INLINE_MAX_BYTES:
+        if content.inline_bytes(before.inode, page * page_bytes, (page + 1) * page_bytes) > left_bytes:
             raise InvalidError.at(before.inode, f"too many inline bytes on page {page} of its map")
 
 

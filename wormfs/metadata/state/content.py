@@ -270,6 +270,11 @@ class SqliteContent:
         """Inline ranges that begin in [start, end), in order."""
         return list(map(make_span, self._select(EXTENTS, _SPANS, inode, start_bytes, end_bytes)))
 
+    @property
+    def all_inline_bytes(self) -> int:
+        """Bytes of the inline ranges of all files."""
+        return self._head.numbers["inline_bytes"]
+
     def inline_bytes(self, inode: int, start_bytes: int, end_bytes: int) -> int:
         """Bytes of all inline ranges that begin in [start, end)."""
         query = f"SELECT coalesce(sum(length_bytes), 0) {_IN_RANGE}"
