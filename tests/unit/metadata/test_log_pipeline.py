@@ -245,3 +245,18 @@ async def test_an_entry_behind_a_committed_one_lingers_for_its_whole_time(world,
     assert world.stored() == [1]
     await trio.sleep(0.2 * LINGER_S)
     assert world.stored() == [1, 2]
+
+
+async def test_waiters_without_tasks_that_arrive_together_share_one_transaction(world, autojump_clock):
+    released = []
+    for _ in range(CROWD):
+        _wait(world, released)
+    await trio.testing.wait_all_tasks_blocked()
+    await world.step("take", 0)
+    await world.step("answer", 0)
+    world.is_prompt = True
+    for _ in range(20):
+        _wait(world, released)
+        await trio.lowlevel.checkpoint()
+    await trio.testing.wait_all_tasks_blocked()
+    assert (len(world.requests), len(released)) == (2, CROWD + 20)

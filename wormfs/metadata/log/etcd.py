@@ -305,6 +305,10 @@ class EtcdLog:
             if trio.current_time() >= self._lingering_until_s:
                 self.hurry()
 
+    @property
+    def _waiter_count(self) -> int:
+        return self._waiting + len(self.waiters)
+
     def _is_due(self) -> bool:
         """Whether a transaction is to begin now."""
         is_wanted = self._wanted_sequence > self.last_sequence - self._unsent
@@ -321,7 +325,7 @@ class EtcdLog:
                 await self._idle_senders.park()
                 continue
             self._is_packing = True
-            if self._is_crowded and self._waiting:
+            if self._is_crowded:
                 await self._gather()
             batch = self._next_batch()
             value = pack_batch(batch.records)
@@ -332,10 +336,10 @@ class EtcdLog:
             await self._commit(batch, value)
 
     async def _gather(self) -> None:
-        """Let requests join that have arrived. In each turn, a connection starts one that needs a task."""
+        """Let requests that have arrived already join the batch. A connection starts only a few a turn."""
         waiting, until_s = -1, trio.current_time() + GATHER_S
-        while self._waiting > waiting and trio.current_time() < until_s:
-            waiting = self._waiting
+        while self._waiter_count > waiting and trio.current_time() < until_s:
+            waiting = self._waiter_count
             for _ in range(_GATHER_TURNS):
                 await trio.lowlevel.checkpoint()
 
@@ -402,7 +406,7 @@ class EtcdLog:
 
     def _done(self, batch: list[LogRecord]) -> None:
         self.batch_count += 1
-        self._is_crowded = self._waiting + len(self.waiters) >= CROWD
+        self._is_crowded = self._waiter_count >= CROWD
         try:
             self._local.append_all(batch)
         except WormError as error:
