@@ -54,7 +54,7 @@ from wormfs.metadata.operations import attributes, content, delegated, internal,
 from wormfs.metadata.operations.index import OPERATIONS
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state.sqlite_state import SqliteState
-from wormfs.rpc.deferred import Deferred
+from wormfs.rpc.deferred import DeferredReply
 from wormfs.rpc.map_deltas import SentPages
 from wormfs.rpc.methods import METHODS, Reply, Request
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
@@ -328,7 +328,7 @@ class MasterService:
 
     async def _commit(
         self, context: RequestContext, request: metadata_pb2.CommitWriteRequest, data: DataBuffer | None
-    ) -> filesystem_pb2.AttrReply | Deferred[filesystem_pb2.AttrReply]:
+    ) -> filesystem_pb2.AttrReply | DeferredReply[filesystem_pb2.AttrReply]:
         if request.stripes and any(is_outdated(self.nodes, each) for each in request.stripes):
             await self._admission.admit(request.caller.session_id, context.connection)
             if self._machine.remembered(request) is None:
@@ -346,11 +346,11 @@ class MasterService:
                 reply.synced = False
         return reply
 
-    async def _once_durable(self, context: RequestContext, reply: Reply) -> Reply | Deferred[Reply]:
+    async def _once_durable(self, context: RequestContext, reply: Reply) -> Reply | DeferredReply[Reply]:
         """Let the reply leave when all entries so far are durable. Raises as EventLog.wait_durable."""
         log, sequence = self._machine.log, self._machine.sequence
         if log.waiters is not None and context.connection is not None and log.durable_sequence < sequence:
-            return Deferred(reply, log.waiters)
+            return DeferredReply(reply, log.waiters)
         await log.wait_durable(sequence)
         return reply
 
@@ -385,7 +385,7 @@ class MasterService:
 
     async def _sync(
         self, context: RequestContext, request: metadata_pb2.SyncRequest, _: DataBuffer | None
-    ) -> types_pb2.Empty | Deferred[types_pb2.Empty]:
+    ) -> types_pb2.Empty | DeferredReply[types_pb2.Empty]:
         if request.session_id:
             # The session must have replayed its speculative replies before it may hear that its changes are
             # durable.

@@ -19,7 +19,7 @@ from wormfs.core.auth.capabilities import MAC_BYTES, Purpose, is_genuine, make_m
 from wormfs.core.auth.rights import CapabilityKey
 from wormfs.core.errors import UnavailableError
 from wormfs.metadata.machine.machine import Machine
-from wormfs.rpc.deferred import Deferred
+from wormfs.rpc.deferred import DeferredReply
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
 from wormfs.rpc.v1 import metadata_pb2
 
@@ -50,7 +50,7 @@ def confirming(
             if speculative is None or not speculative(context, request, None):
                 await machine.log.confirm(hurry=hurry)
             raise
-        if isinstance(reply, Deferred):  # the log releases it
+        if isinstance(reply, DeferredReply):  # the log releases it
             return reply
         if speculative is None or not speculative(context, request, reply):
             await machine.log.confirm(hurry=hurry)

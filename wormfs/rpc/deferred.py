@@ -1,7 +1,7 @@
 """Replies that wait for an event without a task of their own.
 
 A handler that waits keeps its task, and another task must take over the connection. That costs more than many
-a request. A handler whose reply is complete returns it as a Deferred instead, and the connection reads on.
+a request. A handler whose reply is complete returns a DeferredReply instead, and the connection reads on.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,7 @@ class Waiters(Protocol):
         """Never call it. Does nothing if it was called."""
 
 
-class Deferred[Reply: Message]:
+class DeferredReply[Reply: Message]:
     """A handler's reply that leaves when `waiters` release it. Only for requests that have a connection.
 
     Until then it counts among the connection's requests under way. The client's cancellation drops it, and so

@@ -40,7 +40,7 @@ from wormfs.core.timings import Timing
 from wormfs.core.wording import plain_reason
 from wormfs.rpc import unauthenticated
 from wormfs.rpc.admission import Admission, admit, is_local_grpc, is_meeting, relay_grpc
-from wormfs.rpc.deferred import Deferred
+from wormfs.rpc.deferred import DeferredReply
 from wormfs.rpc.errors_wire import to_reply
 from wormfs.rpc.frames import (
     HELD_BACK,
@@ -148,7 +148,7 @@ class ServerConnection:
         self._carries_chunks = False  # the reader has yet to act on that
         self._registry = registry
         self._context = RequestContext(self, "stream", principal)
-        self._in_flight: dict[int, trio.CancelScope | Deferred[Any]] = {}  # requests that wait
+        self._in_flight: dict[int, trio.CancelScope | DeferredReply[Any]] = {}  # requests that wait
         self._data_bytes = 0  # raw data held by handlers
         self._finished: trio.Event | None = None  # set when a handler ends
         self._spares: list[trio.lowlevel.Task] = []  # parked, each can become the reader
@@ -341,12 +341,12 @@ class ServerConnection:
             self._answer_error(request_id, buffer, now=False)
             return False
         self._data_bytes += data_bytes
-        reply: _Reply | Deferred[Any] | WormError | None = None
+        reply: _Reply | DeferredReply[Any] | WormError | None = None
         timing, began_s = self._registry.timings[entry.method.short_name], perf_counter()
         try:
             coroutine = entry.handler(self._context, request, buffer)
             answer = await self._drive(coroutine, request_id, scope, timeout_ms)
-            if isinstance(answer, Deferred):
+            if isinstance(answer, DeferredReply):
                 reply = answer
             else:
                 held_back = HELD_BACK if request_id in self._in_flight else 0
@@ -357,11 +357,11 @@ class ServerConnection:
         except BaseExceptionGroup as group:
             raise only_cancelled(group, entry.method.name, self.principal) from None
         finally:
-            if not isinstance(reply, Deferred):
+            if not isinstance(reply, DeferredReply):
                 timing.add(perf_counter() - began_s)
             self._data_bytes -= data_bytes
             waited = self._ended(request_id)
-        if isinstance(reply, Deferred):
+        if isinstance(reply, DeferredReply):
             self._in_flight[request_id] = reply
             reply.begin(partial(self._end_deferred, request_id, timing, began_s))
         else:

@@ -26,7 +26,7 @@ from wormfs.node.monitoring.service import MonitoringService
 from wormfs.node.monitoring.shared_ledger import SharedLedger
 from wormfs.node.node import run_node
 from wormfs.node.replica.etcd_health import EtcdHealth
-from wormfs.rpc.deferred import Deferred
+from wormfs.rpc.deferred import DeferredReply
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.settings.node import (
     ClusterConfig,
@@ -212,10 +212,10 @@ def _node_process() -> NodeProcess:
     return process
 
 
-class _NotedReply(Deferred[Message]):
+class _NotedReply(DeferredReply[Message]):
     """Calls `note` when it leaves."""
 
-    def __init__(self, reply: Deferred[Message], note: Callable[[], None]) -> None:
+    def __init__(self, reply: DeferredReply[Message], note: Callable[[], None]) -> None:
         super().__init__(reply.message, reply.waiters)
         self._note = note
 
@@ -261,7 +261,7 @@ def faked_surroundings(etcd: SimEtcd, answered: Callable[[str, int, int], None])
             except WormError:
                 answered(process.name, machine.epoch, 0)
                 raise
-            if isinstance(reply, Deferred):
+            if isinstance(reply, DeferredReply):
                 durable = machine.log.last_sequence
                 return _NotedReply(reply, lambda: answered(process.name, machine.epoch, durable))
             answered(process.name, machine.epoch, 0)

@@ -9,7 +9,7 @@ import trio
 from tests.unit.rpc.conftest import ECHO, SLOW, WAITS, Server, unix_address
 from wormfs.core.errors import DeadlineError, NoSpaceError, UnavailableError, WormError
 from wormfs.rpc import stream_server
-from wormfs.rpc.deferred import Deferred
+from wormfs.rpc.deferred import DeferredReply
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import filesystem_pb2 as pb
@@ -37,11 +37,11 @@ class Site:
 
     async def _slow(self, context, request, _):
         self.served = context.connection
-        return Deferred(pb.ReadLinkReply(target=b"%d" % request.inode), self)
+        return DeferredReply(pb.ReadLinkReply(target=b"%d" % request.inode), self)
 
     async def _waits(self, _context, request, _):
         await trio.lowlevel.checkpoint()
-        return Deferred(pb.AttrReply(sequence=request.parent), self)
+        return DeferredReply(pb.AttrReply(sequence=request.parent), self)
 
     async def ask(self, number, timeout_s=LIMIT_S):
         try:
