@@ -181,7 +181,7 @@ class ChunkStore:
             lane.writes.let_threads_write(server, partial(self.forget, number), defers=defers)
 
     async def end_threads_puts(self) -> None:
-        """Leave all further puts to `put`, and wait for the answers to those that the threads have written."""
+        """Leave all further puts to `put`, and wait until the threads have answered theirs."""
         for lane, tickets in [(lane, lane.writes.end_threads_puts()) for lane in self._lanes.values()]:
             if tickets:
                 with suppress(WormError):
