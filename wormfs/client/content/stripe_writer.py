@@ -65,6 +65,8 @@ _FIRST_TRY_SHARE = 2 / 3
 _REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
 _Purpose: TypeAlias = int | PackKind
 """What placements are for: a file, by its inode, or packs."""
+Assemble: TypeAlias = Callable[[types_pb2.Stripe, list[chunk_pb2.PutChunkRequest]], Awaitable[bool]]
+"""Has a node that holds a stripe's data make all its chunks durable. False: nothing was sent."""
 
 
 @dataclass(slots=True)
@@ -101,6 +103,7 @@ class _Attempt:
     frees_space: bool  # it replaces at least as many bytes on its disks
     defers_flush: bool
     may_go_whole: bool = False  # to a server that makes the parity
+    assemble: Assemble | None = None
 
 
 class StripeWriter:
@@ -177,9 +180,11 @@ class StripeWriter:
         length_bytes: int,
         key: ShareKey | None,
         index: int = PACK_INDEX,
+        assemble: Assemble | None = None,
     ) -> types_pb2.Stripe:
         """As `store`, placed as a pack. `inode`: one of its files, which the master need not know."""
-        return await self._store(kind, inode, index, kind.stripe_size_bytes, buffer, length_bytes, key)
+        size_bytes = kind.stripe_size_bytes
+        return await self._store(kind, inode, index, size_bytes, buffer, length_bytes, key, None, assemble)
 
     async def _store(
         self,
@@ -191,6 +196,7 @@ class StripeWriter:
         length_bytes: int,
         key: ShareKey | None,
         deferral: Deferral | None = None,
+        assemble: Assemble | None = None,
     ) -> types_pb2.Stripe:
         deadline_s = trio.current_time() + self._options.deadline_s
         # Overlays are read in tiny pieces, and their bytes are compressed when they are compacted.
@@ -214,6 +220,7 @@ class StripeWriter:
                 frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
                 defers_flush=deferral is not None and not deferral.written.is_set(),
                 may_go_whole=may_go_whole,
+                assemble=assemble,
             )
             try:
                 run = partial(put, attempt, buffer)
@@ -468,13 +475,14 @@ class StripeWriter:
     ) -> bool:
         """Have a server make the parity, if that is quicker. False: nothing was sent."""
         is_long = 2 * attempt.stripe.length_bytes > attempt.stripe_size_bytes
-        if not is_long or not attempt.may_go_whole or attempt.frees_space:
-            return False
-        if (server := self._server_parity.server_for(attempt.stripe)) is None:
+        if not attempt.may_go_whole or attempt.frees_space:
             return False
         began_s, longest_s = trio.current_time(), _FIRST_TRY_SHARE * self._options.deadline_s
         try:
-            failures.tickets = await self._server_parity.put(server, puts, data, longest_s)
+            if attempt.assemble is None or not await attempt.assemble(attempt.stripe, puts):
+                if not is_long or (server := self._server_parity.server_for(attempt.stripe)) is None:
+                    return False
+                failures.tickets = await self._server_parity.put(server, puts, data, longest_s)
         except WormError as error:
             failures.disks, failures.refused = list(attempt.stripe.disks), True
             failures.whole_s = trio.current_time() - began_s
