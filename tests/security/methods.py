@@ -7,7 +7,8 @@ FOR_ALL = {
 FOR_BOUND_MACHINES = {
     **FOR_ALL,
     # Nodes ask for a capability, which the master gives out with the stripes of a file.
-    "Chunks": "Echo FlushChunks GetChunk PutChunk PutStripe",
+    # Held files have secret names, and count against a limit for the identity.
+    "Chunks": "Echo FlushChunks GetChunk HoldFile PutChunk PutPack PutStripe ReleaseFiles",
     # Addresses, disks and free space: clients need them to reach the chunks.
     # FindShare names only a granted share.
     "Cluster": "GetClusterMap FindShare",

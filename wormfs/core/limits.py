@@ -38,7 +38,7 @@ A file no longer than this lives wholly inside the metadata.
 INLINE_BUFFER_DEFAULT_BYTES = 64 << 20
 """The bound on the inline data of a whole cluster that waits for the drain."""
 MOUNT_PACKED_MAX_BYTES = 2 << 20
-"""A mount puts new files up to this length into packs. Longer ones gain nothing: the master gets a copy."""
+"""A mount puts new files up to this length into packs. The log must take them if their pack does not come."""
 DELEGATED_STRIPES_MAX = 8
 """A delegated command commits a new file with at most so many stripes of its own."""
 DELEGATED_PART_MAX_BYTES = 768 * 1024
@@ -72,6 +72,10 @@ NAMES_END = b"\xff" * (NAME_MAX_BYTES + 1)
 """Sorts behind every name."""
 PACK_WAIT_S = 4.0
 """How long the master waits for the pack of a file that a mount has closed."""
+HELD_FILE_MAX_BYTES = 2 * MOUNT_PACKED_MAX_BYTES
+"""What a node holds of one closed file. Encryption makes a file longer."""
+HELD_SECRET_BYTES = 16
+"""Of the random name under which nodes hold the files of a mount."""
 UNCONFIRMED_MAX = 1024
 """A mount has at most so many unconfirmed delegated commands. With 256, a writer was a seventh slower."""
 BOUND_MESSAGE_MAX_BYTES = 4 << 20

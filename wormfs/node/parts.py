@@ -21,6 +21,7 @@ from wormfs.node.chunks.disk_records import DiskRecords
 from wormfs.node.chunks.disks import NodeDisks
 from wormfs.node.chunks.drain import Drain
 from wormfs.node.chunks.forwarding import StripeForwarder
+from wormfs.node.chunks.held_files import HeldFiles
 from wormfs.node.chunks.own_disks import OwnDisksService
 from wormfs.node.chunks.service import ChunkService
 from wormfs.node.config_copy import ConfigCopy
@@ -133,6 +134,8 @@ class NodeParts:
         self._chunks.register(self.registry)
         self._forwarder = StripeForwarder(self._chunks, self.pool, lambda: self.seeds)
         self._forwarder.register(self.registry)
+        self.held_files = HeldFiles(self._forwarder, self.pool)
+        self.held_files.register(self.registry)
         CatalogService(lambda: self.store, self.pool).register(self.registry)
 
     def renewed(self) -> NodeParts:
@@ -189,6 +192,7 @@ class NodeParts:
             nursery.start_soon(self.log_members.run)
         nursery.start_soon(self.gateway.run)
         nursery.start_soon(self._forwarder.run)
+        nursery.start_soon(self.held_files.run)
         await self.monitoring.start(nursery)
         nursery.start_soon(self.settings.keep_saved)
         nursery.start_soon(self.settings.follow, self._configure)

@@ -36,7 +36,7 @@ PUSHED_WITH_REPLY = frozenset({number_of(metadata_pb2.KeepEntries.DESCRIPTOR.ful
 """These messages belong to the reply that follows them: a client does not count them as pushes."""
 NOTICES = frozenset((METADATA_TELL_OWN.number, METADATA_RECALL_DONE.number))  # noqa: F405
 """The methods that may be sent without asking for a reply."""
-_WRITE_CHUNKS = CHUNKS_PUT_CHUNK, CHUNKS_PUT_STRIPE, CHUNKS_FORWARD_CHUNK  # noqa: F405
+_WRITE_CHUNKS = CHUNKS_PUT_CHUNK, CHUNKS_PUT_STRIPE, CHUNKS_FORWARD_CHUNK, CHUNKS_HOLD_FILE  # noqa: F405
 MOVE_CHUNKS = frozenset(each.number for each in (*_WRITE_CHUNKS, CHUNKS_GET_CHUNK, REBUILDS_READ_CHUNKS))  # noqa: F405
 """A connection that has called one of these will mostly carry chunks."""
 SERVED_IN_THREADS = CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK, CHUNKS_FORWARD_CHUNK  # noqa: F405

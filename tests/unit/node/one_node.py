@@ -20,6 +20,8 @@ from wormfs.metadata import upkeep
 from wormfs.metadata.machine.machine import Machine
 from wormfs.node.chunks.catalog_service import CatalogService
 from wormfs.node.chunks.drain import Drain
+from wormfs.node.chunks.forwarding import StripeForwarder
+from wormfs.node.chunks.held_files import HeldFiles
 from wormfs.node.chunks.service import ChunkService
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_server import serve_streams
@@ -72,6 +74,7 @@ class OneNode:
     nursery: trio.Nursery
     rounds: Rounds
     registry: Registry
+    held: HeldFiles
 
     def make_file(self, name: bytes = b"file") -> tuple[int, int]:
         """An empty file, and a session to write it in."""
@@ -187,14 +190,17 @@ async def one_node(
     store = ChunkStore(disks, cluster_id=machine.cluster.id)
     registry = Registry()
     damaged: list[tuple[int, ChunkKey]] = []
-    ChunkService(lambda: store, store.pool, Drain(), lambda disk, key: damaged.append((disk, key))).register(
-        registry
-    )
+    chunks = ChunkService(lambda: store, store.pool, Drain(), lambda disk, key: damaged.append((disk, key)))
+    chunks.register(registry)
+    forwarder = StripeForwarder(chunks, store.pool, lambda: addresses)
+    held = HeldFiles(forwarder, store.pool)
+    held.register(registry)
     CatalogService(lambda: store, store.pool).register(registry)
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(upkeep.run, machine.keeper)
             await nursery.start(store.run)
+            nursery.start_soon(forwarder.run)
             await nursery.start(serve_streams, registry, addresses)
             keys = ClusterKeys(folder / "security")
             master = MasterService(
@@ -209,7 +215,18 @@ async def one_node(
             links = NodeLinks(nodes, nursery)
             copier = StripeCopier(links, machine.cluster.id)
             yield OneNode(
-                machine, nodes, master, links, copier, store, disks, damaged, nursery, Rounds(), registry
+                machine,
+                nodes,
+                master,
+                links,
+                copier,
+                store,
+                disks,
+                damaged,
+                nursery,
+                Rounds(),
+                registry,
+                held,
             )
             nursery.cancel_scope.cancel()
     finally:

@@ -5,7 +5,7 @@ nodes come from this node's own cluster map, so a client cannot make it connect 
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from math import inf
 
@@ -15,7 +15,7 @@ from wormfs.client.content.computing import compute
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import StripeCodec, get_codec
-from wormfs.core.auth.access import Permission
+from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import DeadlineError, InvalidError, RefusedError, UnavailableError, WormError
 from wormfs.core.limits import FORWARDED_STRIPE_MAX_BYTES
 from wormfs.node.chunks.service import ChunkService
@@ -78,15 +78,26 @@ class StripeForwarder:
         self, context: RequestContext, request: chunk_pb2.PutStripeRequest, data: DataBuffer | None
     ) -> chunk_pb2.PutStripeReply:
         content = memoryview(request.data) if data is None else data.data
-        codec = _codec_of(request, len(content))
+        return await self.store(context.principal, request, len(content), lambda: nullcontext(content))
+
+    async def store(
+        self,
+        principal: Principal,
+        request: chunk_pb2.PutStripeRequest,
+        data_bytes: int,
+        data: Callable[[], AbstractContextManager[memoryview]],
+    ) -> chunk_pb2.PutStripeReply:
+        """Check and store a stripe. `data` lends its data chunks when its turn has come. Raises WormError."""
+        codec = _codec_of(request, data_bytes)
         for put in request.chunks:
-            self._chunks.check_capability(context.principal, put)
+            self._chunks.check_capability(principal, put)
         limit_s = min(request.limit_ms / 1000 or inf, _OPTIONS.chunk_write_s)
         has_worked = False
         try:
             with trio.move_on_after(limit_s):
                 async with self._stripes:
-                    tickets = await self._store_all(request.chunks, codec, content)
+                    with data() as content:
+                        tickets = await self._store_all(request.chunks, codec, content)
                 has_worked = True
                 return chunk_pb2.PutStripeReply(tickets=tickets)
             raise DeadlineError(f"not all chunks were stored within {limit_s:g} s")

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/chunk.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"\x1e\n\x0b\x45\x63hoMessage\x12\x0f\n\x07padding\x18\x01 \x01(\x0c\"9\n\x07\x43hunkId\x12\x0c\n\x04\x66ile\x18\x01 \x01(\x04\x12\x11\n\tstripe_id\x18\x02 \x01(\x04\x12\r\n\x05index\x18\x03 \x01(\r\"\xde\x02\n\x0fPutChunkRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04\x64isk\x18\x02 \x01(\r\x12!\n\x05\x63hunk\x18\x03 \x01(\x0b\x32\x12.wormfs.v1.ChunkId\x12\t\n\x01k\x18\x04 \x01(\r\x12\t\n\x01m\x18\x05 \x01(\r\x12\x1f\n\x05\x63odec\x18\x06 \x01(\x0e\x32\x10.wormfs.v1.Codec\x12\x14\n\x0cstripe_index\x18\x07 \x01(\x04\x12\x19\n\x11stripe_size_bytes\x18\x08 \x01(\x04\x12\x1b\n\x13stripe_length_bytes\x18\t \x01(\r\x12\x11\n\tchecksums\x18\n \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x0b \x01(\x0c\x12\x0e\n\x06upkeep\x18\x0c \x01(\x08\x12\x12\n\ncapability\x18\r \x01(\x0c\x12\x13\n\x0b\x64\x65\x66\x65r_flush\x18\x0e \x01(\x08\x12\x13\n\x0b\x66rees_space\x18\x0f \x01(\x08\x12\x12\n\ncompressed\x18x \x01(\x08\"6\n\rPutChunkReply\x12\x15\n\rusers_bytes_s\x18\x01 \x01(\x04\x12\x0e\n\x06ticket\x18\x02 \x01(\x04\"^\n\x10PutStripeRequest\x12*\n\x06\x63hunks\x18\x01 \x03(\x0b\x32\x1a.wormfs.v1.PutChunkRequest\x12\x10\n\x08limit_ms\x18\x02 \x01(\r\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"!\n\x0ePutStripeReply\x12\x0f\n\x07tickets\x18\x01 \x03(\x04\"3\n\x12\x46lushChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\x0f\n\x07tickets\x18\x02 \x03(\x04\"\x12\n\x10\x46lushChunksReply\"\x92\x01\n\x0fGetChunkRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12!\n\x05\x63hunk\x18\x02 \x01(\x0b\x32\x12.wormfs.v1.ChunkId\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\r\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\x12\x0e\n\x06upkeep\x18\x05 \x01(\x08\x12\x12\n\ncapability\x18\x06 \x01(\x0c\"]\n\rGetChunkReply\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\r\x12\x11\n\tchecksums\x18\x02 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x15\n\rusers_bytes_s\x18\x04 \x01(\x04\"G\n\x13\x44\x65leteChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\"\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x12.wormfs.v1.ChunkId\"7\n\x11\x44\x65leteChunksReply\x12\"\n\x06\x66\x61iled\x18\x01 \x03(\x0b\x32\x12.wormfs.v1.ChunkId\"O\n\x11ListChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\x0c\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x0e\n\x06verify\x18\x04 \x01(\x08\"l\n\x12\x43heckChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\"\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x12.wormfs.v1.ChunkId\x12\x0e\n\x06verify\x18\x03 \x01(\x08\x12\x14\n\x0conly_layouts\x18\x04 \x01(\x08\"a\n\x10\x43heckChunksReply\x12%\n\x07\x64\x61maged\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ChunkInfo\x12\x15\n\rusers_bytes_s\x18\x02 \x01(\x04\x12\x0f\n\x07layouts\x18\x03 \x03(\r\"c\n\tChunkInfo\x12!\n\x05\x63hunk\x18\x01 \x01(\x0b\x32\x12.wormfs.v1.ChunkId\x12\x14\n\x0clength_bytes\x18\x02 \x01(\r\x12\x0c\n\x04path\x18\x03 \x01(\t\x12\x0f\n\x07problem\x18\x04 \x01(\t\"E\n\x0fListChunksReply\x12$\n\x06\x63hunks\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ChunkInfo\x12\x0c\n\x04next\x18\x02 \x01(\x0c\x32\xfb\x04\n\x06\x43hunks\x12@\n\x08PutChunk\x12\x1a.wormfs.v1.PutChunkRequest\x1a\x18.wormfs.v1.PutChunkReply\x12@\n\x08GetChunk\x12\x1a.wormfs.v1.GetChunkRequest\x1a\x18.wormfs.v1.GetChunkReply\x12L\n\x0c\x44\x65leteChunks\x12\x1e.wormfs.v1.DeleteChunksRequest\x1a\x1c.wormfs.v1.DeleteChunksReply\x12\x46\n\nListChunks\x12\x1c.wormfs.v1.ListChunksRequest\x1a\x1a.wormfs.v1.ListChunksReply\x12I\n\x0b\x43heckChunks\x12\x1d.wormfs.v1.CheckChunksRequest\x1a\x1b.wormfs.v1.CheckChunksReply\x12\x36\n\x04\x45\x63ho\x12\x16.wormfs.v1.EchoMessage\x1a\x16.wormfs.v1.EchoMessage\x12I\n\x0b\x46lushChunks\x12\x1d.wormfs.v1.FlushChunksRequest\x1a\x1b.wormfs.v1.FlushChunksReply\x12\x43\n\tPutStripe\x12\x1b.wormfs.v1.PutStripeRequest\x1a\x19.wormfs.v1.PutStripeReply\x12\x44\n\x0c\x46orwardChunk\x12\x1a.wormfs.v1.PutChunkRequest\x1a\x18.wormfs.v1.PutChunkReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15wormfs/v1/chunk.proto\x12\twormfs.v1\x1a\x15wormfs/v1/types.proto\"\x1e\n\x0b\x45\x63hoMessage\x12\x0f\n\x07padding\x18\x01 \x01(\x0c\"9\n\x07\x43hunkId\x12\x0c\n\x04\x66ile\x18\x01 \x01(\x04\x12\x11\n\tstripe_id\x18\x02 \x01(\x04\x12\r\n\x05index\x18\x03 \x01(\r\"\xde\x02\n\x0fPutChunkRequest\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0c\n\x04\x64isk\x18\x02 \x01(\r\x12!\n\x05\x63hunk\x18\x03 \x01(\x0b\x32\x12.wormfs.v1.ChunkId\x12\t\n\x01k\x18\x04 \x01(\r\x12\t\n\x01m\x18\x05 \x01(\r\x12\x1f\n\x05\x63odec\x18\x06 \x01(\x0e\x32\x10.wormfs.v1.Codec\x12\x14\n\x0cstripe_index\x18\x07 \x01(\x04\x12\x19\n\x11stripe_size_bytes\x18\x08 \x01(\x04\x12\x1b\n\x13stripe_length_bytes\x18\t \x01(\r\x12\x11\n\tchecksums\x18\n \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x0b \x01(\x0c\x12\x0e\n\x06upkeep\x18\x0c \x01(\x08\x12\x12\n\ncapability\x18\r \x01(\x0c\x12\x13\n\x0b\x64\x65\x66\x65r_flush\x18\x0e \x01(\x08\x12\x13\n\x0b\x66rees_space\x18\x0f \x01(\x08\x12\x12\n\ncompressed\x18x \x01(\x08\"6\n\rPutChunkReply\x12\x15\n\rusers_bytes_s\x18\x01 \x01(\x04\x12\x0e\n\x06ticket\x18\x02 \x01(\x04\"^\n\x10PutStripeRequest\x12*\n\x06\x63hunks\x18\x01 \x03(\x0b\x32\x1a.wormfs.v1.PutChunkRequest\x12\x10\n\x08limit_ms\x18\x02 \x01(\r\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"!\n\x0ePutStripeReply\x12\x0f\n\x07tickets\x18\x01 \x03(\x04\"?\n\x0fHoldFileRequest\x12\x0e\n\x06secret\x18\x01 \x01(\x0c\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"#\n\rHoldFileReply\x12\x12\n\ntakes_more\x18\x01 \x01(\x08\"\x95\x01\n\x0ePutPackRequest\x12+\n\x06stripe\x18\x01 \x01(\x0b\x32\x1b.wormfs.v1.PutStripeRequest\x12\x14\n\x0clength_bytes\x18\x02 \x01(\r\x12\x0e\n\x06secret\x18\x03 \x01(\x0c\x12\"\n\x05parts\x18\x04 \x03(\x0b\x32\x13.wormfs.v1.PackPart\x12\x0c\n\x04\x64\x61ta\x18\x05 \x01(\x0c\"F\n\x08PackPart\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\r\x12\x14\n\x0clength_bytes\x18\x02 \x01(\r\x12\x0e\n\x06number\x18\x03 \x01(\x04\"6\n\x13ReleaseFilesRequest\x12\x0e\n\x06secret\x18\x01 \x01(\x0c\x12\x0f\n\x07numbers\x18\x02 \x03(\x04\"^\n\x10\x46\x65tchFileRequest\x12\x0e\n\x06secret\x18\x01 \x01(\x0c\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\r\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\"\x1e\n\x0e\x46\x65tchFileReply\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"3\n\x12\x46lushChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\x0f\n\x07tickets\x18\x02 \x03(\x04\"\x12\n\x10\x46lushChunksReply\"\x92\x01\n\x0fGetChunkRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12!\n\x05\x63hunk\x18\x02 \x01(\x0b\x32\x12.wormfs.v1.ChunkId\x12\x14\n\x0coffset_bytes\x18\x03 \x01(\r\x12\x14\n\x0clength_bytes\x18\x04 \x01(\r\x12\x0e\n\x06upkeep\x18\x05 \x01(\x08\x12\x12\n\ncapability\x18\x06 \x01(\x0c\"]\n\rGetChunkReply\x12\x14\n\x0coffset_bytes\x18\x01 \x01(\r\x12\x11\n\tchecksums\x18\x02 \x01(\x0c\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x15\n\rusers_bytes_s\x18\x04 \x01(\x04\"G\n\x13\x44\x65leteChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\"\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x12.wormfs.v1.ChunkId\"7\n\x11\x44\x65leteChunksReply\x12\"\n\x06\x66\x61iled\x18\x01 \x03(\x0b\x32\x12.wormfs.v1.ChunkId\"O\n\x11ListChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\r\n\x05\x61\x66ter\x18\x02 \x01(\x0c\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x0e\n\x06verify\x18\x04 \x01(\x08\"l\n\x12\x43heckChunksRequest\x12\x0c\n\x04\x64isk\x18\x01 \x01(\r\x12\"\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x12.wormfs.v1.ChunkId\x12\x0e\n\x06verify\x18\x03 \x01(\x08\x12\x14\n\x0conly_layouts\x18\x04 \x01(\x08\"a\n\x10\x43heckChunksReply\x12%\n\x07\x64\x61maged\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ChunkInfo\x12\x15\n\rusers_bytes_s\x18\x02 \x01(\x04\x12\x0f\n\x07layouts\x18\x03 \x03(\r\"c\n\tChunkInfo\x12!\n\x05\x63hunk\x18\x01 \x01(\x0b\x32\x12.wormfs.v1.ChunkId\x12\x14\n\x0clength_bytes\x18\x02 \x01(\r\x12\x0c\n\x04path\x18\x03 \x01(\t\x12\x0f\n\x07problem\x18\x04 \x01(\t\"E\n\x0fListChunksReply\x12$\n\x06\x63hunks\x18\x01 \x03(\x0b\x32\x14.wormfs.v1.ChunkInfo\x12\x0c\n\x04next\x18\x02 \x01(\x0c\x32\x85\x07\n\x06\x43hunks\x12@\n\x08PutChunk\x12\x1a.wormfs.v1.PutChunkRequest\x1a\x18.wormfs.v1.PutChunkReply\x12@\n\x08GetChunk\x12\x1a.wormfs.v1.GetChunkRequest\x1a\x18.wormfs.v1.GetChunkReply\x12L\n\x0c\x44\x65leteChunks\x12\x1e.wormfs.v1.DeleteChunksRequest\x1a\x1c.wormfs.v1.DeleteChunksReply\x12\x46\n\nListChunks\x12\x1c.wormfs.v1.ListChunksRequest\x1a\x1a.wormfs.v1.ListChunksReply\x12I\n\x0b\x43heckChunks\x12\x1d.wormfs.v1.CheckChunksRequest\x1a\x1b.wormfs.v1.CheckChunksReply\x12\x36\n\x04\x45\x63ho\x12\x16.wormfs.v1.EchoMessage\x1a\x16.wormfs.v1.EchoMessage\x12I\n\x0b\x46lushChunks\x12\x1d.wormfs.v1.FlushChunksRequest\x1a\x1b.wormfs.v1.FlushChunksReply\x12\x43\n\tPutStripe\x12\x1b.wormfs.v1.PutStripeRequest\x1a\x19.wormfs.v1.PutStripeReply\x12\x44\n\x0c\x46orwardChunk\x12\x1a.wormfs.v1.PutChunkRequest\x1a\x18.wormfs.v1.PutChunkReply\x12@\n\x08HoldFile\x12\x1a.wormfs.v1.HoldFileRequest\x1a\x18.wormfs.v1.HoldFileReply\x12?\n\x07PutPack\x12\x19.wormfs.v1.PutPackRequest\x1a\x19.wormfs.v1.PutStripeReply\x12@\n\x0cReleaseFiles\x12\x1e.wormfs.v1.ReleaseFilesRequest\x1a\x10.wormfs.v1.Empty\x12\x43\n\tFetchFile\x12\x1b.wormfs.v1.FetchFileRequest\x1a\x19.wormfs.v1.FetchFileReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -44,28 +44,42 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUTSTRIPEREQUEST']._serialized_end=653
   _globals['_PUTSTRIPEREPLY']._serialized_start=655
   _globals['_PUTSTRIPEREPLY']._serialized_end=688
-  _globals['_FLUSHCHUNKSREQUEST']._serialized_start=690
-  _globals['_FLUSHCHUNKSREQUEST']._serialized_end=741
-  _globals['_FLUSHCHUNKSREPLY']._serialized_start=743
-  _globals['_FLUSHCHUNKSREPLY']._serialized_end=761
-  _globals['_GETCHUNKREQUEST']._serialized_start=764
-  _globals['_GETCHUNKREQUEST']._serialized_end=910
-  _globals['_GETCHUNKREPLY']._serialized_start=912
-  _globals['_GETCHUNKREPLY']._serialized_end=1005
-  _globals['_DELETECHUNKSREQUEST']._serialized_start=1007
-  _globals['_DELETECHUNKSREQUEST']._serialized_end=1078
-  _globals['_DELETECHUNKSREPLY']._serialized_start=1080
-  _globals['_DELETECHUNKSREPLY']._serialized_end=1135
-  _globals['_LISTCHUNKSREQUEST']._serialized_start=1137
-  _globals['_LISTCHUNKSREQUEST']._serialized_end=1216
-  _globals['_CHECKCHUNKSREQUEST']._serialized_start=1218
-  _globals['_CHECKCHUNKSREQUEST']._serialized_end=1326
-  _globals['_CHECKCHUNKSREPLY']._serialized_start=1328
-  _globals['_CHECKCHUNKSREPLY']._serialized_end=1425
-  _globals['_CHUNKINFO']._serialized_start=1427
-  _globals['_CHUNKINFO']._serialized_end=1526
-  _globals['_LISTCHUNKSREPLY']._serialized_start=1528
-  _globals['_LISTCHUNKSREPLY']._serialized_end=1597
-  _globals['_CHUNKS']._serialized_start=1600
-  _globals['_CHUNKS']._serialized_end=2235
+  _globals['_HOLDFILEREQUEST']._serialized_start=690
+  _globals['_HOLDFILEREQUEST']._serialized_end=753
+  _globals['_HOLDFILEREPLY']._serialized_start=755
+  _globals['_HOLDFILEREPLY']._serialized_end=790
+  _globals['_PUTPACKREQUEST']._serialized_start=793
+  _globals['_PUTPACKREQUEST']._serialized_end=942
+  _globals['_PACKPART']._serialized_start=944
+  _globals['_PACKPART']._serialized_end=1014
+  _globals['_RELEASEFILESREQUEST']._serialized_start=1016
+  _globals['_RELEASEFILESREQUEST']._serialized_end=1070
+  _globals['_FETCHFILEREQUEST']._serialized_start=1072
+  _globals['_FETCHFILEREQUEST']._serialized_end=1166
+  _globals['_FETCHFILEREPLY']._serialized_start=1168
+  _globals['_FETCHFILEREPLY']._serialized_end=1198
+  _globals['_FLUSHCHUNKSREQUEST']._serialized_start=1200
+  _globals['_FLUSHCHUNKSREQUEST']._serialized_end=1251
+  _globals['_FLUSHCHUNKSREPLY']._serialized_start=1253
+  _globals['_FLUSHCHUNKSREPLY']._serialized_end=1271
+  _globals['_GETCHUNKREQUEST']._serialized_start=1274
+  _globals['_GETCHUNKREQUEST']._serialized_end=1420
+  _globals['_GETCHUNKREPLY']._serialized_start=1422
+  _globals['_GETCHUNKREPLY']._serialized_end=1515
+  _globals['_DELETECHUNKSREQUEST']._serialized_start=1517
+  _globals['_DELETECHUNKSREQUEST']._serialized_end=1588
+  _globals['_DELETECHUNKSREPLY']._serialized_start=1590
+  _globals['_DELETECHUNKSREPLY']._serialized_end=1645
+  _globals['_LISTCHUNKSREQUEST']._serialized_start=1647
+  _globals['_LISTCHUNKSREQUEST']._serialized_end=1726
+  _globals['_CHECKCHUNKSREQUEST']._serialized_start=1728
+  _globals['_CHECKCHUNKSREQUEST']._serialized_end=1836
+  _globals['_CHECKCHUNKSREPLY']._serialized_start=1838
+  _globals['_CHECKCHUNKSREPLY']._serialized_end=1935
+  _globals['_CHUNKINFO']._serialized_start=1937
+  _globals['_CHUNKINFO']._serialized_end=2036
+  _globals['_LISTCHUNKSREPLY']._serialized_start=2038
+  _globals['_LISTCHUNKSREPLY']._serialized_end=2107
+  _globals['_CHUNKS']._serialized_start=2110
+  _globals['_CHUNKS']._serialized_end=3011
 # @@protoc_insertion_point(module_scope)

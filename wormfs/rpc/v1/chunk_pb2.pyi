@@ -83,6 +83,72 @@ class PutStripeReply(_message.Message):
     tickets: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, tickets: _Optional[_Iterable[int]] = ...) -> None: ...
 
+class HoldFileRequest(_message.Message):
+    __slots__ = ("secret", "number", "data")
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    secret: bytes
+    number: int
+    data: bytes
+    def __init__(self, secret: _Optional[bytes] = ..., number: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
+
+class HoldFileReply(_message.Message):
+    __slots__ = ("takes_more",)
+    TAKES_MORE_FIELD_NUMBER: _ClassVar[int]
+    takes_more: bool
+    def __init__(self, takes_more: _Optional[bool] = ...) -> None: ...
+
+class PutPackRequest(_message.Message):
+    __slots__ = ("stripe", "length_bytes", "secret", "parts", "data")
+    STRIPE_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_BYTES_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    stripe: PutStripeRequest
+    length_bytes: int
+    secret: bytes
+    parts: _containers.RepeatedCompositeFieldContainer[PackPart]
+    data: bytes
+    def __init__(self, stripe: _Optional[_Union[PutStripeRequest, _Mapping]] = ..., length_bytes: _Optional[int] = ..., secret: _Optional[bytes] = ..., parts: _Optional[_Iterable[_Union[PackPart, _Mapping]]] = ..., data: _Optional[bytes] = ...) -> None: ...
+
+class PackPart(_message.Message):
+    __slots__ = ("offset_bytes", "length_bytes", "number")
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_BYTES_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    offset_bytes: int
+    length_bytes: int
+    number: int
+    def __init__(self, offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
+
+class ReleaseFilesRequest(_message.Message):
+    __slots__ = ("secret", "numbers")
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    secret: bytes
+    numbers: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, secret: _Optional[bytes] = ..., numbers: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class FetchFileRequest(_message.Message):
+    __slots__ = ("secret", "number", "offset_bytes", "length_bytes")
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_BYTES_FIELD_NUMBER: _ClassVar[int]
+    secret: bytes
+    number: int
+    offset_bytes: int
+    length_bytes: int
+    def __init__(self, secret: _Optional[bytes] = ..., number: _Optional[int] = ..., offset_bytes: _Optional[int] = ..., length_bytes: _Optional[int] = ...) -> None: ...
+
+class FetchFileReply(_message.Message):
+    __slots__ = ("data",)
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    data: bytes
+    def __init__(self, data: _Optional[bytes] = ...) -> None: ...
+
 class FlushChunksRequest(_message.Message):
     __slots__ = ("disk", "tickets")
     DISK_FIELD_NUMBER: _ClassVar[int]

@@ -4,6 +4,7 @@ import grpc
 import warnings
 
 from wormfs.rpc.v1 import chunk_pb2 as wormfs_dot_v1_dot_chunk__pb2
+from wormfs.rpc.v1 import types_pb2 as wormfs_dot_v1_dot_types__pb2
 
 GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
@@ -26,7 +27,7 @@ if _version_not_supported:
 
 
 class ChunksStub:
-    """Every call but PutStripe names one disk by its number: NotFoundError when this node does not have it.
+    """A call that names one disk by its number gets NotFoundError when this node does not have it.
     """
 
     def __init__(self, channel):
@@ -80,10 +81,30 @@ class ChunksStub:
                 request_serializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkReply.FromString,
                 _registered_method=True)
+        self.HoldFile = channel.unary_unary(
+                '/wormfs.v1.Chunks/HoldFile',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.HoldFileRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.HoldFileReply.FromString,
+                _registered_method=True)
+        self.PutPack = channel.unary_unary(
+                '/wormfs.v1.Chunks/PutPack',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.PutPackRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutStripeReply.FromString,
+                _registered_method=True)
+        self.ReleaseFiles = channel.unary_unary(
+                '/wormfs.v1.Chunks/ReleaseFiles',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.ReleaseFilesRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+                _registered_method=True)
+        self.FetchFile = channel.unary_unary(
+                '/wormfs.v1.Chunks/FetchFile',
+                request_serializer=wormfs_dot_v1_dot_chunk__pb2.FetchFileRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_chunk__pb2.FetchFileReply.FromString,
+                _registered_method=True)
 
 
 class ChunksServicer:
-    """Every call but PutStripe names one disk by its number: NotFoundError when this node does not have it.
+    """A call that names one disk by its number gets NotFoundError when this node does not have it.
     """
 
     def PutChunk(self, request, context):
@@ -149,6 +170,34 @@ class ChunksServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def HoldFile(self, request, context):
+        """keeps a closed file in memory until its pack is committed
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PutPack(self, request, context):
+        """a PutStripe whose data is made of held files
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReleaseFiles(self, request, context):
+        """forgets held files
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FetchFile(self, request, context):
+        """gives the master a held file whose pack does not come
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ChunksServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -197,6 +246,26 @@ def add_ChunksServicer_to_server(servicer, server):
                     request_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_chunk__pb2.PutChunkReply.SerializeToString,
             ),
+            'HoldFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.HoldFile,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.HoldFileRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.HoldFileReply.SerializeToString,
+            ),
+            'PutPack': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutPack,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.PutPackRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.PutStripeReply.SerializeToString,
+            ),
+            'ReleaseFiles': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReleaseFiles,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.ReleaseFilesRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_types__pb2.Empty.SerializeToString,
+            ),
+            'FetchFile': grpc.unary_unary_rpc_method_handler(
+                    servicer.FetchFile,
+                    request_deserializer=wormfs_dot_v1_dot_chunk__pb2.FetchFileRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_chunk__pb2.FetchFileReply.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'wormfs.v1.Chunks', rpc_method_handlers)
@@ -206,7 +275,7 @@ def add_ChunksServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Chunks:
-    """Every call but PutStripe names one disk by its number: NotFoundError when this node does not have it.
+    """A call that names one disk by its number gets NotFoundError when this node does not have it.
     """
 
     @staticmethod
@@ -442,6 +511,114 @@ class Chunks:
             '/wormfs.v1.Chunks/ForwardChunk',
             wormfs_dot_v1_dot_chunk__pb2.PutChunkRequest.SerializeToString,
             wormfs_dot_v1_dot_chunk__pb2.PutChunkReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def HoldFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/HoldFile',
+            wormfs_dot_v1_dot_chunk__pb2.HoldFileRequest.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.HoldFileReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PutPack(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/PutPack',
+            wormfs_dot_v1_dot_chunk__pb2.PutPackRequest.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.PutStripeReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReleaseFiles(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/ReleaseFiles',
+            wormfs_dot_v1_dot_chunk__pb2.ReleaseFilesRequest.SerializeToString,
+            wormfs_dot_v1_dot_types__pb2.Empty.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FetchFile(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Chunks/FetchFile',
+            wormfs_dot_v1_dot_chunk__pb2.FetchFileRequest.SerializeToString,
+            wormfs_dot_v1_dot_chunk__pb2.FetchFileReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -990,7 +990,7 @@ class NumberGrant(_message.Message):
     def __init__(self, first_number: _Optional[int] = ..., end_number: _Optional[int] = ..., first_operation: _Optional[int] = ..., mac: _Optional[bytes] = ...) -> None: ...
 
 class OwnCommand(_message.Message):
-    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write", "for_pack", "place", "opens")
+    __slots__ = ("caller", "operation", "time_ns", "touched", "made", "policy", "make_node", "link", "unlink", "remove_dir", "rename", "set_attr", "commit_write", "for_pack", "place", "opens", "held")
     CALLER_FIELD_NUMBER: _ClassVar[int]
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     TIME_NS_FIELD_NUMBER: _ClassVar[int]
@@ -1007,6 +1007,7 @@ class OwnCommand(_message.Message):
     FOR_PACK_FIELD_NUMBER: _ClassVar[int]
     PLACE_FIELD_NUMBER: _ClassVar[int]
     OPENS_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
     caller: _types_pb2.Caller
     operation: int
     time_ns: int
@@ -1023,7 +1024,24 @@ class OwnCommand(_message.Message):
     for_pack: bool
     place: PlaceInPack
     opens: bool
-    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ..., for_pack: _Optional[bool] = ..., place: _Optional[_Union[PlaceInPack, _Mapping]] = ..., opens: _Optional[bool] = ...) -> None: ...
+    held: HeldExtents
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., operation: _Optional[int] = ..., time_ns: _Optional[int] = ..., touched: _Optional[_Iterable[int]] = ..., made: _Optional[int] = ..., policy: _Optional[int] = ..., make_node: _Optional[_Union[_filesystem_pb2.MakeNodeRequest, _Mapping]] = ..., link: _Optional[_Union[_filesystem_pb2.LinkRequest, _Mapping]] = ..., unlink: _Optional[_Union[_filesystem_pb2.UnlinkRequest, _Mapping]] = ..., remove_dir: _Optional[_Union[_filesystem_pb2.RemoveDirRequest, _Mapping]] = ..., rename: _Optional[_Union[_filesystem_pb2.RenameRequest, _Mapping]] = ..., set_attr: _Optional[_Union[_filesystem_pb2.SetAttrRequest, _Mapping]] = ..., commit_write: _Optional[_Union[CommitWriteRequest, _Mapping]] = ..., for_pack: _Optional[bool] = ..., place: _Optional[_Union[PlaceInPack, _Mapping]] = ..., opens: _Optional[bool] = ..., held: _Optional[_Union[HeldExtents, _Mapping]] = ...) -> None: ...
+
+class HeldExtents(_message.Message):
+    __slots__ = ("node", "secret", "number", "offset_bytes", "extents", "lengths_bytes")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_BYTES_FIELD_NUMBER: _ClassVar[int]
+    EXTENTS_FIELD_NUMBER: _ClassVar[int]
+    LENGTHS_BYTES_FIELD_NUMBER: _ClassVar[int]
+    node: int
+    secret: bytes
+    number: int
+    offset_bytes: int
+    extents: _containers.RepeatedCompositeFieldContainer[_types_pb2.Extent]
+    lengths_bytes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, node: _Optional[int] = ..., secret: _Optional[bytes] = ..., number: _Optional[int] = ..., offset_bytes: _Optional[int] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., lengths_bytes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class PlaceInPack(_message.Message):
     __slots__ = ("stripe", "offset_bytes")
