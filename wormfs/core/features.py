@@ -93,6 +93,7 @@ class Feature(StrEnum):
     FORMER_NAMES = "former-names", (0, 7), Needs.FINALIZE, "new names for shares"
     PRIVATE_TRANSFERS = "private-transfers", (0, 7), Needs.FINALIZE, "hidden working files of mirrors"
     DENSE_OVERLAYS = "dense-overlays", (0, 7), Needs.FINALIZE, "rewriting sparse ranges without their holes"
+    HELD_FILES = "held-files", (0, 7), Needs.FINALIZE, "closed files that bypass the master"
 
 
 ALL_FEATURES = frozenset(Feature)

@@ -17,6 +17,7 @@ from wormfs.core.placement.policies import policy_below
 from wormfs.master.admission import Notes, SessionAdmission
 from wormfs.master.capabilities import Capabilities
 from wormfs.master.format_gate import FormatGate
+from wormfs.master.held_extents import check_held
 from wormfs.master.mirror_gate import MirrorGate
 from wormfs.master.nodes import Nodes
 from wormfs.master.placing import is_outdated
@@ -35,7 +36,7 @@ _ROWS_BYTES = 512
 
 def weight_bytes(command: metadata_pb2.OwnCommand) -> int:
     """About what a command takes of the master's memory, or of the metadata."""
-    return command.ByteSize() + _ROWS_BYTES
+    return command.ByteSize() + sum(command.held.lengths_bytes) + _ROWS_BYTES
 
 
 class DelegatedGate:
@@ -56,7 +57,7 @@ class DelegatedGate:
         self.unpaid = unpaid
         self.mirrors = mirrors
         self.formats = formats
-        self._nodes = nodes
+        self.nodes = nodes
         self._in_shortage: Counter[str] = Counter()  # bytes, by identity
 
     def admit(self, command: metadata_pb2.OwnCommand) -> None:
@@ -72,6 +73,9 @@ class DelegatedGate:
             raise RefusedError(f"inode number {command.made} was not granted for this operation")
         if command.for_pack and not notes.numbers:
             self.formats.require(Feature.DELEGATION, RefusedError)
+        if command.HasField("held"):
+            self.formats.require(Feature.HELD_FILES, RefusedError)
+            check_held(command)
         if command.commit_write.stripes:
             self.formats.require(Feature.LONG_DELEGATED, RefusedError)
         self._check_space(notes, command, grows=operation.grows)
@@ -91,7 +95,7 @@ class DelegatedGate:
         return [
             each
             for each in named
-            if not is_outdated(self._nodes, each.stripe)
+            if not is_outdated(self.nodes, each.stripe)
             if notes.grants is None or self._capabilities.may_write(notes.identity, notes.grants, each.stripe)
         ]
 
@@ -105,7 +109,7 @@ class DelegatedGate:
         stripes = command.commit_write.stripes
         if (
             stripes
-            and any(is_outdated(self._nodes, each) for each in stripes)
+            and any(is_outdated(self.nodes, each) for each in stripes)
             and not self._machine.remembered(command)
         ):
             raise StaleError(f"inode {command.commit_write.inode}: disks of a new stripe have left")

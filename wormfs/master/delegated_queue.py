@@ -1,9 +1,10 @@
 """Holds delegated commands back while the pack of one of them is being written.
 
-The command that closes such a file has the file's bytes, and waits here with all later commands of its
-session. When the pack has come, they are performed in order. If it does not come, they are performed all the
-same, and the bytes go into the log. The command that closes a longer file waits for the flush of its stripes.
-It waits as long as the mount is connected, because only the mount can write them again.
+The command that closes such a file has the file's bytes, or names the node that holds them. It waits here
+with all later commands of its session. When the pack has come, they are performed in order. If it does not
+come, the bytes go into the log; held ones are fetched first (held_extents.py). No command passes one that
+lacks its bytes. The command that closes a longer file waits for the flush of its stripes. It waits as long as
+the mount is connected, because only the mount can write them again.
 
 Invariant: a session keeps the exclusive leases of all inodes that its waiting commands change.
 
@@ -24,7 +25,7 @@ from typing import NamedTuple
 
 import trio
 
-from wormfs.core.errors import DataLossError, DeadlineError
+from wormfs.core.errors import DataLossError, DeadlineError, UnavailableError
 from wormfs.core.events import StripesChecked, StripesUnchecked
 from wormfs.core.features import Feature
 from wormfs.core.limits import DELEGATED_PART_MAX_BYTES, NUMBER_MAX, PACK_WAIT_S, STRIPE_WIDTH_MAX
@@ -33,6 +34,7 @@ from wormfs.core.state import Decision
 from wormfs.core.wording import counted
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.delegated_gate import DelegatedGate, weight_bytes
+from wormfs.master.held_extents import ExtentFetcher, with_bytes
 from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.v1 import metadata_pb2
@@ -44,6 +46,7 @@ DISCONNECTED_WAIT_S = 0.5
 """A mount without a connection may be dead, and then only this process has its last changes."""
 FLUSH_WAIT_S = 1.5
 """Its stripes wait so long for the flush that the master asks for. By then nodes have begun one anyway."""
+FETCH_PAUSE_S = 0.1
 QUEUE_MAX_BYTES = 32 << 20
 QUEUE_MAX = 4096
 """Beyond these limits nothing waits. They are above the credit of a mount."""
@@ -200,12 +203,18 @@ class _Queue:
     bound_identity: str = ""
     flushed: trio.Event | None = None  # if the master has asked the nodes to flush the stripes
     flush_due_s: float = 0.0
+    fetch: trio.Event | None = None  # the last try to get held bytes; set when it has ended
+
+    def lacking(self) -> list[metadata_pb2.OwnCommand]:
+        """The commands whose bytes only a holder has."""
+        return [each.command for each in self.waiting if each.command.HasField("held")]
 
 
-def _inline_bytes(commit: metadata_pb2.CommitWriteRequest) -> int:
+def _inline_bytes(command: metadata_pb2.OwnCommand) -> int:
     """About the bytes in its inline ranges. To count them exactly would copy them."""
+    commit = command.commit_write
     if not commit.extents:
-        return 0
+        return sum(command.held.lengths_bytes) if command.for_pack else 0
     return min(max(0, commit.size_bytes - commit.extents[0].offset_bytes), DELEGATED_PART_MAX_BYTES)
 
 
@@ -233,17 +242,19 @@ class DelegatedQueues:
         self._notes = admission.notes
         self._sessions_of = admission.sessions_of
         self._connections = admission.connections
+        self._admission = admission
         self._queues: dict[int, _Queue] = {}  # by session; none is empty
         self.sessions: Collection[int] = self._queues.keys()
         """Those with waiting commands."""
         self.unflushed = UnflushedStripes(admission.machine)
+        self.fetcher = ExtentFetcher(gate.nodes)
 
     def add(self, command: metadata_pb2.OwnCommand) -> None:
         """Let a command wait. Its caller and time are final. Raises as `perform`."""
         session = command.caller.session_id
         queue = self._queues.setdefault(session, _Queue())
         inodes = [*command.touched, command.made] if command.made else command.touched[:]
-        size_bytes, notes = _inline_bytes(command.commit_write), self._notes[session]
+        size_bytes, notes = _inline_bytes(command), self._notes[session]
         if notes.grants is not None:
             # It may lie about the size. A copy does not keep the rest of the request in memory.
             command = copy(command)
@@ -253,7 +264,7 @@ class DelegatedQueues:
         queue.size_bytes += size_bytes
         queue.flushed = None
         if self._counted_bytes(queue) > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:
-            self.perform(session)
+            self._perform_all(session)
 
     def _counted_bytes(self, queue: _Queue) -> int:
         """All sessions of an identity that is bound to shares count together."""
@@ -292,6 +303,7 @@ class DelegatedQueues:
     def perform(self, session: int, through: int = NUMBER_MAX, most: int | None = None) -> bool:
         """Perform the waiting commands up to an operation, and those behind it that need no pack or flush.
 
+        Without `through` it stops before the first file that lacks its bytes.
         Returns False if it has stopped after `most` of them.
         Raises what a command raises. All go on waiting then: those that were performed are remembered.
         """
@@ -300,6 +312,8 @@ class DelegatedQueues:
             return True
         commands = islice((each.command for each in queue.waiting), most)
         due = list(takewhile(lambda each: each.operation <= through or not waits_for_mount(each), commands))
+        if through == NUMBER_MAX:
+            due = with_bytes(due)
         if through == NUMBER_MAX and (places := places_of(due)):
             if queue.flushed is None:
                 queue.flushed = self.unflushed.flush(due)
@@ -322,10 +336,24 @@ class DelegatedQueues:
         """Forget the waiting commands of a session."""
         self._queues.pop(session, None)
 
+    def _perform_all(self, session: int) -> None:
+        self.perform(session)
+        if (queue := self._queues.get(session)) is not None:
+            first = queue.lacking()[0]
+            raise UnavailableError(
+                f"node {first.held.node} has not given the bytes of inode {first.commit_write.inode}"
+            )
+
     def finish(self, session: int) -> None:
-        """Perform all waiting commands of a session, because it loses leases that they need."""
+        """Perform all waiting commands of a session, because it loses leases that they need.
+
+        They are dropped from the first one that lacks its bytes. So fetch these first, if the mount is gone.
+        """
+        self._or_drop(self._perform_all, session)
+
+    def _or_drop(self, perform: Callable[[int], object], session: int) -> None:
         try:
-            self.perform(session)
+            perform(session)
         except Exception as error:  # nonsense in a command may raise anything; it must not end the master
             changes = counted(len(self._queues[session].waiting), "change")
             log.error("session %d: %s may be lost, unless it comes back: %s", session, changes, error)
@@ -337,12 +365,32 @@ class DelegatedQueues:
         for session, queue in list(self._queues.items()):
             connection = self._connections.get(session)
             is_connected = connection is not None and not connection.closed.is_set()
-            is_late = now_s - queue.waiting[0].since_s > (
-                PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S
-            )
-            if is_late and not self._waits_for_flush(queue, now_s, is_connected=is_connected):
-                log.info("session %d: its pack does not come, so the files go into the metadata", session)
-                self.finish(session)
+            if now_s - queue.waiting[0].since_s <= (PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S):
+                continue
+            fetch = self.fetch(session)
+            if not self._waits_for_flush(queue, now_s, is_connected=is_connected):
+                if fetch is None:
+                    log.info("session %d: its pack does not come, so the files go into the metadata", session)
+                self._or_drop(self.perform, session)
+
+    def fetch(self, session: int) -> trio.Event | None:
+        """Ask the holders for what waiting commands lack, unless that is under way. None: they lack nothing.
+
+        The event is set when this try has ended.
+        """
+        queue = self._queues.get(session)
+        if queue is None or self._admission.has_ended or not (lacking := queue.lacking()):
+            return None
+        if queue.fetch is None or queue.fetch.is_set():
+            queue.fetch = self.fetcher.start(lacking)
+        return queue.fetch
+
+    async def wait_fetched(self, session: int) -> None:
+        """Return when no waiting command lacks its bytes. The caller sets a deadline."""
+        while (fetch := self.fetch(session)) is not None:
+            await fetch.wait()
+            if (queue := self._queues.get(session)) and queue.lacking():  # they may still be on their way
+                await trio.sleep(FETCH_PAUSE_S)
 
     async def wait_flushed(self, session: int) -> None:
         """Have the stripes in the waiting commands of a dead mount flushed, before `finish`."""

@@ -100,6 +100,7 @@ class SessionService:
         self._unclosed: set[int] = set()  # ended, but not in the log yet
         self._unmarked: set[int] = set()  # dormant, but not in the log yet
         self._ignored: dict[str, list[float]] = {}  # by identity: when it ignored a recall
+        self._last_fetches: dict[int, trio.Event] = {}  # by session that is due to expire
         self._watched_until_s = float("-inf")
         self._nursery: trio.Nursery | None = None
 
@@ -115,6 +116,7 @@ class SessionService:
             if hard_sessions.has_lost_locks(row.label):
                 self.locks.table.note_loss(row.session_id)
         async with trio.open_nursery() as self._nursery:
+            self._queues.fetcher.run_in(self._nursery)
             task_status.started()
             try:
                 await self._end_sessions()
@@ -165,7 +167,7 @@ class SessionService:
         self.locks.table.age(now_s)
         if self._leases.settle(now_s):
             self._admission.grace_changed()
-        for session in self._leases.expired(now_s):
+        for session in self._without_fetching(self._leases.expired(now_s)):
             if not self._is_evicted(session):
                 log.warning("session %d is silent: its leases are gone", session)
             if self._leases.sessions[session].expires_s > now_s and session in self._admission.notes:
@@ -184,6 +186,15 @@ class SessionService:
             self.locks.wake()
             self._recalls.wake()
             self._admission.grace_changed()
+
+    def _without_fetching(self, due: list[int]) -> list[int]:
+        """A session expires after a last try to fetch its held files. Only one, because others wait."""
+        before = self._last_fetches
+        fetches = {each: before[each] if each in before else self._queues.fetch(each) for each in due}
+        self._last_fetches = {
+            each: fetch for each, fetch in fetches.items() if fetch is not None and not fetch.is_set()
+        }
+        return [each for each in due if each not in self._last_fetches]
 
     def _note_unflushed(self, session: int) -> None:
         """An expiring session may have dirty data under its leases. Snapshots and switches must know that."""
@@ -454,6 +465,8 @@ class SessionService:
     ) -> types_pb2.Empty:
         """End a session at its client's wish; one that has ended is ignored."""
         self._admission.check_own(request.session_id, context.connection)
+        await self._queues.wait_fetched(request.session_id)  # if the client gives up, the session expires
+        self._admission.check_own(request.session_id, context.connection)
         if request.session_id in self._leases.sessions:
             log.info("session %d closed", request.session_id)
             self.end(request.session_id, may_return=False)
@@ -573,6 +586,7 @@ class SessionService:
             with trio.move_on_after(self._leases.lease_s):
                 for descriptor in descriptors:
                     await trio.lowlevel.wait_readable(descriptor)
+                await self._queues.wait_fetched(session)
                 await self._queues.wait_flushed(session)
                 if self._admission.connections.get(session) is connection:
                     log.info("session %d ended: its process %d is gone", session, pid)

@@ -1,7 +1,7 @@
 """A mount puts new files into packs. A closed file is never lost, whether its pack comes or not."""
 
 import os
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -186,6 +186,7 @@ async def test_a_long_file_is_whole_if_its_pack_comes_after_its_first_parts(tmp_
         (inode,) = await photos(world, 1, MOUNT_PACKED_MAX_BYTES)
         await until(lambda: waiting(world) == 3, "the master has all parts")
         queues, session = world.node.master.delegated_queues, world.one.session.session_id
+        await queues.wait_fetched(session)
         queues.perform(session, queues.operations(session)[performed - 1])
         assert (
             world.row(inode).size_bytes == performed * DELEGATED_PART_MAX_BYTES
@@ -230,7 +231,9 @@ def test_a_slow_copy_of_short_files_is_a_burst_if_its_packs_get_enough(monkeypat
 
 async def test_a_long_stripe_takes_no_more_files_than_a_pack_of_the_master(nursery):
     kind, counts = pack_files.PackKind(1, 0, 16, 64 << 20, False), []
-    builder = Mock(write=AsyncMock(side_effect=lambda _kind, _inode, contents: (None, [0] * len(contents))))
+    builder = Mock(
+        write=AsyncMock(side_effect=lambda _kind, _inode, contents, _: (None, [0] * len(contents)))
+    )
     batcher = shared_packs.PackBatcher(builder, nursery)
     files = [pack_files.PackFile.closed(kind, at, b"x", trio.current_time()) for at in range(600)]
     for file in files:
@@ -295,6 +298,7 @@ async def test_a_file_that_was_read_before_its_pack_shows_later_writes(tmp_path,
         if not stays_open:
             await world.one.release(reader)
         await until(lambda: waiting(world) == 1, "the master has the command")
+        await world.node.master.delegated_queues.wait_fetched(world.one.session.session_id)
         world.node.master.delegated_queues.finish(world.one.session.session_id)  # as if the pack were late
         handle = await fs.open(inode, os.O_WRONLY)
         await fs.write(handle, 0, b"new")
@@ -618,6 +622,7 @@ async def test_a_whole_plain_file_is_read_without_a_task(tmp_path, monkeypatch, 
     async with mounted(tmp_path, **how) as world:
         made, mount = await photos(world, 12), world.one
         await mount.sync()
+        await mount.peers.peer_of_disk(world.stripe(made[0]).disks[0]).connection()
         for inode in reversed(made):
             handle = await mount.open(inode, os.O_RDWR)
             assert mount.read_now(handle, 0, 1 << 20, bool) == (None if how else world.files[inode])
@@ -703,7 +708,8 @@ async def test_a_pack_whose_commands_are_lost_while_it_is_written_is_given_up(tm
         monkeypatch.setattr(own, "_question", lambda: None)  # only a round or a new connection loses commands
         monkeypatch.setattr(world.one.pack_builder, "write", losing)
         monkeypatch.setattr(world.one.pack_builder, "give_up", given_up.append)
-        await photos(world, 10, 70_000)
+        with suppress(DataLossError):  # the last close may still wait for its holder
+            await photos(world, 10, 70_000)
         await until(lambda: written, "the pack is written")
         assert given_up == written != [None]
         with pytest.raises(DataLossError):

@@ -164,7 +164,7 @@ async def test_long_uploads_share_packs_although_short_ones_have_filled_none(nur
 
 @pytest.mark.parametrize(("wanted", "counts"), [(1, [1, 1, 1, 1, 1]), (3, [3, 2])])
 async def test_a_pack_waits_briefly_for_the_files_that_are_wanted(nursery, autojump_clock, wanted, counts):
-    write = AsyncMock(side_effect=lambda _kind, _inode, contents: WrittenPack(Mock(), [0] * len(contents)))
+    write = AsyncMock(side_effect=lambda _kind, _inode, contents, _: WrittenPack(Mock(), [0] * len(contents)))
     packs = shared_packs.SharedPacks(PackBatcher(Mock(write=write), nursery))
     packs.batcher.files_wanted = wanted
     find_kind = AsyncMock(return_value=pack_files.PackKind(1, 0, 2, 1 << 21, False, True))
@@ -179,7 +179,7 @@ async def test_a_pack_waits_briefly_for_the_files_that_are_wanted(nursery, autoj
 async def stored_in_waves(nursery, waves):
     """How many uploads of each wave (pause before it, count, size) get into packs, on slow disks."""
 
-    async def write(kind, inode, contents):
+    async def write(kind, inode, contents, holds):
         await trio.sleep(0.2)
         return WrittenPack(Mock(), [0] * len(contents))
 

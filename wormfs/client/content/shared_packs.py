@@ -10,6 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import takewhile
 from math import inf
 from typing import NamedTuple
@@ -17,9 +18,11 @@ from typing import NamedTuple
 import trio
 
 from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.held_packs import put_held_pack
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.pieces import Buffer
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES, StripeWriter
+from wormfs.client.master.holders import Hold
 from wormfs.client.master.pack_files import PackFile, PackKind
 from wormfs.core.content.packs import FILE_MIN_BYTES, FILES_MIN, has_space, lay_out
 from wormfs.core.errors import (
@@ -84,9 +87,12 @@ class PackBuilder:
         self.give_up = stripes.give_up
         self.rest = stripes.done_with_packs
 
-    async def write(self, kind: PackKind, inode: int, contents: Sequence[Buffer]) -> WrittenPack:
+    async def write(
+        self, kind: PackKind, inode: int, contents: Sequence[Buffer], holds: Sequence[Hold | None] = ()
+    ) -> WrittenPack:
         """Store files that fit into one stripe together. `inode` names the chunks, and need not exist.
 
+        `holds`: of each file. Their holder stores the pack if it can.
         The caller commits the pack, or gives it up. Raises as StripeWriter.store, and NoKeyError.
         """
         offsets, length_bytes = lay_out(list(map(len, contents)), kind.k, kind.stripe_size_bytes)
@@ -100,7 +106,10 @@ class PackBuilder:
             end = offset + len(data)
             view[offset:end] = data
         view[end:length_bytes] = bytes(length_bytes - end)
-        stripe = await self._stripes.store_pack(kind, inode, buffer, length_bytes, key)
+        assemble = (
+            partial(put_held_pack, list(zip(offsets, contents, holds, strict=True))) if any(holds) else None
+        )
+        stripe = await self._stripes.store_pack(kind, inode, buffer, length_bytes, key, assemble=assemble)
         self._pool.release(buffer)
         return WrittenPack(stripe, offsets)
 
@@ -179,10 +188,8 @@ class PackBatcher:
         `on_tried` gets the files of the pack. `alone`: no other file may share it.
         """
         kind = file.kind
-        batch = None if alone else self._filling.get(kind)
-        if batch is None or not has_space(
-            batch.content_bytes, len(file.data), kind.stripe_size_bytes, kind.k
-        ):
+        batch = None if alone else self._with_space(file)
+        if batch is None:
             batch = self._filling[kind] = _Batch(kind, file.is_awaited, on_tried)
             self._nursery.start_soon(self._write, batch)
         batch.files.append(file)
@@ -195,6 +202,17 @@ class PackBatcher:
         if batch.is_awaited or file.due_s < batch.due_s:
             batch.due_s = min(batch.due_s, file.due_s)
             self._changed.unpark_all()
+
+    def _with_space(self, file: PackFile) -> _Batch | None:
+        kind = file.kind
+        batch = self._filling.get(kind)
+        fits = batch and has_space(batch.content_bytes, len(file.data), kind.stripe_size_bytes, kind.k)
+        return batch if fits else None
+
+    def neighbours(self, file: PackFile) -> Sequence[PackFile]:
+        """The files of the pack that `add` would put this one into."""
+        batch = self._with_space(file)
+        return () if batch is None else batch.files
 
     async def flush(self, files: Iterable[PackFile]) -> None:
         """Have the packs of these files written now, and wait for that."""
@@ -254,7 +272,10 @@ class PackBatcher:
 
     async def _store(self, batch: _Batch) -> None:
         with trio.move_on_after(inf if batch.is_awaited else STORE_S):
-            stripe, offsets = await self._builder.write(batch.kind, batch.files[0].inode, batch.contents)
+            holds = [file.hold for file in batch.files]
+            stripe, offsets = await self._builder.write(
+                batch.kind, batch.files[0].inode, batch.contents, holds
+            )
             for file, offset in zip(batch.files, offsets, strict=True):
                 file.stripe, file.offset_bytes = stripe, offset
             return

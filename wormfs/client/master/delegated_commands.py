@@ -2,6 +2,9 @@
 
 Invariant: the master performs these commands in order, and before every request that is sent later. One
 connection keeps that order by itself. On a new connection all other requests wait (`must_resend`).
+
+A longer file's commands leave without its bytes, which go to a holder (holders.py). The journal has them
+with their bytes, and so they are sent again: neither a new connection nor a new process relies on a holder.
 """
 
 import logging
@@ -15,6 +18,7 @@ import trio
 
 from wormfs.client.journal.commands import KeptDelegated
 from wormfs.client.journal.records import Journal
+from wormfs.client.master.holders import Hold, Holders, all_safe
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.pack_files import Burst, LongFile, PackFile, pack_messages
@@ -62,6 +66,9 @@ class PackWriter(Protocol):
 
     def add(self, file: PackFile, on_tried: Callable[[Sequence[PackFile]], None]) -> None:
         """Put a file into a pack. The result is noted in the file."""
+
+    def neighbours(self, file: PackFile) -> Sequence[PackFile]:
+        """The files of the pack that this one would join now."""
 
     async def flush(self, files: Iterable[PackFile]) -> None:
         """Have the packs of these files written now."""
@@ -112,10 +119,12 @@ class DelegatedCommands:
         self._file_bytes = 0
         self.contents: dict[int, bytes] = {}
         """The bytes of these files, by inode. Whoever may change a file removes its entry first."""
+        self._holds: deque[Hold] = deque()  # of the `_files`, from the first that may not be safe
         self._tails: set[int] = set()  # the inodes of the other `_files`
         self._long_files: deque[LongFile] = deque()  # of the commands in `_sent`
         self.burst = Burst()
         self.stripes: StripeFlusher
+        self.holders: Holders
         self.packs: PackWriter
         """Set it before a command has a file."""
         self._acknowledged = 0
@@ -158,7 +167,11 @@ class DelegatedCommands:
 
     @property
     def is_sent(self) -> bool:
-        """Whether all commands have left this process. Only then may a program get its answer."""
+        """Whether all commands and held files have left this process. Only then may a program be answered."""
+        while self._holds:
+            if not self._holds[0].is_safe:
+                return False
+            self._holds.popleft()
         connection = self._connection
         if connection is None or not self._sent:
             return True
@@ -221,7 +234,8 @@ class DelegatedCommands:
             return False
         if not self._sent:
             self._acknowledged = self._operations.acknowledged
-        payloads = {}
+        payloads, notices = {}, []
+        hold = None if file is None else self._hold_for(file)
         for request in requests:
             request.session_id, request.acknowledged = self._link.session_id, self._acknowledged
             command = request.commands[0]
@@ -230,8 +244,12 @@ class DelegatedCommands:
             payload = payloads[operation] = request.SerializeToString()
             if self._kept is not None:
                 self._kept.add(command, payload, self.seen_sequence, self.grant)
+            if hold is not None and command.for_pack:
+                hold.take_bytes(command)
+                payload = request.SerializeToString()
+            notices.append(payload)
         try:
-            self._connection.notify(METADATA_TELL_OWN, b"".join(payloads.values()))
+            self._connection.notify(METADATA_TELL_OWN, b"".join(notices))
         except UnavailableError:
             for operation in payloads:
                 self._operations.end(operation)
@@ -245,9 +263,17 @@ class DelegatedCommands:
             self._add(_Sent(operation, payload, inodes, now_s, place, part, self.grant, long_file))
             long_file = None
         if file is not None:
+            file.hold = hold
             self.packs.add(file, self._pack_tried)
+        if hold is not None:
+            self._holds.append(hold)
+            hold.send()
         self.count += len(payloads)
         return True
+
+    def _hold_for(self, file: PackFile) -> Hold | None:
+        before = (each.hold for each in reversed(self.packs.neighbours(file)))
+        return self.holders.hold_for(file.data, filter(None, before))
 
     def _add(self, sent: _Sent) -> None:
         self._sent.append(sent)
@@ -283,7 +309,7 @@ class DelegatedCommands:
         connection = self._connection
         if self.has_files and connection is not None:  # a confirmation would cut their pack short
             with trio.move_on_after(SENT_S):
-                if await connection.wait_sent():
+                if await all_safe(list(self._holds)) and await connection.wait_sent():
                     return
         await self.wait_confirmed()
 
@@ -412,6 +438,10 @@ class DelegatedCommands:
         self._files.popleft()
         if not self._files or self._files[0] is not first.file:  # a long one has several commands
             self.packs.release(first.file)
+            if (hold := first.file.hold) is not None:
+                hold.release()
+                if self._holds and self._holds[0] is hold:
+                    self._holds.popleft()
         return first
 
     def _lose(self, why: str) -> None:

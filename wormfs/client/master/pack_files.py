@@ -7,6 +7,7 @@ from typing import NamedTuple, Protocol, Self
 
 import trio
 
+from wormfs.client.master.holders import Hold
 from wormfs.core.content.packs import FILE_MIN_BYTES
 from wormfs.core.errors import WormError
 from wormfs.rpc.v1 import metadata_pb2, types_pb2
@@ -66,12 +67,15 @@ class PackFile:
     inode: int
     data: bytes | bytearray | memoryview
     due_s: float  # when its pack is written, even if that is not full
-    is_awaited: bool = True  # by its writer; else the file is closed, and the master has its bytes
+    is_awaited: bool = (
+        True  # by its writer; else the file is closed, and the master or a holder has its bytes
+    )
     is_tried: bool = False  # its pack is written, or has failed
     error: WormError | None = None
     stripe: types_pb2.Stripe | None = None  # the pack
     offset_bytes: int = 0
     is_tail: bool = False  # `data` follows the file's own stripes
+    hold: Hold | None = None  # None: no node holds its bytes
 
     @classmethod
     def closed(cls, kind: PackKind, inode: int, data: bytes, now_s: float, *, is_tail: bool = False) -> Self:

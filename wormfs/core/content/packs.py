@@ -287,6 +287,8 @@ def decide_whole_file(
     elif row.allocated_bytes >= size_bytes:
         event = FileWritten(inode, (), (), size_bytes, mtime_ns)
         events = (event,)
+    elif not inline:
+        raise StaleError.at(inode, "the command has neither the file's bytes nor a pack that it can use")
     else:
         end_bytes = check_inline_data(row, inline)
         if end_bytes > size_bytes or any(each.offset_bytes < base_bytes for each in inline):
