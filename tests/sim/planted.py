@@ -27,6 +27,7 @@ from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.leases.write_leases import WriteLeases
 from wormfs.client.master import lease as session_lease
 from wormfs.client.master.delegated_commands import DelegatedCommands
+from wormfs.client.master.holders import Hold
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.lease import SessionLease
 from wormfs.client.master.link import SessionLink
@@ -42,6 +43,7 @@ from wormfs.master import admission, delegated_queue, exclusive
 from wormfs.master.admission import SessionAdmission
 from wormfs.master.delegated_commands import DelegatedCommandService
 from wormfs.master.exclusive import Exclusive
+from wormfs.master.held_extents import ExtentFetcher
 from wormfs.master.requests import Requests
 from wormfs.master.speculative_replies import SpeculativeReplies
 from wormfs.master.takeover import Takeover
@@ -414,6 +416,12 @@ PLANTED: dict[str, Bug] = {
     ),
     "a file gets another's place in its pack": Bug(
         delegated_queue, "give_places", _give_first_place, DELEGATING, faults.NO_FAULT
+    ),
+    "the master fetches no held files": Bug(
+        ExtentFetcher, "fetch", _at_once, DELEGATING, faults.MOUNT_DIES_AFTER_CLOSE
+    ),
+    "a close does not wait for its bytes to leave": Bug(
+        Hold, "is_safe", True, DELEGATING, faults.MOUNT_DIES_AFTER_CLOSE
     ),
     "a truncation is not sent": Bug(
         DelegatedOperations, "_send", _send_no_truncation, DELEGATING, faults.NO_FAULT

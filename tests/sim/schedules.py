@@ -60,6 +60,7 @@ MOUNT_MISSES_A_MASTER = repeated(
 )
 MASTERS_DISK_FULL = repeated(9, step(0, "full_disk", 3.0), busy(0.1))
 DELEGATED_COMMANDS_LOST = repeated(9, step(0, "lose_delegated_commands", 1.0))
+MOUNT_DIES_AFTER_CLOSE = repeated(8, step(0, "die_after_close"))
 MASTER_FROZEN = repeated(8, step(0, "freeze", 5.0), busy(0.5))
 MASTER_HANDS_OVER = repeated(8, busy(0), step(0.5, "stop_cleanly", 1.0), busy(0.6, 1.0), length_s=48)
 MODES_CHANGED = (does(0, ALL_CLIENTS, "create"), does(10, ALL_CLIENTS, "setattr"), *NO_FAULT)

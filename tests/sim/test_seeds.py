@@ -14,6 +14,7 @@ from wormfs.sim.__main__ import guarded
 from wormfs.sim.runs import (
     COMPRESSED_FROM,
     FORWARDING_SEEDS,
+    HOLDER_SEEDS,
     LOCKING_FROM,
     LONG_FILE_SEEDS,
     OVERLAYS_FROM,
@@ -74,6 +75,7 @@ def test_the_fixed_seeds_keep_every_promise() -> None:
         pytest.param(OWNING_FROM + 2, 2, r"; \d{2,} delegated operations", id="pages", marks=LONG),
         pytest.param(LONG_FILE_SEEDS[0], 1, r"; [1-9]\d* long files closed", id="long-files"),
         pytest.param(FORWARDING_SEEDS[0], rounds(1, 5), r"; [1-9]\d* forwarded stripes", id="server-parity"),
+        pytest.param(HOLDER_SEEDS[0], rounds(2, 6), r"held files, [1-9]\d* fetches", id="holders"),
         pytest.param(OVERLAYS_FROM, 1, r"; [1-9]\d* overlays", id="overlays"),
         pytest.param(SNAPSHOT_SEEDS[1], 1, r"; [1-9]\d* snapshots read again", id="snapshots", marks=LONG),
         pytest.param(

@@ -250,7 +250,7 @@ class DelegatedQueues:
         self.fetcher = ExtentFetcher(gate.nodes)
 
     def add(self, command: metadata_pb2.OwnCommand) -> None:
-        """Let a command wait. Its caller and time are final. Raises as `perform`."""
+        """Let a command wait. Its caller and time are final. Raises UnavailableError, and as `perform`."""
         session = command.caller.session_id
         queue = self._queues.setdefault(session, _Queue())
         inodes = [*command.touched, command.made] if command.made else command.touched[:]
@@ -259,12 +259,19 @@ class DelegatedQueues:
             # It may lie about the size. A copy does not keep the rest of the request in memory.
             command = copy(command)
             size_bytes, queue.bound_identity = weight_bytes(command), notes.identity
+        is_too_much = (
+            self._counted_bytes(queue) + size_bytes > QUEUE_MAX_BYTES or len(queue.waiting) >= QUEUE_MAX
+        )
+        if is_too_much and (command.HasField("held") or queue.lacking()):  # performing would free nothing
+            if not queue.waiting:
+                del self._queues[session]
+            raise UnavailableError(f"too many commands wait: session {session} must send them again")
         queue.waiting.append(_QueuedCommand(command, inodes, size_bytes, trio.current_time()))
         queue.inodes.update(inodes)
         queue.size_bytes += size_bytes
         queue.flushed = None
-        if self._counted_bytes(queue) > QUEUE_MAX_BYTES or len(queue.waiting) > QUEUE_MAX:
-            self._perform_all(session)
+        if is_too_much:
+            self.perform(session)
 
     def _counted_bytes(self, queue: _Queue) -> int:
         """All sessions of an identity that is bound to shares count together."""

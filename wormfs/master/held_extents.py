@@ -6,6 +6,7 @@ and the mount's checksums are checked when it is performed.
 
 import logging
 from collections.abc import Sequence
+from itertools import batched
 
 import trio
 
@@ -22,6 +23,7 @@ SILENT_S = 1.0
 """A try ends when the holder's connection has stood still for so long."""
 FETCH_MAX_S = 4.0
 """And after this time in any case. Other sessions may be waiting for the leases of a dead mount."""
+_AT_ONCE = 16
 
 
 def check_held(command: metadata_pb2.OwnCommand) -> None:
@@ -63,18 +65,22 @@ class ExtentFetcher:
 
     async def _fetch_all(self, commands: Sequence[metadata_pb2.OwnCommand], ended: trio.Event) -> None:
         with trio.move_on_after(FETCH_MAX_S):
-            async with trio.open_nursery() as nursery:
-                for command in commands:
-                    nursery.start_soon(self._try, command)
+            for some in batched(commands, _AT_ONCE, strict=False):
+                async with trio.open_nursery() as nursery:
+                    for command in some:
+                        nursery.start_soon(self._try, command)
+                if any(command.HasField("held") for command in some):  # later ones could not pass it
+                    break
         ended.set()
 
     async def _try(self, command: metadata_pb2.OwnCommand) -> None:
         try:
-            await self._fetch(command)
+            await self.fetch(command)
         except WormError as error:
             log.debug("inode %d lacks its held bytes: %s", command.commit_write.inode, error.message)
 
-    async def _fetch(self, command: metadata_pb2.OwnCommand) -> None:
+    async def fetch(self, command: metadata_pb2.OwnCommand) -> None:
+        """Give a command its bytes. Raises WormError."""
         check_held(command)
         held = command.held
         holder, data = self._links.of_node(held.node), memoryview(bytearray(sum(held.lengths_bytes)))

@@ -35,6 +35,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         compactions
     ) = 0
     delegated_commits = delegated_long = compressed = packs = merges = snapshots = drops = forwarded = 0
+    held = fetched = 0
     simulated_s = 0.0
     failed: RunReport | None = None
     for seed in seeds:
@@ -57,6 +58,8 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         snapshots += report.snapshots
         drops += report.drops
         forwarded += report.forwarded
+        held += report.held
+        fetched += report.fetched
         locks += report.locks
         delegated += report.delegated
         delegated_commits += report.delegated_commits
@@ -74,6 +77,7 @@ def _run(seeds: Iterable[int], until_s: float) -> int:
         f"{packs} packs, {merges} stripes merged; "
         f"{snapshots} snapshots read again; {drops} drops from the trash; "
         f"{delegated} delegated operations, {delegated_commits} with bytes; "
+        f"{held} held files, {fetched} fetches by the master; "
         f"{delegated_long} long files closed before their flush; {locks} locks taken"
     )
     if failed is None:

@@ -15,7 +15,7 @@ from wormfs.client.content.entries import KernelCache, NoKernelCache
 from wormfs.client.content.flush_plan import SmallForm, plan_new_file
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated import operations
-from wormfs.client.master import pack_files
+from wormfs.client.master import holders, pack_files
 from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.pack_files import LongFile, PackFile
 from wormfs.core.leases.table import LeaseTable, Recall
@@ -28,6 +28,7 @@ from wormfs.sim.small_files import SmallFilesMount
 
 RACE_SHARE = 0.25
 _PACKED_ABOVE_BYTES = 150
+_HELD_ABOVE_BYTES = 180
 _SHORT_PAGE = 2
 
 
@@ -43,6 +44,7 @@ class DelegateMount(SmallFilesMount):
     delegated_count = 0
     delegated_commit_count = 0
     delegated_long_count = 0
+    held_count = 0
 
     def make_kernel(self) -> KernelCache:
         """As SimMount."""
@@ -73,6 +75,10 @@ class DelegateMount(SmallFilesMount):
             self.delegated_commit_count += request.commands[0].HasField("commit_write")
             self.delegated_long_count += long_file is not None
             self.answered_itself.notify()
+            if file is not None and file.hold is not None:
+                self.held_count += 1
+                self.holder = file.hold.holder.node.addresses[0]
+                self.sent_to_holder.notify()
             return True
 
         commands.send = send_noted  # type: ignore[method-assign]
@@ -116,6 +122,7 @@ def eager_owners(mounts: Sequence[DelegateMount], size: Size) -> Iterator[None]:
     """In this block, mounts ask for leases at each change, and learn when a session expires.
 
     Mostly the mounts also put the longer half of their small files into packs, in several commands.
+    Most of these go to holders.
     """
     packs, pages = not (size.saving or size.long_files), size.pages
     expire = LeaseTable.expire
@@ -136,6 +143,7 @@ def eager_owners(mounts: Sequence[DelegateMount], size: Size) -> Iterator[None]:
         replaced(misses, "ASK_EVERY", 1),
         replaced(takeover, "EXCLUSIVE_PAGE_MAX", _SHORT_PAGE if pages else EXCLUSIVE_PAGE_MAX),
         replaced(operations, "INLINE_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else INLINE_MAX_BYTES),
+        replaced(holders, "INLINE_MAX_BYTES", _HELD_ABOVE_BYTES),
         replaced(pack_files, "BURST_BYTES", 0 if size.long_files else pack_files.BURST_BYTES),
         replaced(
             operations, "DELEGATED_PART_MAX_BYTES", _PACKED_ABOVE_BYTES if packs else DELEGATED_PART_MAX_BYTES

@@ -60,6 +60,8 @@ KINDS = {
     "lose_client": 0,  # this and the next ones: only in runs that ask for them
     "forget_connections": 0,
     "lose_delegated_commands": 0,
+    "die_after_close": 0,
+    "lose_holder": 0,
 }
 
 
@@ -290,6 +292,26 @@ class Faults:
                 self._network.lost(client.name, each.name)
             for link in links:
                 self._network.mend(*link)
+
+    async def _after_close(self) -> SimMount:
+        """Return the first mount about when it has closed a file that a node holds, and before its pack."""
+        client = self._clients[0]
+        with trio.move_on_after(DELEGATED_MAX_S):
+            await client.sent_to_holder.wait()
+        await trio.sleep(self._random.random() * self._random.choice((0.0, 0.01, 0.15)))
+        return client
+
+    async def _die_after_close(self, _: Fault, __: SimNode) -> None:
+        (await self._after_close()).die()
+
+    async def _lose_holder(self, fault: Fault, node: SimNode) -> None:
+        """The holder of a closed file dies, hangs, stops or is cut off. Sometimes the mount dies, too."""
+        client = await self._after_close()
+        holder = next((each for each in self._nodes if each.address == client.holder), node)
+        if fault.amount > 0.7:
+            client.die()
+        does = self._random.choice((self._kill, self._freeze, self._stop_cleanly, self._isolate))
+        await does(fault, holder)
 
     async def _isolate(self, fault: Fault, node: SimNode) -> None:
         others = [ETCD, *(client.name for client in self._clients)]

@@ -117,6 +117,8 @@ class SimMount:
         self.suspicion = Signal()
         """Notified: look at what other mounts may have changed."""
         self.answered_itself = Signal()
+        self.sent_to_holder = Signal()
+        self.holder = ""  # the address of the last one
         self._addresses = addresses
         self._sockets = sockets
         self._random = random

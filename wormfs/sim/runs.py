@@ -4,6 +4,7 @@ from dataclasses import dataclass, field, replace
 
 from wormfs.sim.faults import FAULTS_MEAN, KINDS, Fault
 
+HOLDER_SEEDS = range(1 << 19, 1 << 20)
 FORWARDING_SEEDS = range(1 << 20, 1 << 21)
 TRASH_SEEDS = range(1 << 21, 1 << 22)
 LONG_FILE_SEEDS = range(1 << 22, 1 << 23)
@@ -16,6 +17,7 @@ OVERLAYS_FROM = 1 << 29
 OWNING_FROM = 1 << 30
 LOCKING_FROM = 1 << 31
 _DELEGATION_FAULTS = (*KINDS, *["lose_delegated_commands"] * 20)  # about a quarter of all
+_HOLDER_FAULTS = (*KINDS, *["lose_holder", "die_after_close"] * 30)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,11 @@ class Size:
     trash: bool = False  # removed names stay in the trash for some seconds
     server_parity: bool = False  # the mounts send only the data of long stripes
 
+    @property
+    def keeps_closed_files(self) -> bool:
+        """Whether only mounts die, so that no closed file may be lost."""
+        return set([each.kind for each in self.script] or self.faults) == {"die_after_close"}
+
     @classmethod
     def of(cls, seed: int) -> Size:
         """High seeds have one subject each: see the constants above."""
@@ -53,6 +60,9 @@ class Size:
             return cls(
                 owners=2, names=0, operations=12, delegated_operations=150, reads=1, changes=40, saving=True
             )
+        if seed in HOLDER_SEEDS:
+            size = cls.of((OWNING_FROM, LONG_FILE_SEEDS[0], SHARE_SEEDS[1])[seed % 3])
+            return replace(size, faults=_HOLDER_FAULTS if seed % 2 else ("die_after_close",), fault_mean=8)
         if seed in FORWARDING_SEEDS:
             others = 0, LONG_FILE_SEEDS[0], COMPRESSED_FROM, LONG_FILE_SEEDS[3], OVERLAYS_FROM
             return replace(cls.of(others[seed % len(others)]), server_parity=True)
@@ -109,3 +119,5 @@ class RunReport:
     undecided: bool = False
     trace_digest: str = ""
     trace: list[str] = field(default_factory=list)
+    held: int = 0  # closed files that went to a holder
+    fetched: int = 0  # commands whose bytes a master got from a holder

@@ -61,6 +61,7 @@ class SmallFiles:
     directory: int = 0
     sizes_bytes: tuple[int, int] = (1, 300)  # of the shortest and the longest file
     files: list[SmallFile] = field(default_factory=list)
+    keeps_closed: bool = False  # the faults of the run excuse no loss of a closed file
 
 
 class SmallFilesMount(NamesMount):
@@ -85,7 +86,7 @@ class SmallFilesMount(NamesMount):
         self.small.files.append(SmallFile(self.name, data))
         syncs = random.random() < FSYNC_SHARE
         # No loss of the mount excuses a write that was synced: the history has it as another client's.
-        client = f"{self.alias} with fsync" if syncs else self.alias
+        client = f"{self.alias} with fsync" if syncs or self.small.keeps_closed else self.alias
         call = self._history.begin(client, SimulatedOperation("write", (index, 1)))
         handle: Handle | None = None
         try:

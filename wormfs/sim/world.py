@@ -26,6 +26,7 @@ from wormfs.client.content.server_parity import ServerParity
 from wormfs.client.filesystem import FileSystem, open_filesystem
 from wormfs.core.errors import ExistsError, NoSpaceError, UnavailableError
 from wormfs.core.limits import HOLE_BLOCK_BYTES, ROOT_INODE
+from wormfs.master.held_extents import ExtentFetcher
 from wormfs.metadata.replica import Replica
 from wormfs.metadata.state import checks
 from wormfs.rpc.methods import SPACE_SET_SETTINGS
@@ -100,7 +101,7 @@ class World:
         self._watcher = LogWatcher(self.report.problems)
         self._names = CallHistory()
         self._contents = CallHistory()
-        self._small = small_files.SmallFiles()
+        self._small = small_files.SmallFiles(keeps_closed=size.keeps_closed_files)
         self._holders = Holders(self.report.problems)
         self._snapshots_done = trio.Event()
         self._rates = self._random("clocks")
@@ -154,6 +155,7 @@ class World:
         self.report.delegated = sum(mount.delegated_count for mount in mounts.owners())
         self.report.delegated_commits = sum(mount.delegated_commit_count for mount in mounts.owners())
         self.report.delegated_long = sum(mount.delegated_long_count for mount in mounts.owners())
+        self.report.held = sum(mount.held_count for mount in mounts.owners())
         self.report.cached = mounts.reader.hit_count
         self._judge(mounts.reader.directories)
 
@@ -266,6 +268,7 @@ class World:
             with (
                 observed_filesystems(),
                 self._counted_forwarding(),
+                self._counted_fetches(),
                 eager_owners(mounts.owners(), size),
             ):
                 for mount in (*mounts.names, *mounts.locks):
@@ -377,6 +380,15 @@ class World:
             return tickets
 
         return replaced(ServerParity, "put", put)
+
+    def _counted_fetches(self) -> AbstractContextManager[object]:
+        real = ExtentFetcher.fetch
+
+        async def fetch(*arguments: Any) -> None:
+            await real(*arguments)
+            self.report.fetched += 1
+
+        return replaced(ExtentFetcher, "fetch", fetch)
 
     def _judge(self, directories: Sequence[int]) -> None:
         report, names, contents = self.report, self._names, self._contents

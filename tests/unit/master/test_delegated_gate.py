@@ -309,3 +309,27 @@ async def test_an_older_mount_of_a_share_and_one_that_may_only_read_get_no_exclu
         assert not (await open_for(mount, LAPTOP, "photos", answers_itself=True)).grants_exclusive
         assert not (await open_for(mount, LAPTOP, "music", **CLAIMS)).grants_exclusive
         assert (await open_for(mount, LAPTOP, "photos", **CLAIMS)).grants_exclusive
+
+
+def held_commit(liar, inode, lengths_bytes, for_pack=True):
+    held = {"node": 77, "extents": [{}], "lengths_bytes": lengths_bytes}
+    return liar.command(inode, commit_write={"inode": inode, "size_bytes": 1}, held=held, for_pack=for_pack)
+
+
+@pytest.mark.parametrize(("lengths_bytes", "for_pack"), [([1], False), ([1, 1], True), ([1 << 31], True)])
+async def test_held_bytes_must_be_named_as_a_mount_does(tmp_path, lengths_bytes, for_pack):
+    async with lying(tmp_path) as liar:
+        with pytest.raises(InvalidError):
+            await liar.tell(held_commit(liar, liar.world.inside, lengths_bytes, for_pack))
+
+
+async def test_bytes_that_no_node_holds_count_against_the_limit_and_let_no_command_pass(tmp_path):
+    async with lying(tmp_path) as liar:
+        queues, made = liar.world.served.master.delegated_queues, liar.make(b"later")
+        await liar.tell(*[held_commit(liar, liar.world.inside, [4 << 20]) for _ in range(7)], made)
+        for _ in range(3):
+            with pytest.raises(UnavailableError, match="too many"):
+                await liar.tell(held_commit(liar, liar.world.inside, [4 << 20]))
+        await queues.fetch(liar.mount.session).wait()
+        queues.finish(liar.mount.session)
+        assert (liar.row(made.made), list(queues.sessions)) == (None, [])
