@@ -64,7 +64,7 @@ def test_closed_files_outlive_mount_and_supervisor(cluster: ClusterFactory, hold
         subprocess.run(["umount", "-l", point], check=True, timeout=30)
         made.mount()
         album.check()
-        if "its pack does not come" in log.read_text():
+        if "holders have given the bytes" in log.read_text():
             break
     else:
         pytest.fail("the mount never died before its pack")

@@ -12,6 +12,7 @@ import trio
 
 from wormfs.core.errors import InvalidError, RefusedError, WormError
 from wormfs.core.limits import HELD_FILE_MAX_BYTES
+from wormfs.core.wording import counted
 from wormfs.master.links import NodeLinks
 from wormfs.master.nodes import Nodes
 from wormfs.rpc.methods import CHUNKS_FETCH_FILE
@@ -71,6 +72,9 @@ class ExtentFetcher:
                         nursery.start_soon(self._try, command)
                 if any(command.HasField("held") for command in some):  # later ones could not pass it
                     break
+        if count := sum([not command.HasField("held") for command in commands]):
+            session = commands[0].caller.session_id
+            log.info("session %d: holders have given the bytes of %s", session, counted(count, "command"))
         ended.set()
 
     async def _try(self, command: metadata_pb2.OwnCommand) -> None:
