@@ -239,6 +239,11 @@ class StreamConnection:
         self._keep_deadline(call)
         return partial(self._cancel, request_id)
 
+    def flush(self) -> bool:
+        """Send what is queued now, as far as the socket takes it. False: the connection is lost."""
+        self._link.flush()
+        return self._link.lost is None
+
     def _cancel(self, request_id: int) -> None:
         if request_id in self._pending:
             self._abandon(request_id)
