@@ -11,20 +11,21 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import count
 from math import inf
+from typing import Any
 
 import trio
 
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.backoff import Backoff
-from wormfs.core.errors import WormError
+from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.limits import HELD_SECRET_BYTES, INLINE_MAX_BYTES, PACK_WAIT_S
 from wormfs.rpc.cluster_map import master_of, trusted_nodes
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.methods import CHUNKS_HOLD_FILE, CHUNKS_RELEASE_FILES
 from wormfs.rpc.peer import Peer
-from wormfs.rpc.stream_client import StreamConnection
+from wormfs.rpc.stream_client import CallReply, StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2
 from wormfs.system.machine import kernel_id, kernel_of
 
@@ -42,7 +43,9 @@ class Holder:
         self.holders = holders
         self.number = number
         self.node = holders.peers.peer_of_disk(disk)
-        self.link = self.node.twin()
+        # Not in the data threads: `close` waits for the send, and the way through a thread halves its rate.
+        self.link = Peer(self.node.addresses, holders.nursery, holders.options)
+        self.link.meter = self.node.meter
         self._disk = disk
         self._trusted: StreamConnection | None = None
         self._trusted_until_s = self._avoided_until_s = -inf
@@ -53,23 +56,25 @@ class Holder:
         """Whether it has failed lately, or wants no more files."""
         return trio.current_time() < self._avoided_until_s
 
-    def is_trusted(self, connection: StreamConnection) -> bool:
-        """Whether it will take a file that is sent now."""
-        return connection is self._trusted and trio.current_time() < self._trusted_until_s
+    def trusted(self) -> StreamConnection | None:
+        """Its connection, if it will take a file that is sent now."""
+        return self._trusted if trio.current_time() < self._trusted_until_s else None
 
-    def trust(self, connection: StreamConnection) -> None:
-        """It takes more files."""
-        self._trusted, self._trusted_until_s = connection, trio.current_time() + TRUSTED_S
+    def answered(self, *, takes_more: bool) -> None:
+        """It holds a file."""
+        if takes_more:
+            self._trusted, self._trusted_until_s = self.link.ready, trio.current_time() + TRUSTED_S
+        else:
+            self._avoid()
 
-    def avoid(self) -> None:
-        """Send files elsewhere for a while."""
+    def _avoid(self) -> None:
         self._trusted, self._avoided_until_s = None, trio.current_time() + self.holders.options.suspect_s
 
     def failed(self, error: WormError) -> None:
         """A call has failed."""
         if not self.is_avoided:
             log.info("node %d gets no closed files for a while: %s", self.number, error.message)
-        self.avoid()
+        self._avoid()
         if not error.is_reply:
             self.link.disconnect()  # the calls behind this one need not wait
             self.holders.peers.probe_node_of(self._disk)
@@ -97,7 +102,6 @@ class Hold:
         self._encrypted: list[bytes] = []  # the holder gets these instead
         self._taken_bytes = 0
         self._trusted: StreamConnection | None = None  # has its request, if the holder was trusted then
-        self._has_begun = trio.Event()  # the request is queued, or never will be
         self._waiters: list[trio.CancelScope] = []
         self.ended = trio.Event()
         self.is_held = False
@@ -125,35 +129,26 @@ class Hold:
         return not self._encrypted
 
     def send(self) -> None:
-        """Send the bytes that were taken, in the background."""
-        self.holder.holders.nursery.start_soon(self._send)
-
-    async def _send(self) -> None:
+        """Send the bytes that were taken: at once, if the holder is trusted and the socket has space."""
         holder, options = self.holder, self.holder.holders.options
         request = chunk_pb2.HoldFileRequest(secret=holder.holders.secret, number=self.number)
         data = self._data if self.is_plain else b"".join(self._encrypted)
-        try:
-            connection = await holder.link.connection()
-            self._trusted = connection if holder.is_trusted(connection) else None
-            self._has_begun.set()  # `call` queues the request before another task runs
-            reply = await connection.call(
-                CHUNKS_HOLD_FILE,
-                request,
-                timeout_s=options.straggler_s / 2,
-                longest_s=PACK_WAIT_S,
-                data=[data],
-            )
-        except WormError as error:
-            holder.failed(error)
+        how: dict[str, Any] = {"timeout_s": options.straggler_s / 2, "longest_s": PACK_WAIT_S, "data": [data]}
+        if (connection := holder.trusted()) is not None:
+            with suppress(UnavailableError):  # nothing was sent
+                if connection.start(CHUNKS_HOLD_FILE, request, self._end, **how):
+                    self._trusted = connection if connection.flush() else None
+                    return
+        holder.link.start(CHUNKS_HOLD_FILE, request, self._end, **how)
+
+    def _end(self, result: CallReply[chunk_pb2.HoldFileReply] | WormError) -> None:
+        if isinstance(result, WormError):
+            self.holder.failed(result)
         else:
             self.is_held = not self._is_released
-            if reply.message.takes_more:
-                holder.trust(connection)
-            else:
-                holder.avoid()
+            self.holder.answered(takes_more=result.message.takes_more)
         if self._is_released:
-            holder.release(self.number)
-        self._has_begun.set()
+            self.holder.release(self.number)
         self.ended.set()
         for waiter in self._waiters:
             waiter.cancel()
@@ -170,8 +165,6 @@ class Hold:
 
     async def wait_safe(self) -> bool:
         """Wait until `is_safe`. False: the holder has failed."""
-        if not self._has_begun.is_set():
-            await self._has_begun.wait()
         if self._trusted is not None and not self.ended.is_set():
             with trio.CancelScope() as waiter:  # the answer may come before later files have left
                 self._waiters.append(waiter)
