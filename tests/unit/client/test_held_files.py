@@ -11,7 +11,7 @@ import trio
 from tests.support.waiting import until
 from tests.unit.client.test_mount_packs import PHOTO_BYTES, mounted, patient_packs, photos, waiting  # noqa: F401
 from wormfs.client.master import holders
-from wormfs.client.master.holders import Holders
+from wormfs.client.master.holders import HolderTable
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import BusyError, DataLossError, NotFoundError, ProtocolError
@@ -250,7 +250,7 @@ async def test_who_holds_files(nursery, monkeypatch, machines, unusable, chosen)
         cluster.disks.add(number=number, node=number, state=cluster_pb2.DISK_STATE_ONLINE)
     peers = PeerTable((), nursery, ClientOptions())
     peers.learn(cluster)
-    choice, data = Holders(peers, nursery, ClientOptions()), bytes(PHOTO_BYTES)
+    choice, data = HolderTable(peers, nursery, ClientOptions()), bytes(PHOTO_BYTES)
     holds = [choice.hold_for(data, ()) for _ in range(4)]
     assert {hold.holder.number for hold in holds} == chosen
     assert [choice.hold_for(data, [hold]).holder for hold in holds[::-1]] == [h.holder for h in holds[::-1]]

@@ -26,7 +26,7 @@ from wormfs.client.delegated.closed_files import ClosedStripes
 from wormfs.client.delegated.grants import Grants
 from wormfs.client.leases.open_files import OpenFiles
 from wormfs.client.master.delegated_commands import Place
-from wormfs.client.master.holders import Holders
+from wormfs.client.master.holders import HolderTable
 from wormfs.client.master.pack_files import LongFile, PackFile, PackKind
 from wormfs.client.options import ClientOptions
 from wormfs.core.apply import apply
@@ -67,7 +67,7 @@ class DelegatedOperations:
         self._packs = self._commands.packs = packs
         self._wants_packs = options.packs and options.overlays
         self._commands.stripes = ClosedStripes(session.peers, files.losses, options)
-        self._commands.holders = Holders(session.peers, nursery, options)
+        self._commands.holders = HolderTable(session.peers, nursery, options)
         self.grants = Grants(session, caches.holdings, caches.misses, self._packs, nursery)
         self._caches = caches
         self._holdings = caches.holdings

@@ -18,7 +18,7 @@ import trio
 
 from wormfs.client.journal.commands import KeptDelegated
 from wormfs.client.journal.records import Journal
-from wormfs.client.master.holders import Hold, Holders, all_safe
+from wormfs.client.master.holders import Hold, HolderTable, all_safe
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.pack_files import Burst, LongFile, PackFile, pack_messages
@@ -124,7 +124,7 @@ class DelegatedCommands:
         self._long_files: deque[LongFile] = deque()  # of the commands in `_sent`
         self.burst = Burst()
         self.stripes: StripeFlusher
-        self.holders: Holders
+        self.holders: HolderTable
         self.packs: PackWriter
         """Set it before a command has a file."""
         self._acknowledged = 0

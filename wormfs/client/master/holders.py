@@ -38,7 +38,7 @@ TRUSTED_S = 1.0
 class Holder:
     """One node, on a connection of its own: a `close` must not wait behind stripes."""
 
-    def __init__(self, holders: Holders, number: int, disk: int) -> None:
+    def __init__(self, holders: HolderTable, number: int, disk: int) -> None:
         """`disk`: any of the node's."""
         self.holders = holders
         self.number = number
@@ -188,7 +188,7 @@ async def all_safe(holds: Sequence[Hold]) -> bool:
     return True
 
 
-class Holders:
+class HolderTable:
     """Chooses the holders. The files of a pack share one, and the nodes take turns."""
 
     def __init__(self, peers: PeerTable, nursery: trio.Nursery, options: ClientOptions) -> None:
