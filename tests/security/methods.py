@@ -43,7 +43,7 @@ FOR_OTHERS = {
     "Config": "ChangeConfig GetOidcLabel ListConfig",
     "Maintenance": "BeginMaintenance CheckStop EndMaintenance",
     "DiskHealth": "ExchangeDiskRecords",
-    "Chunks": "CheckChunks DeleteChunks ForwardChunk ListChunks",
+    "Chunks": "CheckChunks DeleteChunks FetchFile ForwardChunk ListChunks",
     "Cluster": "CancelJobs CreateShare ForgetDisk Fsck GetLogMembers GetPolicy GetStatus GrantShare "
     "Heartbeat ListJobs ListPolicies ListShares Locate RegisterNode RemoveShare RepairNow "
     "RevokeShare RotateKey SetPolicy StartJob VerifyMetadata AddLogMember RemoveLogMember ListLocks "
