@@ -69,8 +69,8 @@ class SimSocket:
         return self._descriptor
 
     def recv_into(self, target: memoryview) -> int:
-        """As socket.recv_into of a non-blocking socket."""
-        if self._error is not None:
+        """As socket.recv_into of a non-blocking socket. As on Linux, received bytes come before an error."""
+        if self._error is not None and not self._received:
             raise self._error
         got = 0
         while self._received and got < target.nbytes:
