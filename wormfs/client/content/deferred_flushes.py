@@ -146,9 +146,14 @@ class DeferredFlushes:
             count >= batches * BATCH_STRIPES_MIN and size_bytes >= batches * self._batch_bytes
         )
 
+    @property
+    def has_memory(self) -> bool:
+        """Whether one more stripe may keep its buffer."""
+        return not self._is_full(len(self._open), self._open_bytes, batches=2)
+
     async def wait_for_memory(self) -> None:
-        """Wait until one more stripe may keep its buffer."""
-        while self._is_full(len(self._open), self._open_bytes, batches=2):
+        """Wait for `has_memory`."""
+        while not self.has_memory:
             for each in [] if self._flushing else [*self._open]:
                 if each.written.is_set():
                     each.hurry()

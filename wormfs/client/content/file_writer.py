@@ -129,12 +129,21 @@ class FileWriter:
             return False
         size = state.stripe_size_bytes
         index, start_bytes = divmod(offset_bytes, size)
-        if start_bytes + len(data) >= size:
+        if start_bytes + len(data) > size:
             return False
         dirty = state.dirty.get(index)
-        if dirty is not None and dirty.dirty_bytes + len(data) >= size:  # the stripe may be full now
+        may_fill = len(data) + (dirty.dirty_bytes if dirty else 0) >= size
+        if may_fill and (
+            index in state.storing or not self._flushes.has_memory or not self._slots.acquire_now()
+        ):
             return False
-        self._lay(state, index, start_bytes, data, self._begin_write(state, offset_bytes, data, False))
+        dirty = self._lay(
+            state, index, start_bytes, data, self._begin_write(state, offset_bytes, data, False)
+        )
+        if may_fill and dirty.covers(0, size):
+            self._start_deferred(state, index)
+        elif may_fill:
+            self._slots.release()
         return True
 
     def restore(self, state: InodeState, writes: Sequence[JournalRecord]) -> None:
@@ -229,6 +238,10 @@ class FileWriter:
                 raise earlier.error.copy() from earlier.error
             self._take_back_failed(state, index)
         await self._slots.acquire()
+        self._start_deferred(state, index)
+
+    def _start_deferred(self, state: InodeState, index: int) -> None:
+        """The caller has taken a place in the window."""
         storing = state.storing[index] = StripeInFlight(state.dirty.pop(index))
         kind = self.delegated_kind(state, index)
         for other in state.storing.values() if kind is None else ():

@@ -45,10 +45,14 @@ class Window:
     async def acquire(self) -> None:
         """Wait for one of `size` places, in turn."""
         await trio.lowlevel.checkpoint()
-        if self._taken < self.size and not self._waiting:
-            self._taken += 1
-        else:
+        if not self.acquire_now():
             await self._waiting.park()
+
+    def acquire_now(self) -> bool:
+        """Take a place, if one is free and nobody waits."""
+        is_free = self._taken < self.size and not self._waiting
+        self._taken += is_free
+        return is_free
 
     async def __aenter__(self) -> None:
         await self.acquire()
