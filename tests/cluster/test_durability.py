@@ -52,7 +52,7 @@ def write_and_change(folder: Path) -> dict[str, str]:
     folder.mkdir()
     random = Random(11)
     expected = {}
-    for size in (0, SMALL_BYTES, SHORT_BYTES, LONG_BYTES):
+    for size in (0, SMALL_BYTES, SHORT_BYTES, SHORT_BYTES + 1, LONG_BYTES):
         data = random.randbytes(size)
         (folder / f"closed-{size}").write_bytes(data)
         expected[f"closed-{size}"] = hashlib.sha256(data).hexdigest()

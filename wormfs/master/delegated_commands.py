@@ -147,15 +147,23 @@ class DelegatedCommandService:
             self._queues.place(session, through, self._gate.packs(session, request.packs), request.failed)
         except NoSpaceError as error:
             raise UnavailableError(error.message) from error
+        # Their pack has failed. The mount could send the bytes only after a resume, which may be refused.
+        fetch = self._queues.fetch(session) if self._queues.needs_fetch(session, through) else None
+        if fetch is not None:
+            await fetch.wait()
+            await self._admit_again(session, context)
         while not self._perform_some(session, through):
             await trio.lowlevel.checkpoint()
-            await self._machine.log.admit()
-            await self._machine.prepare()
-            self._admission.check(session, context.connection)
+            await self._admit_again(session, context)
         reply.sequences.extend([self._result(session, operation) for operation in request.operations])
         if not all(reply.sequences):
             raise UnavailableError(f"session {session} must send its delegated commands again")
         return self._with_failed(request, reply)
+
+    async def _admit_again(self, session: int, context: RequestContext) -> None:
+        await self._machine.log.admit()
+        await self._machine.prepare()
+        self._admission.check(session, context.connection)
 
     def _with_failed(
         self, request: metadata_pb2.ConfirmOwnRequest, reply: metadata_pb2.ConfirmOwnReply

@@ -46,7 +46,8 @@ DISCONNECTED_WAIT_S = 0.5
 """A mount without a connection may be dead, and then only this process has its last changes."""
 FLUSH_WAIT_S = 1.5
 """Its stripes wait so long for the flush that the master asks for. By then nodes have begun one anyway."""
-FETCH_PAUSE_S = 0.1
+_FETCH_PAUSE_SHARE = 0.25
+"""The pause between two tries to fetch held bytes is this part of the time that their command has waited."""
 QUEUE_MAX_BYTES = 32 << 20
 QUEUE_MAX = 4096
 """Beyond these limits nothing waits. They are above the credit of a mount."""
@@ -204,6 +205,7 @@ class _Queue:
     flushed: trio.Event | None = None  # if the master has asked the nodes to flush the stripes
     flush_due_s: float = 0.0
     fetch: trio.Event | None = None  # the last try to get held bytes; set when it has ended
+    fetch_due_s: float = 0.0
 
     def lacking(self) -> list[metadata_pb2.OwnCommand]:
         """The commands whose bytes only a holder has."""
@@ -372,13 +374,15 @@ class DelegatedQueues:
         for session, queue in list(self._queues.items()):
             connection = self._connections.get(session)
             is_connected = connection is not None and not connection.closed.is_set()
-            if now_s - queue.waiting[0].since_s <= (PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S):
+            waited_s = now_s - queue.waiting[0].since_s
+            if waited_s <= (PACK_WAIT_S if is_connected else DISCONNECTED_WAIT_S):
                 continue
-            fetch = self.fetch(session)
+            if now_s >= queue.fetch_due_s and self.fetch(session) is not None:
+                queue.fetch_due_s = now_s + _FETCH_PAUSE_SHARE * waited_s
             if not self._waits_for_flush(queue, now_s, is_connected=is_connected):
-                if fetch is None:
-                    log.info("session %d: its pack does not come, so the files go into the metadata", session)
                 self._or_drop(self.perform, session)
+                if session not in self._queues:
+                    log.info("session %d: its pack has not come, so the files go into the metadata", session)
 
     def fetch(self, session: int) -> trio.Event | None:
         """Ask the holders for what waiting commands lack, unless that is under way. None: they lack nothing.
@@ -386,18 +390,23 @@ class DelegatedQueues:
         The event is set when this try has ended.
         """
         queue = self._queues.get(session)
-        if queue is None or self._admission.has_ended or not (lacking := queue.lacking()):
+        if queue is None or self._admission.has_ended:
             return None
         if queue.fetch is None or queue.fetch.is_set():
-            queue.fetch = self.fetcher.start(lacking)
+            lacking = queue.lacking()
+            queue.fetch = self.fetcher.start(lacking) if lacking else None
         return queue.fetch
+
+    def needs_fetch(self, session: int, through: int) -> bool:
+        """Whether a command up to an operation has neither its bytes nor a place in a pack."""
+        queue = self._queues.get(session)
+        due = takewhile(lambda each: each.command.operation <= through, queue.waiting if queue else ())
+        return any(each.command.HasField("held") and not each.command.HasField("place") for each in due)
 
     async def wait_fetched(self, session: int) -> None:
         """Return when no waiting command lacks its bytes. The caller sets a deadline."""
         while (fetch := self.fetch(session)) is not None:
             await fetch.wait()
-            if (queue := self._queues.get(session)) and queue.lacking():  # they may still be on their way
-                await trio.sleep(FETCH_PAUSE_S)
 
     async def wait_flushed(self, session: int) -> None:
         """Have the stripes in the waiting commands of a dead mount flushed, before `finish`."""

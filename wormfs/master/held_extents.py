@@ -24,6 +24,8 @@ SILENT_S = 1.0
 """A try ends when the holder's connection has stood still for so long."""
 FETCH_MAX_S = 4.0
 """And after this time in any case. Other sessions may be waiting for the leases of a dead mount."""
+RETRY_S = 0.1
+"""A try that has failed ends only after this pause. The bytes may still be on their way to the holder."""
 _AT_ONCE = 16
 
 
@@ -71,6 +73,7 @@ class ExtentFetcher:
                     for command in some:
                         nursery.start_soon(self._try, command)
                 if any(command.HasField("held") for command in some):  # later ones could not pass it
+                    await trio.sleep(RETRY_S)
                     break
         if count := sum([not command.HasField("held") for command in commands]):
             session = commands[0].caller.session_id

@@ -465,7 +465,10 @@ class SessionService:
     ) -> types_pb2.Empty:
         """End a session at its client's wish; one that has ended is ignored."""
         self._admission.check_own(request.session_id, context.connection)
-        await self._queues.wait_fetched(request.session_id)  # if the client gives up, the session expires
+        with trio.move_on_after(self._leases.lease_s) as patience:
+            await self._queues.wait_fetched(request.session_id)
+        if patience.cancelled_caught:  # if the client gives up, the session expires
+            raise UnavailableError(f"the held files of session {request.session_id} cannot be fetched")
         self._admission.check_own(request.session_id, context.connection)
         if request.session_id in self._leases.sessions:
             log.info("session %d closed", request.session_id)

@@ -7,6 +7,7 @@ from math import inf
 
 import pytest
 import trio
+import trio.testing
 
 from tests.support.waiting import until
 from tests.unit.client.test_mount_packs import PHOTO_BYTES, mounted, patient_packs, photos, waiting  # noqa: F401
@@ -114,6 +115,60 @@ async def test_a_close_does_not_wait_for_a_holder_that_has_just_answered(tmp_pat
         may_answer.set()
         await world.one.sync()
         await world.check()
+
+
+async def test_no_later_call_passes_a_file_that_a_trusted_holder_has_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(holders, "TRUSTED_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photos(world, 1)
+        serve(world, m.CHUNKS_HOLD_FILE, refusing(BusyError("full")))
+        (inode,) = await photos(world, 1)
+        await world.one.session.delegated._files[-1].hold.ended.wait()
+        await world.one.rename(*world.names[inode], world.folder, b"later", 0)
+        assert (world.packs, world.row(inode).size_bytes) == ((1, 2), PHOTO_BYTES)
+
+
+async def test_a_close_waits_for_the_holder_beyond_what_that_has_reserved(tmp_path, monkeypatch):
+    async def late(real, *arguments):
+        await may_answer.wait()
+        return await real(*arguments)
+
+    may_answer = trio.Event()
+    monkeypatch.setattr(holders, "TRUSTED_S", 3600)
+    monkeypatch.setattr(held_files, "RESERVED_BYTES", 2 * (256 << 10))
+    monkeypatch.setattr("wormfs.client.master.delegated_commands.SENT_S", 3600)
+    async with mounted(tmp_path) as world, trio.open_nursery() as closes:
+        await photos(world, 1)
+        serve(world, m.CHUNKS_HOLD_FILE, late)
+        await photos(world, 2)
+        closes.start_soon(photos, world, 1)
+        await until(lambda: len(world.one.session.delegated._files) == 4, "the third is sent")
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        assert len(closes.child_tasks) == 1
+        may_answer.set()
+
+
+async def test_a_failed_pack_needs_no_new_connection(tmp_path, monkeypatch):
+    monkeypatch.setattr(delegated_gate, "is_outdated", lambda *_: True)
+    async with mounted(tmp_path) as world:
+        attempts = world.one.session.link.attempts
+        await photos(world, 2)
+        await world.one.sync()
+        assert (world.packs, world.one.session.link.attempts) == ((0, 0), attempts)
+        await world.check()
+
+
+async def test_the_master_asks_ever_more_rarely_for_bytes_that_do_not_come(tmp_path, monkeypatch):
+    monkeypatch.setattr(delegated_queue, "PACK_WAIT_S", 3600)
+    async with mounted(tmp_path) as world:
+        await photos(world, 1)
+        await until(lambda: waiting(world) == 1, "the master has the command")
+        queues, tries = world.node.master.delegated_queues, []
+        with monkeypatch.context() as patch:
+            patch.setattr(queues, "fetch", lambda _: tries.append(None) or trio.Event())
+            for later_s in range(3600, 36_000, 10):
+                queues.perform_overdue(trio.current_time() + later_s)
+        assert len(tries) == 11
 
 
 @pytest.mark.parametrize("fault", ["it has lost them", "it has other bytes", "it hangs"])

@@ -104,8 +104,8 @@ async def test_a_file_needs_a_secret_and_a_length_that_a_pack_takes(node, secret
         await node.hold(1, bytes(size_bytes), secret=secret)
 
 
-async def test_a_mount_is_warned_at_half_of_its_limit(node):
-    assert await node.fill() == [True] * 32 + [False] * 32
+async def test_a_mount_is_warned_before_its_limit(node):
+    assert await node.fill() == [True] * 60 + [False] * 4
     await node.call(m.CHUNKS_RELEASE_FILES, numbers=range(100))
     assert node.files.held_bytes == 0
     assert len(await node.fill(data=b"x")) == 1024
@@ -116,6 +116,19 @@ async def test_bound_machines_leave_half_of_the_memory_to_others(node):
     counts = [len(await node.fill(who=who, secret=bytes([at]) * 16)) for at, who in enumerate(machines)]
     assert counts == [64, 0, 64, 0]
     assert [len(await node.fill(secret=each)) for each in (ANNA, BERT, b"c" * 16)] == [64, 64, 0]
+
+
+async def test_other_mounts_cannot_take_reserved_memory_until_it_expires(node, nursery, autojump_clock):
+    async def fill_all(first):
+        return sum([len(await node.fill(secret=bytes([first + each]) * 16)) for each in range(5)])
+
+    nursery.start_soon(node.files.run)
+    for secret in (ANNA, BERT):
+        assert (await node.call(m.CHUNKS_HOLD_FILE, MIB, secret=secret)).reserved_bytes == 4 << 20
+    assert await fill_all(0) == 256 - 2 - 8
+    assert await node.fill() == [False] * 4
+    await trio.sleep(held_files.HOLD_S / 4 + 1)
+    assert await fill_all(5) == 4
 
 
 async def test_files_that_nobody_releases_expire(node, nursery, autojump_clock):

@@ -119,7 +119,9 @@ class DelegatedCommands:
         self._file_bytes = 0
         self.contents: dict[int, bytes] = {}
         """The bytes of these files, by inode. Whoever may change a file removes its entry first."""
-        self._holds: deque[Hold] = deque()  # of the `_files`, from the first that may not be safe
+        self._holds: deque[Hold] = (
+            deque()
+        )  # of the `_files`, from the first that its holder has not confirmed
         self._tails: set[int] = set()  # the inodes of the other `_files`
         self._long_files: deque[LongFile] = deque()  # of the commands in `_sent`
         self.burst = Burst()
@@ -168,10 +170,10 @@ class DelegatedCommands:
     @property
     def is_sent(self) -> bool:
         """Whether all commands and held files have left this process. Only then may a program be answered."""
-        while self._holds:
-            if not self._holds[0].is_safe:
-                return False
+        while self._holds and self._holds[0].is_held:
             self._holds.popleft()
+        if self._holds and not all(each.is_safe for each in self._holds):
+            return False
         connection = self._connection
         if connection is None or not self._sent:
             return True
@@ -267,7 +269,7 @@ class DelegatedCommands:
             self.packs.add(file, self._pack_tried)
         if hold is not None:
             self._holds.append(hold)
-            hold.send()
+            hold.send(self._hurry)
         self.count += len(payloads)
         return True
 
@@ -293,9 +295,12 @@ class DelegatedCommands:
 
     async def wait_round(self) -> None:
         """Wait until the next attempt to confirm commands has ended. There must be unconfirmed ones."""
+        self._hurry()
+        await self._round_ended.park()
+
+    def _hurry(self) -> None:
         self._is_hurried = True
         self._wake.set()
-        await self._round_ended.park()
 
     async def wait_credit(self, file_bytes: int) -> None:
         """Wait until `has_credit`. Packs are cut short only if no round is under way that may give credit."""

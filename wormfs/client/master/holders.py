@@ -1,13 +1,13 @@
 """Sends closed files to the nodes that hold them until their pack is committed (node/chunks/held_files.py).
 
 The master gets only their names. A file is *safe* when it would survive the mount's death: its holder has
-answered, or the bytes have left this machine for a holder that had space a moment ago. If a file does not get
-safe, programs wait until the master has confirmed it. The mount keeps the bytes until then in any case.
+answered, or the bytes have left this machine for a holder that has reserved memory for it. If a file does not
+get safe, programs wait until the master has confirmed it. The mount keeps the bytes until then in any case.
 """
 
 import logging
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import count
 from math import inf
@@ -18,6 +18,7 @@ import trio
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.backoff import Backoff
+from wormfs.core.content.packs import held_memory_bytes
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.features import Feature
 from wormfs.core.limits import HELD_SECRET_BYTES, INLINE_MAX_BYTES, PACK_WAIT_S
@@ -32,7 +33,7 @@ from wormfs.system.machine import kernel_id, kernel_of
 log = logging.getLogger(__name__)
 
 TRUSTED_S = 1.0
-"""For so long after a holder has said that it takes more, `close` does not wait for its answer."""
+"""For so long after a holder has reserved memory, `close` does not wait for its answer."""
 
 
 class Holder:
@@ -49,6 +50,9 @@ class Holder:
         self._disk = disk
         self._trusted: StreamConnection | None = None
         self._trusted_until_s = self._avoided_until_s = -inf
+        self._reserved_bytes = 0  # in its last answer
+        self.unanswered_bytes = 0
+        """The memory that the files on their way will take."""
         self._released: list[int] = []
 
     @property
@@ -57,12 +61,14 @@ class Holder:
         return trio.current_time() < self._avoided_until_s
 
     def trusted(self) -> StreamConnection | None:
-        """Its connection, if it will take a file that is sent now."""
-        return self._trusted if trio.current_time() < self._trusted_until_s else None
+        """Its connection, if it will take all files that are on their way."""
+        has_space = self.unanswered_bytes <= self._reserved_bytes
+        return self._trusted if has_space and trio.current_time() < self._trusted_until_s else None
 
-    def answered(self, *, takes_more: bool) -> None:
+    def answered(self, reply: chunk_pb2.HoldFileReply) -> None:
         """It holds a file."""
-        if takes_more:
+        self._reserved_bytes = reply.reserved_bytes
+        if reply.takes_more:
             self._trusted, self._trusted_until_s = self.link.ready, trio.current_time() + TRUSTED_S
         else:
             self._avoid()
@@ -103,6 +109,7 @@ class Hold:
         self._taken_bytes = 0
         self._trusted: StreamConnection | None = None  # has its request, if the holder was trusted then
         self._waiters: list[trio.CancelScope] = []
+        self._on_failure: Callable[[], None]
         self.ended = trio.Event()
         self.is_held = False
         """The holder has answered, and the file is not released."""
@@ -128,12 +135,14 @@ class Hold:
         """Whether the holder gets the file's own bytes."""
         return not self._encrypted
 
-    def send(self) -> None:
+    def send(self, on_failure: Callable[[], None]) -> None:
         """Send the bytes that were taken: at once, if the holder is trusted and the socket has space."""
+        self._on_failure = on_failure
         holder, options = self.holder, self.holder.holders.options
         request = chunk_pb2.HoldFileRequest(secret=holder.holders.secret, number=self.number)
         data = self._data if self.is_plain else b"".join(self._encrypted)
         how: dict[str, Any] = {"timeout_s": options.straggler_s / 2, "longest_s": PACK_WAIT_S, "data": [data]}
+        holder.unanswered_bytes += held_memory_bytes(self._taken_bytes)
         if (connection := holder.trusted()) is not None:
             with suppress(UnavailableError):  # nothing was sent
                 if connection.start(CHUNKS_HOLD_FILE, request, self._end, **how):
@@ -142,11 +151,13 @@ class Hold:
         holder.link.start(CHUNKS_HOLD_FILE, request, self._end, **how)
 
     def _end(self, result: CallReply[chunk_pb2.HoldFileReply] | WormError) -> None:
+        self.holder.unanswered_bytes -= held_memory_bytes(self._taken_bytes)
         if isinstance(result, WormError):
             self.holder.failed(result)
+            self._on_failure()
         else:
             self.is_held = not self._is_released
-            self.holder.answered(takes_more=result.message.takes_more)
+            self.holder.answered(result.message)
         if self._is_released:
             self.holder.release(self.number)
         self.ended.set()

@@ -72,6 +72,11 @@ class PackedFile(NamedTuple):
     offset_bytes: int  # in the pack
 
 
+def held_memory_bytes(length_bytes: int) -> int:
+    """What a closed file takes of its holder's memory: the data threads' buffers are powers of two."""
+    return max(INLINE_MAX_BYTES, 1 << (length_bytes - 1).bit_length())
+
+
 def has_space(content_bytes: int, size_bytes: int, stripe_size_bytes: int, k: int) -> bool:
     """Whether a pack takes another file. Space stays for padding, unless the file fills most of a chunk."""
     is_long = 4 * k * size_bytes > 3 * stripe_size_bytes

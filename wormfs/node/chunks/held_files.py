@@ -16,7 +16,7 @@ from typing import NoReturn
 import trio
 
 from wormfs.core.auth.access import Permission
-from wormfs.core.content.packs import FILES_MAX
+from wormfs.core.content.packs import FILES_MAX, held_memory_bytes
 from wormfs.core.errors import BusyError, ExistsError, InvalidError, NotFoundError
 from wormfs.core.limits import HELD_FILE_MAX_BYTES, HELD_SECRET_BYTES, PACK_WAIT_S
 from wormfs.node.chunks.forwarding import StripeForwarder
@@ -33,7 +33,9 @@ ALL_MAX_BYTES = 256 << 20
 """Clients that are bound to shares get only the first half, so they cannot make the node refuse others."""
 CLIENT_MAX_BYTES = 64 << 20
 """For one mount, or for all of an identity that is bound to shares. A mount's credit needs less than half."""
-_BUFFER_MIN_BYTES = 64 << 10
+RESERVED_BYTES = HELD_FILE_MAX_BYTES
+RESERVED_S = 2 * NEEDED_S
+"""A mount relies on a reservation for a second, and its file may then be on its way for seconds."""
 _LOOK_S = 0.02
 
 
@@ -45,9 +47,13 @@ class _File:
     is_fetched: bool = False  # to its end
 
 
-def _memory_bytes(data: memoryview) -> int:
-    """The data threads receive into buffers whose sizes are powers of two."""
-    return max(_BUFFER_MIN_BYTES, 1 << (len(data) - 1).bit_length())
+@dataclass(slots=True)
+class _Reservation:
+    """Memory for files that a mount may send without waiting for the answer."""
+
+    client: str | bytes
+    size_bytes: int
+    since_s: float
 
 
 class HeldFiles:
@@ -57,7 +63,9 @@ class HeldFiles:
         self._forwarder = forwarder
         self._pool = pool
         self._files: dict[tuple[bytes, int], _File] = {}  # by secret and number; the oldest first
-        self._by_client = Counter[str | bytes]()  # bytes of memory
+        self._reservations: dict[bytes, _Reservation] = {}  # by secret
+        self._reserved_bytes = 0
+        self._by_client = Counter[str | bytes]()  # bytes of memory, held or reserved
         self.held_bytes = 0
         """Of memory."""
         self._is_stopping = False
@@ -75,6 +83,9 @@ class HeldFiles:
         while True:
             await trio.sleep(HOLD_S / 4)
             self._expire(trio.current_time() - HOLD_S)
+            for secret, reservation in list(self._reservations.items()):
+                if reservation.since_s <= trio.current_time() - RESERVED_S:
+                    self._unreserve(secret)
 
     def _expire(self, since_s: float) -> None:
         for name in list(takewhile(lambda each: self._files[each].since_s <= since_s, self._files)):
@@ -93,10 +104,28 @@ class HeldFiles:
 
     def _drop(self, name: tuple[bytes, int]) -> None:
         if (file := self._files.pop(name, None)) is not None:
-            self.held_bytes -= _memory_bytes(file.data)
-            self._by_client[file.client] -= _memory_bytes(file.data)
-            if not self._by_client[file.client]:
-                del self._by_client[file.client]
+            size_bytes = held_memory_bytes(len(file.data))
+            self.held_bytes -= size_bytes
+            self._count(file.client, -size_bytes)
+
+    def _unreserve(self, secret: bytes) -> int:
+        """Returns the bytes that were reserved."""
+        if (reservation := self._reservations.pop(secret, None)) is None:
+            return 0
+        self._reserved_bytes -= reservation.size_bytes
+        self._count(reservation.client, -reservation.size_bytes)
+        return reservation.size_bytes
+
+    def _reserve(self, secret: bytes, client: str | bytes, size_bytes: int) -> None:
+        if size_bytes:
+            self._reservations[secret] = _Reservation(client, size_bytes, trio.current_time())
+            self._reserved_bytes += size_bytes
+            self._count(client, size_bytes)
+
+    def _count(self, client: str | bytes, added_bytes: int) -> None:
+        self._by_client[client] += added_bytes
+        if not self._by_client[client]:
+            del self._by_client[client]
 
     def _file(self, secret: bytes, number: int) -> _File:
         if (file := self._files.get((secret, number))) is None:
@@ -117,18 +146,24 @@ class HeldFiles:
             raise ExistsError(f"this node holds file {request.number} of the mount already")
         is_bound = principal.grants is not None
         client = principal.short if is_bound else request.secret
-        size_bytes = _memory_bytes(content)
-        fill = max(
-            (self.held_bytes + size_bytes) / (ALL_MAX_BYTES // 2 if is_bound else ALL_MAX_BYTES),
-            (self._by_client[client] + size_bytes) / CLIENT_MAX_BYTES,
-        )
-        if fill > 1:
+        all_max_bytes = ALL_MAX_BYTES // 2 if is_bound else ALL_MAX_BYTES
+
+        def fill(added_bytes: int) -> float:
+            of_all = (self.held_bytes + self._reserved_bytes + added_bytes) / all_max_bytes
+            return max(of_all, (self._by_client[client] + added_bytes) / CLIENT_MAX_BYTES)
+
+        size_bytes, left_bytes = held_memory_bytes(len(content)), self._unreserve(request.secret)
+        if size_bytes > left_bytes and fill(size_bytes) > 1:
             raise BusyError("this node has no memory for more closed files")
         self._files[name] = _File(content, client, trio.current_time())
-        self._by_client[client] += size_bytes
+        self._count(client, size_bytes)
         self.held_bytes += size_bytes
-        # The other half is for files that mounts have sent before they hear this.
-        return chunk_pb2.HoldFileReply(takes_more=fill <= 0.5 and not self._is_stopping)
+        takes_more = not self._is_stopping and fill(RESERVED_BYTES) <= 1
+        # Reservations take half of the memory at most, so further mounts can still wait for an answer.
+        renews = takes_more and fill(RESERVED_BYTES) <= 0.5
+        reserved_bytes = RESERVED_BYTES if renews else max(0, left_bytes - size_bytes)
+        self._reserve(request.secret, client, reserved_bytes)
+        return chunk_pb2.HoldFileReply(takes_more=takes_more, reserved_bytes=reserved_bytes * renews)
 
     async def _release(
         self, _: RequestContext, request: chunk_pb2.ReleaseFilesRequest, __: DataBuffer | None

@@ -94,10 +94,12 @@ class HoldFileRequest(_message.Message):
     def __init__(self, secret: _Optional[bytes] = ..., number: _Optional[int] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class HoldFileReply(_message.Message):
-    __slots__ = ("takes_more",)
+    __slots__ = ("takes_more", "reserved_bytes")
     TAKES_MORE_FIELD_NUMBER: _ClassVar[int]
+    RESERVED_BYTES_FIELD_NUMBER: _ClassVar[int]
     takes_more: bool
-    def __init__(self, takes_more: _Optional[bool] = ...) -> None: ...
+    reserved_bytes: int
+    def __init__(self, takes_more: _Optional[bool] = ..., reserved_bytes: _Optional[int] = ...) -> None: ...
 
 class PutPackRequest(_message.Message):
     __slots__ = ("stripe", "length_bytes", "secret", "parts", "data")
