@@ -360,7 +360,7 @@ class DelegatedCommands:
         """Have commands confirmed until cancelled."""
         while True:
             if not self._sent:
-                self._due = trio.Event()
+                self._is_hurried, self._wake, self._due = False, trio.Event(), trio.Event()
                 await self._due.wait()
             with trio.move_on_after(LINGER_S):
                 await self._wake.wait()
