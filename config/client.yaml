@@ -31,7 +31,7 @@ options:
   overlays: true         # writes to parts of stripes are stored as patches; false keeps the way back to 0.3.0 open
   overlay_min: 512KiB    # fewer scattered bytes than this are stored in the metadata
   readahead_stripes: 8   # how far a sequential read looks ahead at most
-  hedge: 300ms           # a chunk that takes longer is rebuilt from the others meanwhile
+  hedge: 300ms           # a chunk that takes longer, and twice as long as the others, is rebuilt from them
   speculative_replies: true    # false: with the engine etcd each change waits until most servers have it, not only fsync
   delegated_operations: true      # false: each change waits for the master, also in directories that only this mount uses
   straggler: 2s          # how long a write waits for its slowest disks before it goes elsewhere

@@ -41,7 +41,7 @@ class Cluster:
         self.link, self.outage = self, Outage(inf, inf)
         self.chunks: dict[bytes, tuple[bytes, bytes]] = {}
         self.abandoned: set[int] = set()
-        self._stripe_count = 0
+        self._stripe_count = self.get_count = 0
         self.map = cluster_pb2.ClusterMap(version=1)
         for node in (1, 2, 3):
             self.map.nodes.add(number=node, addresses=[f"node:{node}"], online=True)
@@ -104,6 +104,7 @@ class Connection:
 
     async def call(self, method, request, *, timeout_s, data=(), into=(), **_) -> CallReply[Any]:
         cluster, length = self._cluster, request.ByteSize() + sum(map(len, [*data, *into]))
+        cluster.get_count += method is m.CHUNKS_GET_CHUNK
         is_lost = self._address == "node:3" and length > cluster.lost_over_bytes
         needed_s = inf if is_lost else cluster.delays_s.get(getattr(request, "disk", 0), 0)
         await trio.sleep(min(needed_s, timeout_s))
@@ -249,6 +250,19 @@ async def test_a_placement_that_was_asked_for_before_a_disk_was_given_up_is_not_
 async def test_a_writer_waits_for_disks_that_are_all_slow(sick: Cluster, autojump_clock: Clock) -> None:
     sick.delays_s = {disk: 1.0 + disk for disk in NODE_OF}
     assert await sick.write() == (7, set(NODE_OF))
+
+
+@pytest.mark.parametrize(
+    ("delays_s", "took_s", "count"),
+    [((0.7, 0.8, 0.9, 1.0), 1.0, 4), ((0.2, 0.2, 0.2, 0.35), 0.3, 4), ((0.2, 0.2, 0.2, 9), 0.4, 5)],
+)
+async def test_a_chunk_is_hedged_only_if_it_is_late_beside_the_others(
+    sick, autojump_clock, delays_s, took_s, count
+):
+    await sick.write()
+    sick.delays_s = dict(zip(sick.stripe.disks, delays_s, strict=False))
+    assert await sick.read() == pytest.approx(took_s, abs=0.11)
+    assert sick.get_count == count
 
 
 async def test_a_slow_disk_is_read_only_if_it_is_needed(sick: Cluster, autojump_clock: Clock) -> None:

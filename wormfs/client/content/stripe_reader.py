@@ -52,6 +52,8 @@ class _Gather:
     stripe: types_pb2.Stripe
     start: int
     length: int
+    began_s: float = field(default_factory=trio.current_time)
+    last_took_s: float = 0.0  # the chunk that has arrived last
     have: dict[int, memoryview] = field(default_factory=dict)
     problems: dict[int, WormError] = field(default_factory=dict)
     running: dict[int, Cancel] = field(default_factory=dict)
@@ -171,7 +173,7 @@ class StripeReader:
         for j in wanted:
             if j not in doubtful:
                 start(j)
-        hedge_at_s = trio.current_time() + self._options.hedge_s
+        hedge_at_s = gather.began_s + self._options.hedge_s
         while not all(j in have for j in wanted) and len(have) < stripe.k:
             impaired = bool(doubtful or gather.problems)
             if impaired or trio.current_time() >= hedge_at_s:
@@ -184,11 +186,21 @@ class StripeReader:
                 hedge_at_s = max(hedge_at_s, trio.current_time() + self._options.hedge_s)
             with trio.move_on_at(hedge_at_s) as scope:
                 await gather.changed.park()
-            if scope.cancelled_caught:  # slow, not failed: fetch other chunks, too
+            if not scope.cancelled_caught:
+                continue
+            if gather.is_plain and (due_s := self._hedge_due_s(gather, len(queue))) > trio.current_time():
+                hedge_at_s = due_s
+            else:  # slow, not failed: fetch other chunks, too
                 gather.slow.update(running)
                 while queue and len(have) + len(running.keys() - gather.slow) < stripe.k:
                     start(queue.pop(0))
                 hedge_at_s = trio.current_time() + self._options.hedge_s
+
+    def _hedge_due_s(self, gather: _Gather, spare_count: int) -> float:
+        """Chunks are slow only beside the others. On a busy link all are late, and hedges add to that."""
+        if len(gather.have) + spare_count < gather.stripe.k:  # the spare chunks could not end the wait
+            return trio.current_time() + self._options.hedge_s
+        return gather.began_s + 2 * gather.last_took_s
 
     def _start_fetch(self, gather: _Gather, chunk: int, out: memoryview) -> Cancel:
         inode, stripe, start = gather.inode, gather.stripe, gather.start
@@ -202,7 +214,7 @@ class StripeReader:
                 gather.problems[chunk] = result
                 log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, result.message)
             else:
-                gather.have[chunk] = out
+                gather.have[chunk], gather.last_took_s = out, trio.current_time() - gather.began_s
             if not (gather.is_plain and gather.running and chunk in gather.have):  # else nothing is to decide
                 gather.changed.unpark_all()
 
