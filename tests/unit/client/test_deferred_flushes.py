@@ -440,7 +440,7 @@ async def test_a_closed_file_survives_a_power_cut_that_outlasts_the_deadline(
         async with session.link._linking:  # no master answers
             session.link.give_up_connection()
             with monkeypatch.context() as outage:
-                outage.setattr(world.one.stripe_writer, "_placement", no_placement)
+                outage.setattr(world.one.stripe_writer._placements, "_placement", no_placement)
                 deferral.hurry()
                 await until(lambda: failed, "the deadline has passed")
                 assert not deferral.flushes._open  # no writer waits for its memory without a deadline

@@ -13,9 +13,9 @@ from tests.unit.client.masters import Kernel
 from tests.unit.node.space_world import OPTIONS, space_world
 from wormfs.client.content import shared_packs
 from wormfs.client.content.pieces import pieces_of
+from wormfs.client.content.placements import Placements
 from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_reader import StripeReader
-from wormfs.client.content.stripe_writer import StripeWriter
 from wormfs.client.filesystem import open_filesystem
 from wormfs.client.master import pack_files
 from wormfs.client.master.peers import PeerTable
@@ -354,7 +354,7 @@ async def test_full_disks_lose_no_closed_file_and_the_next_close_reports_them(tm
     async with mounted(tmp_path) as world:
         await photos(world, 3)
         with monkeypatch.context() as full:
-            full.setattr(StripeWriter, "_placement", refuse)
+            full.setattr(Placements, "_placement", refuse)
             await world.one.sync()
             with pytest.raises(NoSpaceError):
                 await photos(world, 1)

@@ -8,7 +8,7 @@ import trio
 
 from tests.unit.client.chunk_stand_in import STRIPE_BYTES, Stripes, add_disks
 from tests.unit.client.masters import masters
-from wormfs.client.content.stripe_writer import ALLOCATE_AHEAD_MAX
+from wormfs.client.content.placements import ALLOCATE_AHEAD_MAX
 from wormfs.core.errors import NoSpaceError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
 from wormfs.master.snapshots.keeper import SnapshotKeeper

@@ -6,7 +6,6 @@ committed stripe lacks a chunk from the beginning.
 """
 
 import logging
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
@@ -20,10 +19,10 @@ from wormfs.client.content.chunk_calls import payload_bytes, put_request, start_
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.deferred_flushes import Deferral
+from wormfs.client.content.placements import Placements, Purpose
 from wormfs.client.content.server_parity import ServerParity
 from wormfs.client.content.stragglers import Stragglers
 from wormfs.client.content.window import Convoy, Window
-from wormfs.client.master.outage import DISKS_PAUSE_S
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import ClientSession
@@ -38,9 +37,7 @@ from wormfs.core.errors import (
     NotPermittedError,
     NotSupportedError,
     RefusedError,
-    SessionExpiredError,
     StaleError,
-    TooFewDisksError,
     UnavailableError,
     WormError,
     WrongClusterError,
@@ -49,34 +46,19 @@ from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, STRIPE_WIDTH_MAX
 from wormfs.core.model.encryption import encrypted_length_bytes
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.stripes import chunk_length_bytes
-from wormfs.core.placement.doubts import Doubts
-from wormfs.rpc.methods import METADATA_ALLOCATE_STRIPES
 from wormfs.rpc.stream_client import CallReply, Cancel, Done
-from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
+from wormfs.rpc.v1 import chunk_pb2, types_pb2
 from wormfs.security.encryption import ShareKey, encrypt_stripe
 
 log = logging.getLogger(__name__)
 
 STRIPE_SLACK_BYTES = CHUNK_ALIGNMENT_BYTES * STRIPE_WIDTH_MAX
 """Space after a stripe's bytes in a buffer: k chunks, each rounded up, are a little longer."""
-ALLOCATE_AHEAD_MAX = 16
 _FIRST_TRY_SHARE = 2 / 3
 """A chunk on a slow link may use so much of the deadline. The rest is for a try on other disks."""
 _REFUSALS = (NotPermittedError, InvalidError, NotSupportedError, WrongClusterError)
-_Purpose: TypeAlias = int | PackKind
-"""What placements are for: a file, by its inode, or packs."""
 Assemble: TypeAlias = Callable[[types_pb2.Stripe, list[chunk_pb2.PutChunkRequest]], Awaitable[bool]]
 """Has a node that holds a stripe's data make all its chunks durable. False: nothing was sent."""
-
-
-@dataclass(slots=True)
-class _Ahead:
-    """Placements allocated for one inode, or for one kind of packs, and not used yet."""
-
-    epoch: int = 0  # see SessionLink.allocation_epoch
-    batch: int = 1
-    compress: bool = False  # the file's setting, as it came with the last placements
-    stripes: list[types_pb2.Stripe] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -117,37 +99,13 @@ class StripeWriter:
         self._link = session.link
         self._pool = pool
         self._options = options
-        self._ahead: defaultdict[_Purpose, _Ahead] = defaultdict(_Ahead)
         self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
         self._server_parity = ServerParity(peers, options)
         self._convoy = Convoy(self.window, self._server_parity.backlog_bytes)
-        self._doubts = Doubts()
+        self._placements = placements = Placements(peers, session)
+        self.give_up, self.done_with = placements.give_up, placements.done_with
+        self.done_with_packs = placements.done_with_packs
         self._stored_s: dict[int, float] = {}  # when each disk last stored a chunk
-        self._needed: set[int] = set()  # suspect disks that the master has chosen all the same
-        self._abandoned: list[int] = []
-        self._allocating: defaultdict[_Purpose, trio.Lock] = defaultdict(trio.Lock)
-
-    def done_with(self, inode: int) -> None:
-        """Give back the placements that were allocated for an inode and not used."""
-        self._give_back(inode)
-        self._ahead.pop(inode, None)
-        self._allocating.pop(inode, None)
-
-    def done_with_packs(self) -> None:
-        """The same for the placements of packs."""
-        for purpose in self._ahead:
-            if isinstance(purpose, PackKind):
-                self._give_back(purpose)
-                self._ahead[purpose].batch = 1
-
-    def _give_back(self, purpose: _Purpose) -> None:
-        if ahead := self._ahead.get(purpose):
-            self._abandoned.extend(stripe.stripe_id for stripe in ahead.stripes)
-            ahead.stripes.clear()
-
-    def give_up(self, stripe: types_pb2.Stripe) -> None:
-        """Have a stripe deleted that was stored and not committed. If it was committed, it stays."""
-        self._abandoned.append(stripe.stripe_id)
 
     async def store(
         self,
@@ -188,7 +146,7 @@ class StripeWriter:
 
     async def _store(
         self,
-        purpose: _Purpose,
+        purpose: Purpose,
         inode: int,
         index: int,
         stripe_size_bytes: int,
@@ -204,13 +162,11 @@ class StripeWriter:
         suspects: dict[int, bool] = {}  # True: it was full
         pause_s, is_refused, may_go_whole = 0.0, True, True
         while True:
-            stripe = await self._place_by(
-                deadline_s, inode, partial(self._placement, purpose, inode, suspects, deferral)
-            )
+            stripe = await self._placements.take(deadline_s, purpose, inode, suspects, deferral)
             stripe.index = index
             stripe.length_bytes = stripe.valid_bytes = length_bytes
-            ahead = self._ahead.get(purpose)
-            put = self._put_compressed if ahead and ahead.compress and may_compress else self._put_payload
+            compresses = may_compress and self._placements.compresses(purpose)
+            put = self._put_compressed if compresses else self._put_payload
             attempt = _Attempt(
                 inode,
                 stripe,
@@ -252,24 +208,6 @@ class StripeWriter:
             await trio.sleep(pause_s)  # the second attempt, on other disks, follows at once
             pause_s = min(2 * pause_s or 0.05, 1.0)
 
-    async def _place_by(
-        self, deadline_s: float, inode: int, place: Callable[[], Awaitable[types_pb2.Stripe]]
-    ) -> types_pb2.Stripe:
-        """Get a placement before the deadline. With too few disks, wait for nodes that are starting."""
-        failure: WormError = UnavailableError(
-            f"a stripe of inode {inode} got no placement from the master in time"
-        )
-        with trio.move_on_at(deadline_s):
-            while True:
-                try:
-                    return await place()
-                except TooFewDisksError as error:
-                    failure = error
-                if not await self._peers.is_node_starting():
-                    return await place()  # one may have joined just now
-                await trio.sleep(DISKS_PAUSE_S)
-        raise failure
-
     def _abandon(self, stripe: types_pb2.Stripe, deferral: Deferral | None) -> None:
         """A stripe that a delegated command names must stay: the master needs it if this mount dies."""
         if deferral is None or not (deferral.is_closed and deferral.stripe is stripe):
@@ -308,13 +246,15 @@ class StripeWriter:
             deferral.hurry()
         return failures
 
-    def _avoid(self, purpose: _Purpose, failures: _Failures, suspects: dict[int, bool]) -> None:
+    def _avoid(self, purpose: Purpose, failures: _Failures, suspects: dict[int, bool]) -> None:
         """Learn from a failure. Disks that refuse are sound: placements from long ago cannot be used."""
         for disk in failures.hosted:
-            self._doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
+            self._placements.doubts.note(disk, self._peers.owner_of_disk(disk), trio.current_time())
         for disk in failures.hosted if failures.refused else failures.disks:
             suspects[disk] = disk in failures.full
-        self._give_back(purpose)  # so the next try asks the master, which then deletes the abandoned chunks
+        self._placements.give_back(
+            purpose
+        )  # so the next try asks the master, which then deletes the abandoned chunks
 
     async def _put_compressed(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
         """Put the stripe compressed, or as it is if that saves too little."""
@@ -354,68 +294,6 @@ class StripeWriter:
             encryption = await compute_if_long(length, partial(encrypt_stripe, key, data, length, parts, out))
         stripe.seal = encryption.pack()
         return encrypted
-
-    async def _placement(
-        self, purpose: _Purpose, inode: int, suspects: dict[int, bool], deferral: Deferral | None
-    ) -> types_pb2.Stripe:
-        kind = deferral.kind if deferral else None  # of a file that the master may not know yet
-        # The allocation for the file's next content may wait for the command that names a closed stripe.
-        async with nullcontext() if deferral and deferral.is_closed else self._allocating[purpose]:
-            ahead = self._ahead[purpose]
-            if ahead.epoch != self._link.allocation_epoch:
-                self._give_back(purpose)
-                ahead.epoch = self._link.allocation_epoch
-            while ahead.stripes:
-                stripe = ahead.stripes.pop(0)
-                suspects.update({disk: False for disk in stripe.disks if self._peers.likely_down(disk)})
-                if suspects.keys().isdisjoint(stripe.disks):
-                    return stripe
-                self._abandoned.append(stripe.stripe_id)
-            stripe = await self._allocate(purpose, inode, ahead, suspects, kind)
-            if (self._peers.late_disks() - self._needed).isdisjoint(stripe.disks):
-                return stripe
-            self.give_up(stripe)  # a disk was found to hang while the request waited, as in a failover
-            self._give_back(purpose)
-            return await self._allocate(purpose, inode, ahead, suspects, kind)
-
-    async def _allocate(
-        self, purpose: _Purpose, inode: int, ahead: _Ahead, suspects: dict[int, bool], kind: PackKind | None
-    ) -> types_pb2.Stripe:
-        abandoned, self._abandoned = self._abandoned[:1000], self._abandoned[1000:]
-        doubted = self._peers.late_disks() | self._doubts.disks(trio.current_time())
-        request = metadata_pb2.AllocateStripesRequest(
-            inode=inode,
-            count=1 if suspects else ahead.batch,
-            suspect_disks=sorted(doubted.union(suspects)),
-            full_disks=[disk for disk, was_full in suspects.items() if was_full and disk not in doubted],
-            abandoned=abandoned,
-        )
-        request.caller.SetInParent()
-        kind = purpose if isinstance(purpose, PackKind) else kind
-        if kind is not None:
-            request.pack.CopyFrom(metadata_pb2.PackKind(policy=kind.policy, share=kind.share))
-            request.pack.for_objects, request.pack.replaces = kind.for_objects, kind.replaces
-            request.pack.for_file = not isinstance(purpose, PackKind)
-        try:
-            reply = await self._session.command(METADATA_ALLOCATE_STRIPES, request)
-        except SessionExpiredError:
-            raise
-        except BaseException:  # the deadline of `store` cancels, too
-            self._abandoned.extend(abandoned)
-            raise
-        ahead = self._ahead[purpose]  # `done_with` may have dropped it meanwhile
-        ahead.epoch = self._link.allocation_epoch
-        ahead.batch = min(ahead.batch * 2, ALLOCATE_AHEAD_MAX)
-        stripes = list(reply.message.stripes)
-        self._needed = set(request.suspect_disks).intersection(stripes[0].disks)
-        ahead.compress = reply.message.compress if kind is None else kind.compress
-        if isinstance(purpose, PackKind):
-            for stripe in stripes:
-                stripe.file = stripe.file or inode  # later packs have other files
-        if any(not self._peers.knows_disk(disk) for stripe in stripes for disk in stripe.disks):
-            await self._peers.refresh()
-        ahead.stripes.extend(stripes[1:])
-        return stripes[0]
 
     async def _put_all(self, attempt: _Attempt, buffer: bytearray) -> _Failures:
         stripe, size_bytes = attempt.stripe, attempt.stripe_size_bytes
@@ -497,7 +375,7 @@ class StripeWriter:
         """Start a step for all chunks, wait, and note the disks that fail or fall behind."""
         # A stripe that is written again may meet further disks that hang, and the waits add up.
         stripe, straggler_s = attempt.stripe, self._options.straggler_s / (2 if attempt.is_retry else 1)
-        stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._needed)
+        stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._placements.needed)
         cancels: dict[int, Cancel | None] = {}
         await trio.lowlevel.checkpoint_if_cancelled()
         try:
@@ -530,7 +408,9 @@ class StripeWriter:
             failures.messages.append(f"disk {disk}: {result.message}")
             failures.full += [disk] if isinstance(result, NoSpaceError) else []
             failures.refusals += isinstance(result, _REFUSALS)
-            is_excused = isinstance(result, CapabilityError) and self._doubts.excuses(trio.current_time())
+            is_excused = isinstance(result, CapabilityError) and self._placements.doubts.excuses(
+                trio.current_time()
+            )
             if stripe.seal and self._peers.owner_of_disk(disk) and not is_excused:
                 failures.hosted.append(disk)
             elif isinstance(result, RefusedError):
