@@ -44,6 +44,27 @@ async def test_random_writes_are_taken_at_once_and_read_back(tmp_path: Path) -> 
             assert bytes(await one.fs.read(handle, start, 50_000)) == wanted
 
 
+async def test_a_write_that_fills_a_stripe_needs_a_place_in_the_window(tmp_path):
+    async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
+        add_disks(made)
+        Stripes().serve(one.fs, two.fs)
+        handle, window = await new_file(one.fs), one.fs.stripe_writer.window
+        first, rest = b"a" * (STRIPE_BYTES - 10), b"b" * 10
+        for _ in range(2 * window.size):  # the same bytes again fill nothing, and keep no place
+            assert one.fs.known_write(handle, 0, first, os.O_RDWR)
+        taken = sum(iter(window.acquire_now, False))
+        assert (taken, one.fs.known_write(handle, len(first), rest, os.O_RDWR)) == (window.size, False)
+        window.release()
+        assert one.fs.known_write(handle, len(first), rest, os.O_RDWR)
+        assert (list(handle.state.storing), handle.state.dirty, window.acquire_now()) == ([0], {}, False)
+        for _ in range(taken - 1):
+            window.release()
+        await one.fs.flush(handle)
+        assert (
+            await two.fs.read(await two.fs.open(handle.inode, os.O_RDONLY), 0, STRIPE_BYTES) == first + rest
+        )
+
+
 async def test_writes_that_must_wait_are_not_taken(tmp_path: Path) -> None:
     async with masters(tmp_path) as made, made.mount("one") as one, made.mount("two") as two:
         add_disks(made)
@@ -58,9 +79,6 @@ async def test_writes_that_must_wait_are_not_taken(tmp_path: Path) -> None:
         assert not is_taken(os.O_RDWR | os.O_DSYNC)
         assert not is_taken(os.O_RDWR | os.O_APPEND)
         assert not is_taken(offset=STRIPE_BYTES - 5)  # in two stripes
-        assert not is_taken(
-            offset=10, length=STRIPE_BYTES - 10
-        )  # the stripe is full then, and must be stored
         async with locked_for_writing(handle.state):
             assert not is_taken()
         assert is_taken()
