@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, last_mount_pid, mount_pid
+from tests.support.clusters.harness import Cluster, last_mount_pid, mount_pid, wait_until
 from wormfs.system.durable import fsync_folder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
@@ -69,6 +69,21 @@ def test_closed_files_outlive_mount_and_supervisor(cluster: ClusterFactory, hold
     else:
         pytest.fail("the mount never died before its pack")
     made.fsck()
+
+
+@pytest.mark.parametrize("engine", ["embedded", "etcd"])
+def test_a_master_that_shuts_down_logs_the_files_of_a_dead_mount(cluster, engine):
+    made = cluster(nodes=3, disks=2, policy="4+2", engine=engine)
+    point, master = made.mount(), made.master()
+    mount, node, album = last_mount_pid(point), made.pid(master), Album(point / "album")
+    album.add(12)
+    os.kill(mount, signal.SIGKILL)
+    os.kill(node, signal.SIGTERM)
+    subprocess.run(["umount", "-l", point], check=True, timeout=30)
+    wait_until(lambda: not made.running(master), "it has stopped")
+    made.start(master)
+    made.mount()
+    album.check()
 
 
 def test_the_next_process_of_a_mount_needs_no_holder(cluster: ClusterFactory) -> None:

@@ -17,6 +17,7 @@ file waits for its findings.
 import logging
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, field
 from enum import Enum, auto
@@ -25,7 +26,7 @@ from typing import NamedTuple
 
 import trio
 
-from wormfs.core.errors import DataLossError, DeadlineError, UnavailableError
+from wormfs.core.errors import DataLossError, DeadlineError, UnavailableError, WormError
 from wormfs.core.events import StripesChecked, StripesUnchecked
 from wormfs.core.features import Feature
 from wormfs.core.limits import DELEGATED_PART_MAX_BYTES, NUMBER_MAX, PACK_WAIT_S, STRIPE_WIDTH_MAX
@@ -48,6 +49,7 @@ FLUSH_WAIT_S = 1.5
 """Its stripes wait so long for the flush that the master asks for. By then nodes have begun one anyway."""
 _FETCH_PAUSE_SHARE = 0.25
 """The pause between two tries to fetch held bytes is this part of the time that their command has waited."""
+_LOOK_S = 0.02
 QUEUE_MAX_BYTES = 32 << 20
 QUEUE_MAX = 4096
 """Beyond these limits nothing waits. They are above the credit of a mount."""
@@ -407,6 +409,19 @@ class DelegatedQueues:
         """Return when no waiting command lacks its bytes. The caller sets a deadline."""
         while (fetch := self.fetch(session)) is not None:
             await fetch.wait()
+
+    async def wait_performed(self) -> None:
+        """Before the master resigns: wait some seconds at most until the commands so far are in the log.
+
+        A mount that has died cannot send them to the next master.
+        """
+        ends = {session: self.operations(session).stop for session in self._queues}
+        with trio.move_on_after(PACK_WAIT_S + FLUSH_WAIT_S), suppress(WormError):
+            for session, end in ends.items():
+                while not self._admission.has_ended and 0 < self.operations(session).start < end:  # noqa: ASYNC110
+                    await trio.sleep(_LOOK_S)
+            if ends and not self._admission.has_ended:
+                await self._machine.log.confirm()
 
     async def wait_flushed(self, session: int) -> None:
         """Have the stripes in the waiting commands of a dead mount flushed, before `finish`."""

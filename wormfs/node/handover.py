@@ -1,6 +1,6 @@
 """A node in maintenance, or one that would be a worse master, leaves the master's role to the others."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 
 import trio
@@ -20,12 +20,13 @@ _LOOK_S = 0.1
 
 
 async def resign_when(
-    asked: trio.Event, before: Callable[[], Awaitable[None]], resign: Callable[[str], None]
+    asked: trio.Event, before: Iterable[Callable[[], Awaitable[None]]], resign: Callable[[str], None]
 ) -> None:
     """End the mastership when it is asked for, once the reply to that request is on its way."""
     await asked.wait()
     await trio.sleep(_REPLY_S)
-    await before()
+    for step in before:
+        await step()
     resign("it is in maintenance")
 
 

@@ -182,6 +182,7 @@ class MasterRole:
             )
             master.register(registry, confirmed=confirmed)
             parts.found_damaged, parts.before_stop = found_damaged, catch_up
+            parts.before_drain = master.delegated_queues.wait_performed
             NodeService(machine, nodes, found_damaged, master.share_keys, parts.access, catch_up).register(
                 registry
             )
@@ -204,7 +205,8 @@ class MasterRole:
             webhooks.start(nursery)
             nursery.start_soon(parts.settings.follow, lambda config: webhooks.configure(config.s3, nursery))
             if self._resign is not None:
-                nursery.start_soon(resign_when, self._handing_over, catch_up, self._resign)
+                before = catch_up, master.delegated_queues.wait_performed
+                nursery.start_soon(resign_when, self._handing_over, before, self._resign)
 
     def _make_parts(self, nursery: trio.Nursery) -> Cluster:
         parts, machine, nodes = self._parts, self._machine, self.nodes

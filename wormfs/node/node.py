@@ -178,6 +178,8 @@ class _Node:
                         log.info("stopping: letting running work end")
                     until_s = trio.current_time() + self.config.drain_s
                     await self.parts.gateway.finish(self.config.drain_s)  # its chunks go to this node, too
+                    with trio.move_on_at(until_s):
+                        await self.parts.before_drain()
                     await self.parts.held_files.finish(max(0.0, until_s - trio.current_time()))
                     await self.parts.drain.finish(max(0.0, until_s - trio.current_time()))
                     await self.parts.before_stop()

@@ -88,6 +88,7 @@ class NodeParts:
         PeopleService(People(self.registry, self.access), self.registry).register()
         self.info = node_info(config, self.disks)
         self.found_damaged: Callable[[int, ChunkKey], None] = lambda _disk, _key: None
+        self.before_drain: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self.before_stop: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self._add_chunk_services()
         self.disk_records = DiskRecords(self.disks, config.disk_health, config.home)
