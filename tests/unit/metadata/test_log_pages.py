@@ -32,7 +32,7 @@ class SilentEtcd:
 @pytest.mark.parametrize("entry_bytes", [100, 5000, ENTRY_MAX_BYTES])
 async def test_a_page_of_full_batches_fits_a_message(entry_bytes: int, autojump_clock: object) -> None:
     local: Any = SimpleNamespace(last_sequence=0)
-    mastership: Any = SimpleNamespace(ended="", epoch=1, moved=trio.sleep_forever)
+    mastership: Any = SimpleNamespace(is_sure=lambda: True, ended="", epoch=1, moved=trio.sleep_forever)
     etcd: Any = SilentEtcd()
     log = EtcdLog(local, etcd, EtcdKeys("cluster"), mastership, b"")
     payload = bytes(entry_bytes)
