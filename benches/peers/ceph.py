@@ -41,7 +41,8 @@ class _Cluster:
         self._osds = list(enumerate((server, disk) for server in site.servers for disk in server.disks))
 
     def run(self, host: Host, program: str, *arguments: str | Path) -> str:
-        return host.run(program, "--conf", self._config, *arguments)
+        # Its daemons stay in their parent's session. Ctrl-C would end them under a busy mount.
+        return host.run("setsid", "--wait", program, "--conf", self._config, *arguments)
 
     def admin(self, command: str) -> str:
         return self.run(self._first, "ceph", *command.split())
