@@ -59,7 +59,7 @@ class NativePuts:
             if is_awaited:
                 self._awaited.add(ticket)
                 self._unflushed.ask((ticket,), now_s)
-        if self._suits_threads():
+        if is_suited := self._suits_threads():
             self._writer.allow(
                 self._unflushed.free_bytes,
                 self._unflushed.chunk_min_bytes,
@@ -67,7 +67,7 @@ class NativePuts:
                 self._disk.direct,
                 self._defers,
             )
-        if not self._suits_threads():  # another thread may have failed the disk just now
+        if not (is_suited and self._disk.online):  # another thread may have failed the disk just now
             self._writer.stop()
         return bool(placed)
 

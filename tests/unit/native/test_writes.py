@@ -278,7 +278,7 @@ async def test_a_chunk_that_was_written_across_a_lapse_has_no_good_ticket(servin
     monkeypatch.setattr(write_lane, "_COLLECT_S", 3600)
     async with serving() as node:
         await prepare(node)
-        node.disk.lapses += 1  # the threads have not heard of it
+        node.disk.lapses += 1  # the threads still have the old series of tickets
         ticket = await send(node, defer=True)
         with pytest.raises(StaleError):
             await flush(node, ticket)

@@ -11,7 +11,7 @@ from math import inf
 
 import trio
 
-from wormfs.client.content.computing import compute
+from wormfs.client.content.computing import compute_if_long
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.erasure import StripeCodec, get_codec
@@ -20,7 +20,6 @@ from wormfs.core.errors import DeadlineError, InvalidError, RefusedError, Unavai
 from wormfs.core.limits import FORWARDED_STRIPE_MAX_BYTES
 from wormfs.node.chunks.service import ChunkService
 from wormfs.rpc.methods import CHUNKS_FORWARD_CHUNK, CHUNKS_PUT_STRIPE
-from wormfs.rpc.native_link import has_threads
 from wormfs.rpc.registry import DataBuffer, HeapBuffer, Registry, RequestContext
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.store.buffer_pool import BufferPool
@@ -121,7 +120,7 @@ class StripeForwarder:
                 for index in range(codec.k):  # they leave while the parity is made
                     nursery.start_soon(store, index)
                 encode = partial(codec.complete, chunks)
-                await compute(encode) if has_threads() else encode()
+                await compute_if_long(len(content), encode)
                 for index in range(codec.k, len(puts)):
                     nursery.start_soon(store, index)
         finally:
