@@ -14,6 +14,7 @@ from tests.support.clusters.live_files import chunks_under
 from tests.support.waiting import until
 from tests.unit.client.masters import Kernel
 from tests.unit.client.test_journal import Memory
+from tests.unit.client.test_mount_packs import stop_pack_timers
 from tests.unit.node.space_world import OPTIONS, space_world
 from wormfs.client.content import deferred_flushes
 from wormfs.client.content.commits import Commits
@@ -61,7 +62,6 @@ class Flushes:
 def flushes(monkeypatch):
     """Only a full batch or pack, or somebody who waits, causes a flush."""
     for module, name in (
-        (pack_files, "LINGER_S"),
         (deferred_flushes, "LINGER_S"),
         (deferred_flushes, "HURRIED_S"),
         (deferred_flushes, "CLOSE_WAIT_S"),
@@ -69,7 +69,7 @@ def flushes(monkeypatch):
     ):
         monkeypatch.setattr(module, name, 3600)
     monkeypatch.setattr(delegated_queue, "PACK_WAIT_S", 0)
-    monkeypatch.setattr("wormfs.client.master.delegated_commands.UNCONFIRMED_MAX_S", 3600)
+    stop_pack_timers(monkeypatch)
     monkeypatch.setattr(deferred_flushes, "flush_chunks", Flushes(deferred_flushes.flush_chunks))
     return deferred_flushes.flush_chunks
 

@@ -100,7 +100,6 @@ async def test_a_close_that_no_node_holds_returns_only_when_its_pack_is_committe
 
 async def test_a_close_does_not_wait_for_a_holder_that_has_just_answered(tmp_path, monkeypatch):
     monkeypatch.setattr(holders, "TRUSTED_S", 3600)
-    monkeypatch.setattr("wormfs.client.master.delegated_commands.SENT_S", 3600)
     async with mounted(tmp_path) as world:
         await photos(world, 1)
         may_answer = trio.Event()
@@ -136,7 +135,6 @@ async def test_a_close_waits_for_the_holder_beyond_what_that_has_reserved(tmp_pa
     may_answer = trio.Event()
     monkeypatch.setattr(holders, "TRUSTED_S", 3600)
     monkeypatch.setattr(held_files, "RESERVED_BYTES", 2 * (256 << 10))
-    monkeypatch.setattr("wormfs.client.master.delegated_commands.SENT_S", 3600)
     async with mounted(tmp_path) as world, trio.open_nursery() as closes:
         await photos(world, 1)
         serve(world, m.CHUNKS_HOLD_FILE, late)

@@ -17,7 +17,7 @@ from wormfs.client.content.placements import Placements
 from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.filesystem import open_filesystem
-from wormfs.client.master import pack_files
+from wormfs.client.master import delegated_commands, pack_files
 from wormfs.client.master.peers import PeerTable
 from wormfs.core.content.packs import FILES_MAX
 from wormfs.core.errors import DataLossError, InvalidError, NoSpaceError
@@ -37,11 +37,16 @@ pytestmark = pytest.mark.timeout(60)
 PHOTO_BYTES = 150_000
 
 
+def stop_pack_timers(monkeypatch):
+    """Only a full pack, or somebody who waits for it, has a pack written. A slow machine does not."""
+    monkeypatch.setattr(pack_files, "LINGER_S", 3600)
+    monkeypatch.setattr(delegated_commands, "UNCONFIRMED_MAX_S", 3600)
+    monkeypatch.setattr(delegated_commands, "SENT_S", 3600)
+
+
 @pytest.fixture(autouse=True)
 def patient_packs(monkeypatch):
-    """Only a full pack, or somebody who waits for it, has a pack written."""
-    monkeypatch.setattr(pack_files, "LINGER_S", 3600)
-    monkeypatch.setattr("wormfs.client.master.delegated_commands.UNCONFIRMED_MAX_S", 3600)
+    stop_pack_timers(monkeypatch)
     monkeypatch.setattr(delegated_queue, "PACK_WAIT_S", 3600)
 
 
