@@ -110,9 +110,12 @@ class QuickAnswers:
             opened.take_set_id = mode_after_write(known.attributes) is not None
         if opened.take_set_id or flags is None:
             return None
-        data = memoryview(body)[_WRITE_IN_BYTES:]
+        is_long = len(body) == _WRITE_IN_BYTES
+        data = native.requests.data_of_write() if is_long else memoryview(body)[_WRITE_IN_BYTES:]
         if not self._filesystem.known_write(opened.handle, offset_bytes, data, flags):
             return None
+        if is_long:
+            native.requests.expect_write(self._filesystem.next_write.target)
         self._changed((inode,))
         if not flags:
             self._write_backs[inode] += 1

@@ -57,11 +57,14 @@ class QuickReads:
     @runs_beside
     async def run(self) -> None:
         """Let the data threads answer, until cancelled. The device must stay open that long."""
+        turns.before_tasks.append(self._plans.before_tasks)
         try:
             if has_threads():
                 await self._plans.run(find_fuse_descriptor(), self._ended)
         except OSError as error:
             _log.warning("the mount's main thread answers all reads: %s", error.strerror)
+        finally:
+            turns.before_tasks.remove(self._plans.before_tasks)
 
     def _ended(self, unique: int, length_bytes: int, took_s: float) -> None:
         inode, request = self._planned.pop(unique)

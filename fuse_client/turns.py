@@ -6,7 +6,8 @@ the mount's processor time. So pyfuse3 gets the lock and the wait of this module
 
 - a worker reads a queued request at once, without a task switch, for up to TURN_S;
 - a worker that releases the lock wakes one other worker at most, and may take the lock again first. So a
-  worker continues if its handler did not wait, and the woken worker reads while a handler waits.
+  worker continues if its handler did not wait, and the woken worker reads while a handler waits;
+- while no other task has work, a worker waits for the next request without a task switch.
 """
 
 import select
@@ -20,6 +21,7 @@ import outcome
 import trio
 
 from fuse_client import interrupts, native
+from wormfs.system.event_loop import WaitInPlace
 
 TURN_S = 0.001
 """Requests are read for this long before other tasks run, such as those that send replies."""
@@ -28,6 +30,8 @@ _WAIT_US = 120
 A wait of 500 us gained nothing."""
 repeated: list[bytes] = []
 """Requests from the journal, which the extension serves before those of the device."""
+before_tasks: list[Callable[[], None]] = []
+"""These are called when the extension stops answering requests at once, and other tasks get to run."""
 
 
 class TurnLock:
@@ -85,9 +89,22 @@ def has_more() -> bool:
     return bool(repeated) or (native.requests is not None and native.requests.has_failed_requests())
 
 
-def _read(descriptor: int) -> bool:
-    """Answer quick requests; True if there is one for pyfuse3. Never blocks while a pyfuse3 handler works."""
-    return native.requests.read(descriptor, 0 if interrupts.is_any_running() else _WAIT_US)
+class _QuickRequests:
+    """Lets the extension answer requests. It waits for more while the mount has nothing else to do."""
+
+    def __init__(self) -> None:
+        self._device: WaitInPlace | None = None
+
+    def serve(self, descriptor: int) -> bool:
+        """True: there is a request for pyfuse3. False: other tasks have work."""
+        device = self._device = self._device or WaitInPlace(descriptor)
+        is_busy = interrupts.is_any_running()
+        while not (is_there := native.requests.read(descriptor, 0 if is_busy else _WAIT_US)):
+            if is_busy or has_more() or not device.wait():
+                break
+        for each in before_tasks:
+            each()
+        return is_there
 
 
 class _Lowlevel:
@@ -120,4 +137,4 @@ class _Lowlevel:
 
 def lowlevel() -> object:
     """What pyfuse3 gets in the place of trio.lowlevel (libfuse.py)."""
-    return _Lowlevel(is_readable if native.requests is None else _read)
+    return _Lowlevel(is_readable if native.requests is None else _QuickRequests().serve)

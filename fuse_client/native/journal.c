@@ -120,6 +120,11 @@ char *journal_input(void)
     return journal ? journal->input : NULL;
 }
 
+int journal_needs_input(void)
+{
+    return journal && journal->copies_requests;
+}
+
 void journal_keep_init(const struct fuse_in_header *request)
 {
     const uint32_t *flags2 = (const uint32_t *)(request + 1) + 4; /* older headers lack the field */

@@ -17,6 +17,9 @@ char *journal_input(void);
 /* Keep the kernel's INIT request, which it sends only once. */
 void journal_keep_init(const struct fuse_in_header *request);
 
+/* Whether the next process needs all of the last request in `journal_input`, because the kernel cannot send it again. */
+int journal_needs_input(void);
+
 /* Keep a request that is answered later, unless the kernel can send it again. */
 void journal_keep_request(int device, const struct fuse_in_header *request);
 

@@ -23,10 +23,9 @@
 
 #define OPCODES 128
 #define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
-#define COPIED_MAX_BYTES (64 << 10) /* a handler gets a longer write as a view, and must not keep it */
+#define COPIED_MAX_BYTES (64 << 10) /* a handler gets no longer body: see `data_of_write` */
 #define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
 #define READ_WEIGHT 2 /* a read counts as so many of them: it copies much, or waits for a node */
-#define PLANNED_WAIT_NS 1000000 /* in one call of `read`, for requests that follow an answer of the data threads */
 
 static unsigned char taken[OPCODES];
 static PyObject *receiver; /* called with each request of a taken opcode, see `take` */
@@ -39,7 +38,7 @@ static char own_input[INPUT_BYTES] __attribute__((aligned(4096)));
 static char *input = own_input; /* or the buffer of the journal */
 static ssize_t input_size; /* 0: no request; negative: the device failed with this errno */
 static struct fuse_in_header handled; /* the request that pyfuse3 got last, until `caller` returns it */
-static int is_bulk;                   /* the last request was a read or write for pyfuse3: its tasks have work to do */
+static int is_bulk;                   /* tasks or threads work on the last request, or its program copies much */
 static int is_attached; /* pyfuse3 has made its session through this library */
 static int is_passive;  /* libfuse reads the requests itself */
 static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
@@ -50,9 +49,11 @@ static int is_offered;    /* Python's handlers are looking at it */
 static PyObject *repeated, *on_repeated; /* see `repeat` */
 static PyObject *failed;                 /* see `serve_again` */
 static int has_failed;                   /* the request in `input` is one of these */
-static int is_planned;                   /* the data threads answer the last request */
+static PyObject *next_target;            /* see `expect_write` */
+static PyObject *placed;                 /* a view of the data of the write in `input`, if they are not there */
 
 static const struct fuse_in_header *header = (void *)own_input;
+#define WRITE_HEAD_BYTES (Py_ssize_t)(sizeof *header + sizeof(struct fuse_write_in))
 
 /* A function of the libfuse that pyfuse3 has loaded. Its soname is 3 up to libfuse 3.16, and 4 since 3.17. */
 static void *libfuse(const char *name)
@@ -81,15 +82,52 @@ static long long now_ns(void)
     return now.tv_sec * 1000000000LL + now.tv_nsec;
 }
 
+static int is_long_write(void)
+{
+    return header->opcode == FUSE_WRITE && input_size - WRITE_HEAD_BYTES > COPIED_MAX_BYTES;
+}
+
+/* Bring the bytes that were read into the target to `input`. */
+static void complete_input(void)
+{
+    if (placed && input_size > WRITE_HEAD_BYTES) {
+        const Py_buffer *target = PyMemoryView_GET_BUFFER(placed);
+
+        memcpy(input + WRITE_HEAD_BYTES, target->buf, Py_MIN(Py_MIN(target->len, WRITE_MAX), input_size - WRITE_HEAD_BYTES));
+    }
+    Py_CLEAR(placed);
+}
+
+/* As read(2) into `input`. What follows the head of a write goes to Python's target, if there is one. */
+static ssize_t read_request(void)
+{
+    Py_CLEAR(placed);
+    if (next_target && !(placed = PyObject_CallNoArgs(next_target)))
+        PyErr_WriteUnraisable(NULL);
+    if (!placed || !PyMemoryView_Check(placed)) {
+        Py_CLEAR(placed);
+        Py_CLEAR(next_target);
+        return read(device, input, INPUT_BYTES);
+    }
+    const Py_buffer *target = PyMemoryView_GET_BUFFER(placed);
+    size_t size = Py_MIN(target->len, WRITE_MAX), end = WRITE_HEAD_BYTES + size;
+    struct iovec parts[] = {{input, WRITE_HEAD_BYTES}, {target->buf, size}, {input + end, INPUT_BYTES - end}};
+
+    return readv(device, parts, 3);
+}
+
 static void read_device(void)
 {
     do
-        input_size = read(device, input, INPUT_BYTES);
+        input_size = read_request();
     while (input_size < 0 && (errno == ENOENT || errno == EINTR)); /* ENOENT: the request was interrupted */
     if (input_size < 0)
         input_size = errno == EAGAIN ? 0 : -errno;
     else if (input_size < (ssize_t)sizeof *header)
         input_size = -EIO;
+    if (placed && (!is_long_write() || header->unique & RESENT || taken[FUSE_WRITE] ||
+                   input_size - WRITE_HEAD_BYTES > PyMemoryView_GET_BUFFER(placed)->len))
+        complete_input();
 }
 
 /* Returns 0, or the errno with which the kernel refused the reply. ENOENT: the request was interrupted. */
@@ -201,21 +239,22 @@ static int is_taken(void)
         }
         Py_DECREF(returned);
     }
+    if (is_long_write())
+        size = sizeof(struct fuse_write_in);
     if (!at_once[header->opcode] || (size > COPIED_MAX_BYTES && header->opcode != FUSE_WRITE))
         return 0;
     began_ns = now_ns();
     arguments[0] = PyLong_FromUnsignedLongLong(header->nodeid);
-    arguments[1] = size > COPIED_MAX_BYTES ? PyMemoryView_FromMemory((char *)body, size, PyBUF_READ)
-                                           : PyBytes_FromStringAndSize(body, size);
+    arguments[1] = PyBytes_FromStringAndSize(body, size);
     returned = arguments[0] && arguments[1]
                    ? PyObject_Vectorcall(at_once[header->opcode], arguments, 2, NULL)
                    : NULL;
     Py_XDECREF(arguments[0]);
     Py_XDECREF(arguments[1]);
     took_s = (now_ns() - began_ns) / 1e9;
-    if ((is_planned = returned == Py_Ellipsis)) {
+    if (returned == Py_Ellipsis) {
         Py_DECREF(returned);
-        return 1;
+        return is_bulk = 1;
     }
     if (!is_answered(returned))
         return 0;
@@ -247,11 +286,10 @@ static int wait_for_request(long wait_ns)
 PyDoc_STRVAR(read_doc, "read(descriptor, wait_us)\n\n"
                        "Read requests from the FUSE device and let Python's handlers answer theirs. Returns True when there\n"
                        "is a request for pyfuse3, else False. Blocks for `wait_us` at most, without the global lock; not\n"
-                       "after a read or write for pyfuse3. After requests for the data threads: up to a millisecond in all.");
+                       "after a long write, nor after a read or write that tasks or threads serve.");
 
 static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_ssize_t count)
 {
-    long long planned_until_ns = now_ns() + PLANNED_WAIT_NS;
     long wait_ns;
     int descriptor, left, ready;
 
@@ -268,11 +306,8 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
     for (left = AT_A_STRETCH; left; left--) {
         read_input();
         if (!input_size && wait_ns && !is_bulk) {
-            long long planned_ns = is_planned ? planned_until_ns - now_ns() : 0;
-
-            is_prompt &= !is_planned; /* the threads need the processor */
             Py_BEGIN_ALLOW_THREADS
-            ready = wait_for_request(planned_ns > wait_ns ? planned_ns : wait_ns);
+            ready = wait_for_request(wait_ns);
             Py_END_ALLOW_THREADS
             if (ready)
                 read_input();
@@ -280,12 +315,15 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
         if (!input_size)
             Py_RETURN_FALSE;
         is_offered = 1;
-        is_planned = 0;
+        is_bulk = is_long_write();
         ready = input_size < 0 || !is_taken();
         is_offered = 0;
-        if (ready)
+        if (ready) {
+            complete_input();
             Py_RETURN_TRUE;
-        input_size = is_bulk = 0;
+        }
+        Py_CLEAR(placed);
+        input_size = 0;
         if (header->opcode == FUSE_READ && left > READ_WEIGHT)
             left -= READ_WEIGHT - 1;
     }
@@ -320,6 +358,7 @@ static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
     header = (void *)input;
     device = -1;
     input_size = 0;
+    Py_CLEAR(next_target);
     PyList_SetSlice(failed, 0, PY_SSIZE_T_MAX, NULL);
     if (size > sizeof operations)
         size = sizeof operations;
@@ -573,6 +612,28 @@ static PyObject *flags_of_write(PyObject *module, PyObject *nothing)
     return PyLong_FromLong(write->write_flags & FUSE_WRITE_CACHE ? 0 : write->flags);
 }
 
+PyDoc_STRVAR(data_of_write_doc, "data_of_write()\n\n"
+                                "The handler of a long write gets a body without the data. Return a view of these,\n"
+                                "which is valid until the handler returns.");
+
+static PyObject *data_of_write(PyObject *module, PyObject *nothing)
+{
+    char *data = placed ? PyMemoryView_GET_BUFFER(placed)->buf : input + WRITE_HEAD_BYTES;
+
+    return PyMemoryView_FromMemory(data, is_offered && is_long_write() ? input_size - WRITE_HEAD_BYTES : 0, PyBUF_READ);
+}
+
+PyDoc_STRVAR(expect_write_doc, "expect_write(target)\n\n"
+                               "Call target() before each read of the device, until it returns None. The data of a long\n"
+                               "write are read into the writable view that it returns. Other requests overwrite it, too.");
+
+static PyObject *expect_write(PyObject *module, PyObject *target)
+{
+    if (!journal_needs_input())
+        Py_XSETREF(next_target, Py_NewRef(target));
+    Py_RETURN_NONE;
+}
+
 PyDoc_STRVAR(times_set_to_now_doc, "times_set_to_now()\n\n"
                                    "Return whether the setattr that pyfuse3 got last sets the access time, and the\n"
                                    "modification time, to the current time.");
@@ -628,6 +689,8 @@ static PyMethodDef functions[] = {
     {"offered", offered, METH_NOARGS, offered_doc},
     {"repeat", repeat, METH_VARARGS, repeat_doc},
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
+    {"data_of_write", data_of_write, METH_NOARGS, data_of_write_doc},
+    {"expect_write", expect_write, METH_O, expect_write_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
     {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
     {"descriptor", get_descriptor, METH_NOARGS, descriptor_doc},

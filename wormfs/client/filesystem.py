@@ -158,6 +158,7 @@ class FileSystem:
         self.read_now = quick.read_now
         self.write = writing.write
         self.known_write = writing.known_write
+        self.next_write = files.writer.next_write
         self.flush = flushing.flush
         self.fsync = flushing.fsync
         self.fsync_directory = flushing.fsync_directory

@@ -20,7 +20,7 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, put
 
 LOSES_LARGE = "its link loses large packets: check the MTU"
-PROBE_S = 0.4
+PROBE_S = 0.5
 LIMIT_S = 3.0
 RECOVERY_S = 5.0
 """A link is sound again when it has lost no probe for this long."""

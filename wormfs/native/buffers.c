@@ -16,7 +16,6 @@
 #define CLASSES 13
 #define MAPPED_BYTES(size_class) (HEADROOM_BYTES + ((size_t)16 << 10 << (size_class)))
 #define IDLE_MAX_BYTES (64 << 20)
-#define HUGE_PAGE_BYTES ((size_t)2 << 20)
 
 static struct buffer *idle[CLASSES]; /* the one that was used last comes first: a processor may have it cached */
 static size_t idle_bytes;

@@ -1,6 +1,8 @@
 /* The module wormfs.native.library, and its functions. */
 #include "python.h"
 
+#include <sys/mman.h>
+
 #include "libraries.h"
 
 #define WITH_GIL_MAX_BYTES (128 << 10) /* to get the global lock back may take longer than to hash so much */
@@ -21,6 +23,22 @@ static PyObject *py_start(PyObject *module, PyObject *arguments)
     int error = limit < 1 ? EINVAL : pool_start(limit);
     pool_unlock();
     return error ? raise_errno(error) : Py_NewRef(Py_None);
+}
+
+static PyObject *py_new_buffer(PyObject *module, PyObject *argument)
+{
+    Py_ssize_t size = PyLong_AsSsize_t(argument);
+    PyObject *made = PyErr_Occurred() ? NULL : PyByteArray_FromStringAndSize(NULL, size);
+
+    if (made && size >= HUGE_PAGE_BYTES) {
+        char *start = PyByteArray_AS_STRING(made);
+        size_t before = (uintptr_t)start % getpagesize();
+
+        madvise(start - before, before + size, MADV_HUGEPAGE);
+    }
+    if (made)
+        memset(PyByteArray_AS_STRING(made), 0, size);
+    return made;
 }
 
 static PyObject *py_block_checksums(PyObject *module, PyObject *argument)
@@ -107,6 +125,7 @@ static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT, "library", NULL, -1,
     (PyMethodDef[]){
         {"start", py_start, METH_VARARGS},
+        {"new_buffer", py_new_buffer, METH_O},
         {"block_checksums", py_block_checksums, METH_O},
         {"encrypt_blocks", py_encrypt_blocks, METH_VARARGS},
         {"decrypt_blocks", py_decrypt_blocks, METH_VARARGS},

@@ -7,15 +7,21 @@
 #include <string.h>
 #include <sys/eventfd.h>
 
+static void signal_end(struct plans *plans)
+{
+    if (!plans->is_signalled) /* with the lock: Python may close the descriptor as soon as it has the plan */
+        eventfd_write(plans->signal, 1);
+    plans->is_signalled = true;
+}
+
 static void end(struct plan *plan)
 {
     struct plans *plans = plan->plans;
 
     plan->ended_ns = now_ns();
     queue_append(&plans->ended, plan);
-    if (!plans->is_signalled) /* with the lock: Python may close the descriptor as soon as it has the plan */
-        eventfd_write(plans->signal, 1);
-    plans->is_signalled = true;
+    if (plan->has_failed || plan->number <= plans->awaited)
+        signal_end(plans);
 }
 
 void plan_fail(struct plan *plan)
@@ -70,6 +76,13 @@ bool plan_take_reply(struct expectation *expectation, struct incoming *reply)
     incoming_free(reply);
     plan_answer(plan);
     return true;
+}
+
+void plans_await(struct plans *plans)
+{
+    plans->awaited = plans->begun;
+    if (plans->ended.count)
+        signal_end(plans);
 }
 
 struct plan *plans_take(struct plans *plans)

@@ -66,6 +66,7 @@ void pool_announce(void);
 
 #define HEADROOM_BYTES (32 << 10) /* before a buffer's data, for the header of a chunk file */
 #define PAGE_BYTES 4096
+#define HUGE_PAGE_BYTES (2 << 20)
 
 /* `data` is aligned to pages. The bytes up to the next page border may be used, too. */
 struct buffer {

@@ -56,6 +56,7 @@ static struct pinned_plan *plan_new(Plans *self, uint64_t unique, Py_buffer *mem
     }
     made->plan = (struct plan){
         .plans = &self->plans,
+        .number = ++self->plans.begun,
         .unique = unique,
         .content = {(char *)memory->buf + start, end - start},
         .began_ns = now_ns(),
@@ -138,6 +139,15 @@ static PyObject *py_take_plan(Plans *self, PyObject *unused)
     return taken;
 }
 
+static PyObject *py_await_plans(Plans *self, PyObject *unused)
+{
+    pool_lock();
+    if (self->generation == pool_generation())
+        plans_await(&self->plans);
+    pool_unlock();
+    Py_RETURN_NONE;
+}
+
 static PyObject *py_finish_plans(Plans *self, PyObject *unused)
 {
     pool_lock();
@@ -162,6 +172,7 @@ PyTypeObject plans_type = {
         {"answer", (PyCFunction)plans_answer, METH_VARARGS},
         {"fetch", (PyCFunction)plans_fetch, METH_VARARGS},
         {"take", (PyCFunction)py_take_plan, METH_NOARGS},
+        {"signal_ends", (PyCFunction)py_await_plans, METH_NOARGS},
         {"finish", (PyCFunction)py_finish_plans, METH_NOARGS},
         {"fileno", (PyCFunction)plans_fileno, METH_NOARGS},
         {NULL},

@@ -170,9 +170,12 @@ class NativeLink:
             await trio.lowlevel.checkpoint()
             self._polls_left = _FRAMES_IN_TURN
         while (frame := self._take()) is None:
-            await self._receiver.park()
+            await self._wait_for_input()
             self._polls_left = _FRAMES_IN_TURN
         return frame
+
+    async def _wait_for_input(self) -> None:
+        await self._receiver.park()
 
     def expect(self, request_id: int, targets: Sequence[memoryview]) -> None:
         """As FrameLink."""
@@ -194,31 +197,7 @@ class NativeLink:
     def exchange(
         self, frame: bytes, request_id: int, patience_ms: int, data_max_bytes: int = 0
     ) -> tuple[bytes, bytearray] | None:
-        """As FrameLink."""
-        if not self._receiver or self.queued_bytes:
-            return None
-        data, until_s = bytearray(data_max_bytes), perf_counter() + patience_ms / 1000
-        signal = select.poll()
-        signal.register(self._native, select.POLLIN)
-        self._native.expect(request_id, (data,))
-        try:
-            self.send(frame, now=True)
-            while (found := self._take()) is None:
-                if not signal.poll(max(0.0, until_s - perf_counter()) * 1000):
-                    return None
-                self._native.acknowledge()
-        except ProtocolError as error:
-            self._lost = UnavailableError(f"the peer broke the protocol: {error}")
-            raise
-        finally:
-            self._native.forget(request_id)
-            self._notice()
-        kind, _, answered, _, _, data_bytes = found.header
-        if kind == KIND_REPLY and answered == request_id and data_bytes <= data_max_bytes:
-            del data[data_bytes:]
-            return found.message, data
-        self._taken = found
-        self._receiver.unpark()
+        """Only a client has replies to wait for."""
         return None
 
     def receive_in_place(
@@ -292,20 +271,25 @@ class NativeLink:
         """Start the threads on the link, and pass their signals on. Ends only when cancelled."""
         self._native.start()
         while not self._is_closed:
-            try:
-                await trio.lowlevel.wait_readable(self._native)
-            except trio.ClosedResourceError:
-                break
-            self._notice()
+            await self._wait_for_signal()
         await trio.sleep_forever()
 
-    def _notice(self) -> None:
-        if self._native.acknowledge():
+    async def _wait_for_signal(self) -> None:
+        try:
+            await trio.lowlevel.wait_readable(self._native)
+        except trio.ClosedResourceError:
+            return
+        self._notice()
+
+    def _notice(self) -> bool:
+        """Take a signal. Returns whether there is input."""
+        if has_input := self._native.acknowledge():
             self._receiver.unpark()
         if self._lent:
             self._give_back(self._native.reap())
         if self._writers:
             self._writers.unpark_all()
+        return has_input
 
     async def wait_for_space(self) -> None:
         """As FrameLink."""
@@ -326,6 +310,55 @@ class NativeLink:
         self._writers.unpark_all()
 
 
+class NativeClientLink(NativeLink):
+    """A client's receiver waits for nothing else. So it takes the signals itself, and saves a task switch."""
+
+    _is_awaited = False
+
+    async def write_queued(self) -> None:
+        """Start the threads on the link. Ends only when cancelled."""
+        self._native.start()
+        await trio.sleep_forever()
+
+    async def _wait_for_input(self) -> None:
+        self._is_awaited = True
+        try:
+            await self._wait_for_signal()
+        finally:
+            self._is_awaited = False
+
+    def exchange(
+        self, frame: bytes, request_id: int, patience_ms: int, data_max_bytes: int = 0
+    ) -> tuple[bytes, bytearray] | None:
+        """As FrameLink."""
+        if not self._is_awaited or self.queued_bytes:
+            return None
+        data, until_s = bytearray(data_max_bytes), perf_counter() + patience_ms / 1000
+        signal = select.poll()
+        signal.register(self._native, select.POLLIN)
+        self._native.expect(request_id, (data,))
+        try:
+            self.send(frame, now=True)
+            while (found := self._take()) is None:
+                if not signal.poll(max(0.0, until_s - perf_counter()) * 1000):
+                    return None
+                self._native.acknowledge()
+            kind, _, answered, _, _, data_bytes = found.header
+            if kind == KIND_REPLY and answered == request_id and data_bytes <= data_max_bytes:
+                self._native.forget(request_id)
+                del data[data_bytes:]
+                return found.message, data
+            self._taken = found
+        except ProtocolError as error:
+            self._lost = UnavailableError(f"the peer broke the protocol: {error}")
+            raise
+        finally:
+            self._native.forget(request_id)
+            if (self._notice() or self._taken is not None) and not self._is_closed:
+                os.eventfd_write(self._native.fileno(), 1)  # this call has taken the receiver's signal
+        return None
+
+
 Link: TypeAlias = FrameLink | NativeLink
 
 
@@ -336,6 +369,6 @@ def in_threads(link: FrameLink, *, is_server: bool) -> Link:
     if not has_threads() or link.lost or not (transport or isinstance(sock, socket.socket)):
         return link
     try:
-        return NativeLink(link, transport, is_server=is_server)
+        return (NativeLink if is_server else NativeClientLink)(link, transport, is_server=is_server)
     except OSError:  # no descriptor or no thread is left: the event loop needs neither
         return link

@@ -243,6 +243,8 @@ def unsent_bytes(sock: LinkSocket) -> int:
 
 def waits_for_device(sock: LinkSocket) -> bool:
     """Whether TCP holds bytes back while earlier packets still wait for this machine's network device."""
+    if not unsent_bytes(sock):
+        return False
     try:
         with socket.socket(fileno=os.dup(sock.fileno())) as same:
             (queued_bytes,) = _DEVICE_QUEUE.unpack(
@@ -250,7 +252,7 @@ def waits_for_device(sock: LinkSocket) -> bool:
             )
     except OSError, struct.error:
         return False
-    return bool(queued_bytes and unsent_bytes(sock))
+    return bool(queued_bytes)
 
 
 def reason_of(error: OSError) -> str:

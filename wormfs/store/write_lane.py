@@ -25,6 +25,7 @@ from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.native_puts import NativePuts
 from wormfs.store.turns import Rank, Turns
 from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Deferred, Unflushed
+from wormfs.system.ticks import on_tick
 
 LARGE_BYTES: Final = 2 << 20
 """Only rounds of this size count."""
@@ -322,7 +323,7 @@ class WriteLane:
             self._collect()
             if self._deferred.oldest():  # they may wait for puts that the threads have dropped since
                 self._deferred.wake.set()
-            with trio.move_on_after(_COLLECT_S):
+            with trio.move_on_at(on_tick(_COLLECT_S)):
                 await native.wait()
 
     async def _place_deferred(self) -> None:

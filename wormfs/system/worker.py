@@ -26,6 +26,7 @@ import trio
 from wormfs.core.errors import FatalError, NoSpaceError, NotMasterError, UnavailableError, WormError, leaves
 from wormfs.core.lru import LruDict
 from wormfs.core.repeats import RepeatFilter
+from wormfs.system.ticks import on_tick
 
 BACKOFF_MIN_S = 1.0
 BACKOFF_MAX_S = 60.0
@@ -206,7 +207,7 @@ class Worker:
 
     async def _pause(self, least_s: float, most_s: float) -> bool:
         """False if the worker was stopped."""
-        until_s = trio.current_time() + most_s
+        until_s = on_tick(most_s)
         if least_s and not self._is_stopped:
             await trio.sleep(least_s)
         if most_s > least_s:

@@ -46,6 +46,7 @@ def reply(data=BLOCK, *, offset_bytes=OFFSET, summed=BLOCK):
 
 
 async def ended(plans):
+    plans.signal_ends()
     await trio.lowlevel.wait_readable(plans)
     taken = plans.take()
     assert plans.take() is None
@@ -120,6 +121,20 @@ async def test_a_plan_for_a_closed_link_fails_at_once(kernel):
         blocks.clear()  # it is not pinned any more
 
 
+async def test_a_success_is_signalled_only_on_request_and_a_failure_always(kernel):
+    library.start(2)
+    plans = library.Plans(kernel[1].fileno())
+    plans.signal_ends()
+    plans.answer(1, BLOCK)
+    plans.finish()
+    assert not select.select([plans], [], [], 0)[0]
+    assert await ended(plans) == (1, True, 0)
+    kernel[0].shutdown(socket.SHUT_RD)
+    plans.answer(2, BLOCK)
+    plans.finish()
+    assert select.select([plans], [], [], 0)[0]
+
+
 async def test_an_answer_that_the_kernel_refuses_has_failed(kernel):
     library.start(2)
     plans = library.Plans(kernel[1].fileno())
@@ -147,6 +162,7 @@ class Mount:
     def plan(self, unique, at, length):
         assert self.world.one.read_now(self.handle, at, length, bool, unique) is None
         assert unique in self.world.one.plans
+        self.world.one.plans._native.signal_ends()  # `before_tasks` would collect a quick plan, too
 
     async def length_of(self, unique):
         await until(lambda: unique in self.ended, "the plan ends")

@@ -25,7 +25,7 @@ from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.rpc import tls
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.link import FrameLink, OutgoingFrame
-from wormfs.rpc.native_link import NativeLink, in_threads, use_threads
+from wormfs.rpc.native_link import NativeClientLink, NativeLink, in_threads, use_threads
 from wormfs.rpc.registry import Registry
 from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
@@ -265,14 +265,13 @@ async def test_a_server_refuses_certificates_that_are_not_valid(
 
     async def notice_late(link):
         await trio.testing.wait_all_tasks_blocked()
-        link.native.start()
         await trio.lowlevel.wait_readable(link.native)
         alerted.set()
         await trio.testing.wait_all_tasks_blocked()
         await notice(link)
 
-    notice, alerted = NativeLink.write_queued, trio.Event()
-    monkeypatch.setattr(NativeLink, "write_queued", notice_late)
+    notice, alerted = NativeLink._wait_for_signal, trio.Event()
+    monkeypatch.setattr(NativeClientLink, "_wait_for_signal", notice_late)
     issuer = authority if valid_h < 0 else CertificateAuthority.form(CLUSTER, NOW)
     valid = datetime.timedelta(hours=valid_h)
     stranger = make_machine(tmp_path, issuer, Kind.CLIENT, "stranger", valid).client_context()

@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+from wormfs.native import library
+
 LENGTHS_MAX = 24
 
 
@@ -23,7 +25,7 @@ class BytesPool:
         """Return a bytearray of exactly that length; its content is arbitrary."""
         idle = self._idle.get(length_bytes)
         if idle is None:
-            return bytearray(length_bytes)
+            return bytearray(length_bytes) if library is None else library.new_buffer(length_bytes)
         if len(idle) == 1:
             del self._idle[length_bytes]
         self._idle_bytes -= length_bytes

@@ -25,6 +25,7 @@ from wormfs.client.content.flush_plan import (
 )
 from wormfs.client.content.inode_state import InodeState, StripeInFlight
 from wormfs.client.content.kept_writes import KeptWrites
+from wormfs.client.content.next_write import NextWrite
 from wormfs.client.content.pieces import BUFFER_SHARE, PIECES_MAX, Buffer, DirtyStripe, Piece
 from wormfs.client.content.stripe_commits import StripeCommits
 from wormfs.client.content.stripe_merger import StripeMerger
@@ -88,6 +89,7 @@ class FileWriter:
         self._slots = self.stripes.window
         self._held: dict[int, InodeState] = {}  # inodes with dirty bytes, oldest first
         self._writes = 0
+        self.next_write = NextWrite(pool)
         self.is_repeatable = False
         """The client's user writes everything again after an error, so dropped bytes are no loss."""
         self.kept: KeptWrites | None = None
@@ -137,9 +139,9 @@ class FileWriter:
             index in state.storing or not self._flushes.has_memory or not self._slots.acquire_now()
         ):
             return False
-        dirty = self._lay(
-            state, index, start_bytes, data, self._begin_write(state, offset_bytes, data, False)
-        )
+        number = self._begin_write(state, offset_bytes, data, False)
+        dirty = self._lay(state, index, start_bytes, data, number)
+        self.next_write.note(state, offset_bytes, len(data))
         if may_fill and dirty.covers(0, size):
             self._start_deferred(state, index)
         elif may_fill:
@@ -172,7 +174,7 @@ class FileWriter:
             is_streamed = not start_bytes and index - 1 in state.storing
             is_filling = (dirty.dirty_bytes + len(data)) * BUFFER_SHARE >= size
             if is_streamed or is_filling or len(dirty.pieces) >= PIECES_MAX:
-                dirty.give_buffer(self._pool.acquire(size + STRIPE_SLACK_BYTES))
+                dirty.give_buffer(self.next_write.buffer_for(dirty, size))
         dirty.write(start_bytes, data)
         dirty.last_write = self._writes
         state.size_bytes = max(state.size_bytes, index * size + start_bytes + len(data))
@@ -185,6 +187,7 @@ class FileWriter:
 
     def let_go(self, state: InodeState) -> None:
         """The inode has no dirty data."""
+        self.next_write.forget(state)
         if self._held.pop(state.inode, None) is not None and self.kept is not None:
             self.kept.clean(state.inode)
 

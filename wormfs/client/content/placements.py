@@ -91,6 +91,8 @@ class Placements:
 
         `suspects`: the disks to avoid, and whether each was full. Disks that seem to be down are added.
         """
+        if not self._allocating[purpose].locked() and (stripe := self._spare(purpose, suspects)):
+            return stripe
         place = partial(self._placement, purpose, inode, suspects, deferral)
         failure: WormError = UnavailableError(
             f"a stripe of inode {inode} got no placement from the master in time"
@@ -106,22 +108,29 @@ class Placements:
                 await trio.sleep(DISKS_PAUSE_S)
         raise failure
 
+    def _spare(self, purpose: Purpose, suspects: dict[int, bool]) -> types_pb2.Stripe | None:
+        """A placement that was allocated ahead, and has no suspect disk."""
+        ahead = self._ahead[purpose]
+        if ahead.epoch != self._link.allocation_epoch:
+            self.give_back(purpose)
+            ahead.epoch = self._link.allocation_epoch
+        while ahead.stripes:
+            stripe = ahead.stripes.pop(0)
+            suspects.update({disk: False for disk in stripe.disks if self._peers.likely_down(disk)})
+            if suspects.keys().isdisjoint(stripe.disks):
+                return stripe
+            self._abandoned.append(stripe.stripe_id)
+        return None
+
     async def _placement(
         self, purpose: Purpose, inode: int, suspects: dict[int, bool], deferral: Deferral | None
     ) -> types_pb2.Stripe:
         kind = deferral.kind if deferral else None  # of a file that the master may not know yet
         # The allocation for the file's next content may wait for the command that names a closed stripe.
         async with nullcontext() if deferral and deferral.is_closed else self._allocating[purpose]:
+            if stripe := self._spare(purpose, suspects):
+                return stripe
             ahead = self._ahead[purpose]
-            if ahead.epoch != self._link.allocation_epoch:
-                self.give_back(purpose)
-                ahead.epoch = self._link.allocation_epoch
-            while ahead.stripes:
-                stripe = ahead.stripes.pop(0)
-                suspects.update({disk: False for disk in stripe.disks if self._peers.likely_down(disk)})
-                if suspects.keys().isdisjoint(stripe.disks):
-                    return stripe
-                self._abandoned.append(stripe.stripe_id)
             stripe = await self._allocate(purpose, inode, ahead, suspects, kind)
             if (self._peers.late_disks() - self.needed).isdisjoint(stripe.disks):
                 return stripe

@@ -132,6 +132,15 @@ class ReadPlans:
                     self._reader.end(plan.state, fetch.run, [fetch.segment])
             self._ended(unique, plan.length_bytes if is_answered else 0, took_s)
 
+    def before_tasks(self) -> None:
+        """Call it after making plans, before other tasks run: these may wait for the end of a plan.
+
+        Until then a success wakes nobody, and the next read collects it.
+        """
+        self.collect()
+        if self._plans and self._native is not None:
+            self._native.signal_ends()
+
     async def run(self, device: int, ended: Ended) -> NoReturn:
         """Take plans for this FUSE device until cancelled. Raises OSError if the threads cannot begin."""
         start_threads()

@@ -73,36 +73,38 @@ class Convoy:
         self._window = window
         self._backlog_bytes = backlog_bytes
         self._members = 0  # waiting, or under way
-        self._waiting = 0
-        self._start = trio.Event()
+        self._waiting = trio.lowlevel.ParkingLot()
+        self._leaving = trio.lowlevel.ParkingLot()
 
     @asynccontextmanager
     async def joined(self, size_bytes: int) -> AsyncIterator[None]:
         """The block sends one full stripe. The window learns how long that takes."""
-        start, place = self._start, self._waiting
         self._members += 1
-        self._waiting += 1
         try:
-            self._start_if_due()
-            with trio.move_on_after(WAIT_MAX_S):
-                await start.wait()
-            if not start.is_set():
-                self._start_waiting()
-            for _ in range(place):  # trio wakes tasks in any order, and a disk lays chunks out as they arrive
-                await trio.lowlevel.checkpoint()
+            await self._wait_for_group()
+            # Each wakes the next: trio runs tasks in any order, and a disk lays chunks out as they arrive.
+            self._leaving.unpark()
             began_s = trio.current_time()
             yield
             self._window.note(trio.current_time() - began_s, size_bytes, self._backlog_bytes())
         finally:
             self._members -= 1
-            if not start.is_set():
-                self._waiting -= 1
-            self._start_if_due()
+            if self._waiting and self._is_group(len(self._waiting)):
+                self._start_waiting()
 
-    def _start_if_due(self) -> None:
-        if self._waiting >= min(self._window.size // 3, self._members):
+    async def _wait_for_group(self) -> None:
+        if not self._is_group(len(self._waiting) + 1):
+            with trio.move_on_after(WAIT_MAX_S) as limit:
+                await self._waiting.park()
+            if limit.cancelled_caught:
+                self._waiting.repark_all(self._leaving)
+        elif self._waiting:
             self._start_waiting()
+            await self._leaving.park()
+
+    def _is_group(self, count: int) -> bool:
+        return count >= min(self._window.size // 3, self._members)
 
     def _start_waiting(self) -> None:
-        self._start.set()
-        self._start, self._waiting = trio.Event(), 0
+        self._waiting.repark_all(self._leaving)
+        self._leaving.unpark()

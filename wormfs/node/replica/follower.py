@@ -21,6 +21,7 @@ from wormfs.node.replica.space import space_report
 from wormfs.rpc import methods as m
 from wormfs.rpc.stream_client import StreamConnection, open_connection
 from wormfs.rpc.v1 import replication_pb2 as pb
+from wormfs.system.ticks import on_tick
 
 PAUSE_S = 1.0
 GAP_PAUSE_S = 0.05
@@ -176,7 +177,7 @@ class Follower:
                 if self._replica.keeper.needs_peer:  # catching up fetches a checkpoint then
                     self._gap = True
                     self._wake.set()
-            with trio.move_on_after(ACKNOWLEDGE_S):
+            with trio.move_on_at(on_tick(ACKNOWLEDGE_S)):
                 await self._much_applied.wait()
 
     async def hold(self, sequence: int) -> None:

@@ -1,0 +1,40 @@
+"""The mount reads a long write to where it expects it. Whatever comes instead must arrive whole, too."""
+
+import os
+from random import Random
+
+import pytest
+
+pytestmark = [pytest.mark.fuse, pytest.mark.timeout(180)]
+MIB = 1 << 20
+LENGTHS = (1, 4096, 65_536, 65_537, 131_072, 300_001, MIB, MIB, MIB)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_any_request_may_interrupt_a_sequential_writer(cluster, seed):
+    made, random = cluster(nodes=1, disks=3), Random(seed)
+    one, two = made.mount("one"), made.mount("two")
+    files = [(one / name).open("w+b", 0) for name in "ab"]
+    contents, ends, links, current = [bytearray(), bytearray()], [0, 0], {}, 0
+    for step in range(400):
+        match random.randrange(16):
+            case 0:
+                current ^= 1
+            case 1 | 2:  # into the dirty data, or into the memory that waits for the next write
+                ends[current] = max(0, ends[current] + random.randrange(-2 * MIB, MIB))
+            case 3:
+                links[f"link-{step}"] = target = random.randbytes(1500).hex()
+                (one / f"link-{step}").symlink_to(target)
+            case 4:
+                ends[current] = random.randrange(4) * 4 * MIB
+        data, at = random.randbytes(random.choice(LENGTHS)), ends[current]
+        assert os.pwrite(files[current].fileno(), data, at) == len(data)
+        contents[current] += bytes(max(0, at - len(contents[current])))
+        contents[current][at : at + len(data)] = data
+        ends[current] += len(data)
+    for file in files:
+        file.close()
+    assert [(two / name).read_bytes() == each for name, each in zip("ab", contents, strict=True)] == [
+        True
+    ] * 2
+    assert {name: os.readlink(two / name) for name in links} == links

@@ -1,0 +1,28 @@
+"""The target for a sequential writer's next bytes never holds dirty data."""
+
+import os
+
+from tests.unit.client.test_deferred_flushes import STRIPE, flushes, mounted  # noqa: F401 - a fixture
+
+PART = STRIPE // 2
+
+
+async def test_a_stream_is_written_in_place_and_other_writes_get_no_target(tmp_path):
+    async with mounted(tmp_path) as world:
+        client, content = world.one, world.random.randbytes(2 * STRIPE + PART)
+        _, handle = await client.create(world.folder, b"film", 0o644, 0, 0, os.O_RDWR)
+        await client.write(handle, 0, content[:1])
+        assert client.known_write(handle, 0, content[:PART], os.O_RDWR)
+        assert client.next_write.target() is None
+        assert client.known_write(handle, PART, content[PART:STRIPE], os.O_RDWR)
+        for at in range(STRIPE, len(content), PART):
+            target = client.next_write.target()[:PART]
+            target[:] = content[at : at + PART]
+            assert client.known_write(handle, at, target, os.O_RDWR)
+            index = at // STRIPE
+            assert (handle.state.dirty.get(index) or handle.state.storing[index].dirty).buffer is target.obj
+        await client.write(handle, len(content) + 5, b"ahead")
+        assert client.next_write.target() is None
+        await client.fsync(handle)
+        assert client.next_write.target() is None
+        assert await world.read(handle.inode) == content + bytes(5) + b"ahead"

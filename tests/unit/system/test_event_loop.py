@@ -1,0 +1,72 @@
+"""A task waits in place only while the loop has no work. This also checks that trio still has those parts."""
+
+import os
+import threading
+
+import pytest
+import trio
+import trio.testing
+
+from wormfs.system import event_loop
+from wormfs.system.event_loop import WaitInPlace
+
+pytestmark = pytest.mark.timeout(20)
+
+
+@pytest.fixture
+def event():
+    descriptor = os.eventfd(0)
+    yield descriptor
+    os.close(descriptor)
+
+
+async def test_it_waits_for_its_descriptor_while_the_loop_is_idle(event):
+    await trio.testing.wait_all_tasks_blocked()
+    threading.Timer(0.02, os.eventfd_write, (event, 1)).start()
+    assert WaitInPlace(event).wait()
+
+
+async def test_it_yields_to_a_task_that_can_run(event, nursery):
+    os.eventfd_write(event, 1)
+    await trio.testing.wait_all_tasks_blocked()
+    nursery.start_soon(trio.lowlevel.checkpoint)
+    assert not WaitInPlace(event).wait()
+
+
+async def test_only_the_last_task_of_a_pass_waits(event):
+    async def look():
+        answers.append(place.wait())
+        await trio.sleep_forever()
+
+    os.eventfd_write(event, 1)
+    await trio.testing.wait_all_tasks_blocked()
+    place, answers = WaitInPlace(event), []
+    async with trio.open_nursery() as nursery:
+        for _ in range(3):
+            nursery.start_soon(look)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    assert answers == [False, False, True]
+
+
+async def test_it_ends_at_a_deadline(event):
+    await trio.testing.wait_all_tasks_blocked()
+    with trio.move_on_after(0.02) as scope:
+        assert not WaitInPlace(event).wait()
+        assert trio.current_time() >= scope.deadline
+
+
+async def test_it_ends_when_another_thread_has_work_for_the_loop(event):
+    await trio.testing.wait_all_tasks_blocked()
+    done = []
+    threading.Timer(0.02, trio.lowlevel.current_trio_token().run_sync_soon, (done.append, 1)).start()
+    assert not WaitInPlace(event).wait()
+    await trio.testing.wait_all_tasks_blocked()
+    assert done == [1]
+
+
+@pytest.mark.parametrize("variables", [{}, {"runner": object(), "batch": []}], ids=["none", "other"])
+async def test_nobody_waits_with_an_unknown_scheduler(event, monkeypatch, variables):
+    monkeypatch.setattr(event_loop, "_scheduler_variables", lambda: variables)
+    await trio.testing.wait_all_tasks_blocked()
+    assert not WaitInPlace(event).wait()

@@ -1,0 +1,35 @@
+"""Periodic workers wake up together, and keep their periods."""
+
+import logging
+from math import inf
+
+import pytest
+import trio
+
+from wormfs.system.ticks import TICK_S, on_tick
+from wormfs.system.worker import Worker
+
+
+async def test_workers_that_begin_at_any_time_share_their_wakeups(autojump_clock):
+    times_s = {number: [] for number in range(20)}
+
+    async def work(number):
+        async def round_():
+            times_s[number].append(trio.current_time())
+            await trio.sleep(0.003)
+
+        await trio.sleep(number / 21)
+        await Worker(str(number), "", logging.getLogger()).run(round_, 1.0)
+
+    with trio.move_on_after(10.9):
+        async with trio.open_nursery() as nursery:
+            for number in times_s:
+                nursery.start_soon(work, number)
+    assert len({each for own in times_s.values() for each in own}) <= 10 / TICK_S
+    assert {own[8] - own[0] for own in times_s.values()} == {8.0}
+
+
+@pytest.mark.parametrize("pause_s", [0.0, 0.01, TICK_S, inf])
+async def test_short_pauses_and_endless_ones_stay_exact(mock_clock, pause_s):
+    mock_clock.jump(0.1)
+    assert on_tick(pause_s) == 0.1 + pause_s

@@ -1,0 +1,45 @@
+"""Lets a task wait for one descriptor without ending its step, for as long as no other task has work.
+
+A pass of trio's scheduler costs about as much as a short request. trio has no public way to ask whether it
+has work, so this module looks into its runner. If a release of trio lacks these parts, nobody waits in place.
+"""
+
+import inspect
+import select
+from collections.abc import Mapping, Sized
+from typing import Any
+
+_LONGEST_S = 3600.0
+
+
+class WaitInPlace:
+    """For the tasks of the event loop in which it is made. That loop must run on the system's clock."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._poll = select.poll()
+        self._poll.register(descriptor, select.POLLIN)
+        self._only_it = [(descriptor, select.POLLIN)]
+        self._scheduler = _scheduler_variables()
+        self._runnable: Sized = ()
+        try:
+            runner = self._scheduler["runner"]
+            self._now_s, self._next_deadline_s = runner.clock.current_time, runner.deadlines.next_deadline
+            self._poll.register(runner.io_manager._epoll, select.POLLIN)
+            self._runnable = runner.runq
+        except AttributeError, KeyError:
+            self._scheduler = {}
+
+    def wait(self) -> bool:
+        """Block until the descriptor is readable (True), or until the loop has work (False)."""
+        if self._runnable or self._scheduler.get("batch", True):  # tasks of the next pass, or of this one
+            return False
+        left_s = min(self._next_deadline_s() - self._now_s(), _LONGEST_S)
+        return left_s > 0 and self._poll.poll(1000 * left_s) == self._only_it
+
+
+def _scheduler_variables() -> Mapping[str, Any]:
+    """A live view of the local variables of the function that runs the current task."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_name != "unrolled_run":
+        frame = frame.f_back
+    return {} if frame is None else frame.f_locals
