@@ -30,6 +30,8 @@ _COLLECTIONS = (
     ("mails_8k", 8000, 2000, 300),
 )
 """The name, the size of each file, how many files are written, and how many are read."""
+_GREP_MAX_S = 30
+"""Ceph would need many minutes: about each tenth file that another client has just written takes it 5 s."""
 _GIT = ("git", "-c", "user.name=bench", "-c", "user.email=bench@example.org", "-c", "gc.auto=0")
 _NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", "env", "-i")
 
@@ -142,8 +144,15 @@ class _Day:
             self.meter.time("other_git_commits", commits, "commit/s", commit)
             rsync = partial(run, "rsync", "-a", "--exclude=.git", f"{tree}/", self.first / "copy")
             self._time_durable("rsync_tree", files, "file/s", rsync)
-        grep = partial(run, "grep", "-rl", "import", self.second / "copy")
-        self.meter.time("other_greps_tree", files, "file/s", grep)
+        self._grep(self.second / "copy")
+
+    def _grep(self, tree: Path) -> None:
+        """The rate of the files that are searched within the time limit."""
+        self.meter.chill()
+        began_s = time.perf_counter()
+        script = f'timeout {_GREP_MAX_S} grep -rc --line-buffered import "$0" || [ $? = 124 ]'
+        count = len(run("sh", "-c", script, tree).splitlines())
+        self.meter.note("other_greps_tree", Row(count / (time.perf_counter() - began_s), "file/s"))
 
     def log_file(self) -> None:
         path, count = self.first / "log", self._count(500)

@@ -42,7 +42,9 @@ async def test_the_near_copy_is_read_and_a_far_one_when_it_hangs(
     async def read_s() -> float:
         began_s, out = trio.current_time(), bytearray(len(DATA))
         await reader.read_full(1, COPIES, memoryview(out))
-        assert out == await reader.read_range(1, COPIES, 0, 0, len(DATA)) == DATA
+        part = bytearray(len(DATA))
+        await reader.read_range(1, COPIES, 0, len(DATA), memoryview(part))
+        assert out == part == DATA
         return round(trio.current_time() - began_s, 2)
 
     cluster.delays_s = {1: 0.1, 3: 0.1}

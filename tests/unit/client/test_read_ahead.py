@@ -132,3 +132,13 @@ def test_an_expected_range_is_fetched_at_once_and_no_further():
     file = File(ReadWindows(BUDGET))
     file.pattern.expect(MIB, 10 * MIB)
     assert file.read(MIB, 9 * MIB).fetched == [range(MIB, 10 * MIB)]
+
+
+def test_files_that_are_read_side_by_side_do_not_shorten_each_others_head_start():
+    policy = ReadWindows(BUDGET)
+    for _ in range(3):
+        photos = [File(policy, 5_000_000) for _ in range(4)]
+        for at in range(0, 5_000_000, STEP):
+            for photo in photos:
+                photo.read(at, STEP)
+    assert [photo.fetched for photo in photos] == [[range(5_000_000)]] * 4

@@ -49,10 +49,10 @@ class Disks:
         await trio.lowlevel.checkpoint()
         out[:] = self.kept[stripe.stripe_id]
 
-    async def read_range(self, _inode, stripe, chunk, start, end):
+    async def read_range(self, _inode, stripe, start, end, out):
         self.requests.append((stripe.stripe_id, end - start))
         await trio.lowlevel.checkpoint()
-        return bytearray(self.kept[stripe.stripe_id][chunk * stripe.chunk_length_bytes :][start:end])
+        out[:] = self.kept[stripe.stripe_id][start:end]
 
     async def read(self, state, pattern, offset, length):
         async def have_map(*_):
@@ -146,9 +146,8 @@ async def test_readers_that_share_the_cache_fetch_each_byte_once(nursery, autoju
         fetched.append(len(out))
         await trio.sleep(disks.random.expovariate(30))
 
-    async def read_range(inode, stripe, _chunk, start, end):
-        await read_full(inode, stripe, out := bytearray(end - start))
-        return out
+    async def read_range(inode, stripe, _start, _end, out):
+        await read_full(inode, stripe, out)
 
     async def read_film(inode):
         reply, pattern = empty_map(inode, count * SIZE), ReadPattern()

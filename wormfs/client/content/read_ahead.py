@@ -42,6 +42,8 @@ class Run:
     last_read: int = 0
     skipped_bytes: int = 0
     counted_bytes: int = 0  # of those that it has read, that `credit_bytes` includes
+    first_counted_bytes: int = 0  # this and the next: the bytes of all runs at these moments
+    last_counted_bytes: int = 0
     credit_bytes: int = 0
     ahead_bytes: int = 0  # the end of what was fetched ahead
     is_begun: bool = False  # the reader has seen its first read
@@ -150,10 +152,12 @@ class ReadWindows:
         """Credit the run with its new bytes, and leave only the other holders."""
         if not run.counted_bytes:
             self._recent.append(run)
+            run.first_counted_bytes = self._read_bytes
         new_bytes = run.end_bytes - run.start_bytes - run.skipped_bytes - run.counted_bytes
         run.counted_bytes += new_bytes
         run.credit_bytes = min(run.credit_bytes + new_bytes, self._budget_bytes + UNEARNED_BYTES)
         self._read_bytes += new_bytes
+        run.last_counted_bytes = self._read_bytes
         holders = self._holders
         holders.pop(run, None)
         while holders and self._read_bytes - next(iter(holders.values())) > 2 * self._budget_bytes:
@@ -168,6 +172,12 @@ class ReadWindows:
 
     def _head_start_bytes(self, run: Run) -> int:
         length = run.end_bytes - run.start_bytes
-        others = [each.vouched_bytes for each in self._recent if each is not run]
+        # Runs that go on beside this one have not shown yet how far they go.
+        ended = (
+            each
+            for each in self._recent
+            if each.is_at_end or each.last_counted_bytes <= run.first_counted_bytes
+        )
+        others = [each.vouched_bytes for each in ended if each is not run]
         longer = [each for each in others if each >= length]
         return min(min(longer) - length, HEAD_START_BYTES) if 2 * len(longer) >= max(len(others), 4) else 0

@@ -17,7 +17,7 @@ from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.packs_ahead import PacksAhead
 from wormfs.client.content.parallel_reads import read_each
 from wormfs.client.content.stripe_cache import StripeCache
-from wormfs.client.content.stripe_reader import StripeReader, block_range
+from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import DecryptionError, FramesBrokenError
 from wormfs.core.model.encryption import BlockRun, Encryption, runs
@@ -155,7 +155,7 @@ class StripeContent:
         self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
     ) -> None:
         if not stripe.seal:
-            await self._read_coded(inode, stripe, start, end, out)
+            await self._stripes.read_range(inode, stripe, start, end, out)
             return
         if start >= end:
             return
@@ -165,7 +165,9 @@ class StripeContent:
         async def read(run: BlockRun) -> None:
             encrypted, plain = bytearray(run.coded_length_bytes), bytearray(run.length_bytes)
             coded_end = run.coded_start_bytes + run.coded_length_bytes
-            await self._read_coded(inode, stripe, run.coded_start_bytes, coded_end, memoryview(encrypted))
+            await self._stripes.read_range(
+                inode, stripe, run.coded_start_bytes, coded_end, memoryview(encrypted)
+            )
             await self._open_runs(inode, stripe, key, [run], memoryview(encrypted), memoryview(plain))
             low, high = max(start, run.start_bytes), min(end, run.end_bytes)
             out[low - start : high - start] = memoryview(plain)[
@@ -173,20 +175,3 @@ class StripeContent:
             ]
 
         await read_each(read, list(runs(payload_bytes(stripe), encryption.parts, start, end)))
-
-    async def _read_coded(
-        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
-    ) -> None:
-        """Copy bytes [start, end) of the data chunks, as if they were one after the other, into `out`."""
-        length = stripe.chunk_length_bytes
-
-        async def read(chunk: int) -> None:
-            base = chunk * length
-            within, until = max(0, start - base), min(length, end - base)
-            low, high = block_range(within, until, length)
-            data = await self._stripes.read_range(inode, stripe, chunk, low, high)
-            at = base + within - start
-            out[at : at + until - within] = memoryview(data)[within - low : until - low]
-
-        if start < end:
-            await read_each(read, range(start // length, -(-end // length)))

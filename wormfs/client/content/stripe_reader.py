@@ -15,6 +15,7 @@ from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.chunk_calls import get_chunk, get_request, payload_bytes, start_get
 from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.local_chunks import LocalChunks
+from wormfs.client.content.parallel_reads import read_each
 from wormfs.client.content.true_stripes import read_true
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
@@ -90,24 +91,50 @@ class StripeReader:
         out[used * length : stripe.k * length] = bytes((stripe.k - used) * length)
 
     async def read_range(
-        self, inode: int, stripe: types_pb2.Stripe, chunk: int, start: int, end: int
-    ) -> bytearray:
-        """Return bytes [start, end) of one data chunk; both at checksum block borders or the chunk's end."""
-        out = bytearray(end - start)
-        chunk = self._peers.nearest_copy(stripe, chunk)
+        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
+    ) -> None:
+        """Put bytes [start, end) of the data chunks, as if they were one after the other, into `out`.
+
+        Chunks of which it needs the same range are read together, and share the decoding if one is lost.
+        """
+        length = stripe.chunk_length_bytes
+        wanted: dict[tuple[int, int], dict[int, memoryview]] = {}
+        while start < end:
+            chunk, within = divmod(start, length)
+            count = min(length - within, end - start)
+            views = wanted.setdefault((within, within + count), {})
+            views[self._peers.nearest_copy(stripe, chunk)], out = out[:count], out[count:]
+            start += count
+
+        async def read(part: tuple[int, int]) -> None:
+            low, high = block_range(*part, length)
+            if (low, high) == part:
+                await self._read_blocks(inode, stripe, low, high - low, wanted[part])
+                return
+            ((chunk, view),) = wanted[part].items()  # only the first and the last can be partial
+            blocks = memoryview(bytearray(high - low))
+            await self._read_blocks(inode, stripe, low, high - low, {chunk: blocks})
+            view[:] = blocks[part[0] - low : part[1] - low]
+
+        await read_each(read, list(wanted))
+
+    async def _read_blocks(
+        self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]
+    ) -> None:
+        """As `_read_chunks`. The usual short read is one call, without a scope."""
+        chunk, out = next(iter(wanted.items()))
         disk, hedge_s = stripe.disks[chunk], self._options.hedge_s
-        # The usual case: one call, without a nursery or a scope.
         is_overdue = self._overdue.pop((stripe.stripe_id, chunk, start), False)
-        if len(out) <= LONE_CALL_MAX_BYTES and self._peers.connection_of_disk(disk) and not is_overdue:
+        is_short = len(wanted) == 1 and length <= LONE_CALL_MAX_BYTES
+        if is_short and self._peers.connection_of_disk(disk) and not is_overdue:
             try:
                 peer = self._peers.peer_of_disk(disk)
-                await get_chunk(peer, inode, stripe, chunk, start, memoryview(out), timeout_s=hedge_s)
+                await get_chunk(peer, inode, stripe, chunk, start, out, timeout_s=hedge_s)
             except WormError as error:
                 log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, error.message)
             else:
-                return out
-        await self._read_chunks(inode, stripe, start, end - start, {chunk: memoryview(out)})
-        return out
+                return
+        await self._read_chunks(inode, stripe, start, length, wanted)
 
     async def read_past_forgery(self, inode: int, stripe: types_pb2.Stripe, key: ShareKey) -> bytes | None:
         """The data chunks of a stripe that did not decrypt. None: no hosted node can have forged a chunk.
