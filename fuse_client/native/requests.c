@@ -17,9 +17,14 @@
 #include <poll.h>
 #include <sched.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
+
+#ifndef MADV_POPULATE_WRITE /* glibc before 2.35 */
+#define MADV_POPULATE_WRITE 23
+#endif
 
 #define OPCODES 128
 #define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
@@ -112,7 +117,10 @@ static ssize_t read_request(void)
     const Py_buffer *target = PyMemoryView_GET_BUFFER(placed);
     size_t size = Py_MIN(target->len, WRITE_MAX), end = WRITE_HEAD_BYTES + size;
     struct iovec parts[] = {{input, WRITE_HEAD_BYTES}, {target->buf, size}, {input + end, INPUT_BYTES - end}};
+    size_t before = (uintptr_t)target->buf % getpagesize();
 
+    /* The kernel fails a request if it must fault a page of the buffer in, and the reader was just killed. */
+    madvise((char *)target->buf - before, before + size, MADV_POPULATE_WRITE);
     return readv(device, parts, 3);
 }
 

@@ -9,7 +9,7 @@ HEADROOM_BYTES: int
 # Start up to so many threads, besides those that read from disks; the last call counts. Raises OSError.
 def start(limit: int, /) -> None: ...
 
-# As bytearray(length_bytes). A long one gets huge pages.
+# Its content is arbitrary, so the thread that fills it takes the page faults. A long one gets huge pages.
 def new_buffer(length_bytes: int, /) -> bytearray: ...
 
 # As codec/checksums.py. Releases the GIL for long data.

@@ -36,8 +36,6 @@ static PyObject *py_new_buffer(PyObject *module, PyObject *argument)
 
         madvise(start - before, before + size, MADV_HUGEPAGE);
     }
-    if (made)
-        memset(PyByteArray_AS_STRING(made), 0, size);
     return made;
 }
 

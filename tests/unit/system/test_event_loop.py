@@ -54,6 +54,8 @@ async def test_it_ends_at_a_deadline(event):
     with trio.move_on_after(0.02) as scope:
         assert not WaitInPlace(event).wait()
         assert trio.current_time() >= scope.deadline
+        await trio.lowlevel.checkpoint()
+    assert scope.cancelled_caught
 
 
 async def test_it_ends_when_another_thread_has_work_for_the_loop(event):
