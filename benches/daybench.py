@@ -31,7 +31,7 @@ _COLLECTIONS = (
 )
 """The name, the size of each file, how many files are written, and how many are read."""
 _GREP_MAX_S = 30
-"""Ceph would need many minutes: about each tenth file that another client has just written takes it 5 s."""
+"""Ceph would need many minutes: one in ten files that another client has just written takes it 5 s."""
 _GIT = ("git", "-c", "user.name=bench", "-c", "user.email=bench@example.org", "-c", "gc.auto=0")
 _NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups", "env", "-i")
 
@@ -150,7 +150,7 @@ class _Day:
         """The rate of the files that are searched within the time limit."""
         self.meter.chill()
         began_s = time.perf_counter()
-        script = f'timeout {_GREP_MAX_S} grep -rc --line-buffered import "$0" || [ $? = 124 ]'
+        script = f'timeout {_GREP_MAX_S} grep -rc --max-count=1 --line-buffered import "$0" || [ $? = 124 ]'
         count = len(run("sh", "-c", script, tree).splitlines())
         self.meter.note("other_greps_tree", Row(count / (time.perf_counter() - began_s), "file/s"))
 

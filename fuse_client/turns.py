@@ -24,7 +24,7 @@ from fuse_client import interrupts, native
 from wormfs.system.event_loop import WaitInPlace
 
 TURN_S = 0.001
-"""Requests are read for this long before other tasks run, such as those that send replies."""
+"""A worker takes requests for pyfuse3 for this long. Then other tasks run, which may send replies."""
 _WAIT_US = 120
 """Most programs send their next request within this time. Waiting here saves a pass of trio's scheduler.
 A wait of 500 us gained nothing."""
@@ -96,7 +96,7 @@ class _QuickRequests:
         self._device: WaitInPlace | None = None
 
     def serve(self, descriptor: int) -> bool:
-        """True: there is a request for pyfuse3. False: other tasks have work."""
+        """True: there is a request for pyfuse3. False: the event loop must go on."""
         device = self._device = self._device or WaitInPlace(descriptor)
         is_busy = interrupts.is_any_running()
         while not (is_there := native.requests.read(descriptor, 0 if is_busy else _WAIT_US)):

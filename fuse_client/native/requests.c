@@ -28,8 +28,9 @@
 
 #define OPCODES 128
 #define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
-#define COPIED_MAX_BYTES (64 << 10) /* a handler gets no longer body: see `data_of_write` */
-#define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then other Python tasks run */
+#define COPIED_MAX_BYTES (64 << 10) /* handlers get longer data of a write from `data_of_write` */
+#define EXPECTED_WITHIN 4 /* requests; if none of them is a long write, the writer has paused */
+#define AT_A_STRETCH 16 /* requests that one call of `read` answers at most: then Python looks for other work */
 #define READ_WEIGHT 2 /* a read counts as so many of them: it copies much, or waits for a node */
 
 static unsigned char taken[OPCODES];
@@ -43,7 +44,7 @@ static char own_input[INPUT_BYTES] __attribute__((aligned(4096)));
 static char *input = own_input; /* or the buffer of the journal */
 static ssize_t input_size; /* 0: no request; negative: the device failed with this errno */
 static struct fuse_in_header handled; /* the request that pyfuse3 got last, until `caller` returns it */
-static int is_bulk;                   /* tasks or threads work on the last request, or its program copies much */
+static int is_bulk;                   /* the last request was a long write, or is not answered yet: no other follows soon */
 static int is_attached; /* pyfuse3 has made its session through this library */
 static int is_passive;  /* libfuse reads the requests itself */
 static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
@@ -55,7 +56,8 @@ static PyObject *repeated, *on_repeated; /* see `repeat` */
 static PyObject *failed;                 /* see `serve_again` */
 static int has_failed;                   /* the request in `input` is one of these */
 static PyObject *next_target;            /* see `expect_write` */
-static PyObject *placed;                 /* a view of the data of the write in `input`, if they are not there */
+static PyObject *placed;                 /* the target that has the current write's data; NULL: `input` has them */
+static int expected_within;
 
 static const struct fuse_in_header *header = (void *)own_input;
 #define WRITE_HEAD_BYTES (Py_ssize_t)(sizeof *header + sizeof(struct fuse_write_in))
@@ -133,6 +135,8 @@ static void read_device(void)
         input_size = errno == EAGAIN ? 0 : -errno;
     else if (input_size < (ssize_t)sizeof *header)
         input_size = -EIO;
+    if (input_size && next_target && !is_long_write() && !--expected_within)
+        Py_CLEAR(next_target);
     if (placed && (!is_long_write() || header->unique & RESENT || taken[FUSE_WRITE] ||
                    input_size - WRITE_HEAD_BYTES > PyMemoryView_GET_BUFFER(placed)->len))
         complete_input();
@@ -632,11 +636,12 @@ static PyObject *data_of_write(PyObject *module, PyObject *nothing)
 }
 
 PyDoc_STRVAR(expect_write_doc, "expect_write(target)\n\n"
-                               "Call target() before each read of the device, until it returns None. The data of a long\n"
-                               "write are read into the writable view that it returns. Other requests overwrite it, too.");
+                               "Call target() before each read of the device, while long writes come and it returns a\n"
+                               "writable view. Their data are read into that. Other requests overwrite it, too.");
 
 static PyObject *expect_write(PyObject *module, PyObject *target)
 {
+    expected_within = EXPECTED_WITHIN;
     if (!journal_needs_input())
         Py_XSETREF(next_target, Py_NewRef(target));
     Py_RETURN_NONE;

@@ -13,7 +13,7 @@ from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.keyring import Keyring
 from wormfs.client.content.segment_reader import SegmentReader
 from wormfs.client.content.stripe_content import StripeContent
-from wormfs.client.content.stripe_reader import StripeReader
+from wormfs.client.content.stripe_reader import StripeReader, block_range, chunk_parts
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NoKeyError, WormError
@@ -59,9 +59,11 @@ class _ChunkFiles(StripeReader):
         """`read_full` has compared all chunks already."""
 
     async def read_range(
-        self, inode: int, stripe: types_pb2.Stripe, chunk: int, start: int, end: int
-    ) -> bytearray:
-        return bytearray(self._stored(inode, stripe).read_chunk(chunk, start, end))
+        self, inode: int, stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
+    ) -> None:
+        for chunk, part, view in chunk_parts(stripe, start, end, out):
+            low, high = block_range(*part, stripe.chunk_length_bytes)
+            view[:] = self._stored(inode, stripe).read_chunk(chunk, low, high)[part[0] - low : part[1] - low]
 
 
 class _GivenKeys(Keyring):

@@ -331,7 +331,7 @@ class NativeClientLink(NativeLink):
         self, frame: bytes, request_id: int, patience_ms: int, data_max_bytes: int = 0
     ) -> tuple[bytes, bytearray] | None:
         """As FrameLink."""
-        if not self._is_awaited or self.queued_bytes:
+        if not self._is_awaited or self._taken is not None or self.queued_bytes:
             return None
         data, until_s = bytearray(data_max_bytes), perf_counter() + patience_ms / 1000
         signal = select.poll()

@@ -9,6 +9,8 @@ import select
 from collections.abc import Mapping, Sized
 from typing import Any
 
+import trio
+
 _LONGEST_S = 3600.0
 
 
@@ -33,7 +35,8 @@ class WaitInPlace:
         """Block until the descriptor is readable (True), or until the loop has work (False)."""
         if self._runnable or self._scheduler.get("batch", True):  # tasks of the next pass, or of this one
             return False
-        left_s = min(self._next_deadline_s() - self._now_s(), _LONGEST_S)
+        until_s = min(self._next_deadline_s(), trio.current_effective_deadline())  # the task may be cancelled
+        left_s = min(until_s - self._now_s(), _LONGEST_S)
         return left_s > 0 and self._poll.poll(1000 * left_s) == self._only_it
 
 

@@ -175,6 +175,7 @@ class Worker:
     ) -> None:
         """Pause for `every_s` or until `wake`, and do a round; until cancelled, stopped or no longer master.
 
+        A constant `every_s` is rounded as in ticks.py. A function's is exact, because it may be a deadline.
         `work` may be async. `at_once`: no pause before the first round. These hold in spite of `wake`:
         `rest_s` is the least pause after any round, and `retry_s` after a failed one. `share`: work at most
         this part of the time. After bugs the pause doubles, up to `backoff_max_s`.
@@ -184,7 +185,7 @@ class Worker:
         self._listing[self.name] = self
         least_s, most_s = 0.0, 0.0 if at_once else seconds_of(every_s)
         try:
-            while await self._pause(least_s, most_s):
+            while await self._pause(least_s, most_s, is_exact=callable(every_s)):
                 before_s = self.busy_s
                 with self.round():
                     if isawaitable(working := work()):
@@ -205,9 +206,9 @@ class Worker:
             self._unlist()  # its role has ended, and so must its alert
             raise
 
-    async def _pause(self, least_s: float, most_s: float) -> bool:
+    async def _pause(self, least_s: float, most_s: float, *, is_exact: bool) -> bool:
         """False if the worker was stopped."""
-        until_s = on_tick(most_s)
+        until_s = trio.current_time() + most_s if is_exact else on_tick(most_s)
         if least_s and not self._is_stopped:
             await trio.sleep(least_s)
         if most_s > least_s:

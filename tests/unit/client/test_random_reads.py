@@ -1,9 +1,11 @@
 """A random read of up to a chunk's length fetches its blocks, and not its stripe."""
 
 import os
+from itertools import combinations
 
 import pytest
 
+from tests.support.clusters.live_files import chunks_under
 from tests.support.waiting import until
 from tests.unit.client.test_mount_packs import mounted, photos, read_now_from_disks
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
@@ -49,3 +51,24 @@ async def test_a_range_of_one_chunk_is_read_without_a_task(tmp_path, monkeypatch
         handle, at = await world.one.open(inode, os.O_RDONLY), 5 * MIB + 20_001
         assert world.one.read_now(handle, 7 * MIB - 1, 100_000, bool) is None
         assert world.one.read_now(handle, at, 100_000, bool) == world.files[inode][at : at + 100_000]
+
+
+@pytest.mark.parametrize("lost_disk", [None, 0, 1, 2])
+async def test_any_range_of_a_stripe_is_read_in_place(tmp_path, lost_disk):
+    chunk_bytes = 1 << 19
+    async with mounted(tmp_path, chunk_bytes=chunk_bytes) as world:
+        (inode,) = await photos(world, 1, 6 * chunk_bytes)
+        await world.one.sync()
+        handle = await world.other.open(inode, os.O_RDONLY)
+        stripe, content = (
+            next(each for each in handle.state.all_stripes() if not each.index),
+            world.files[inode],
+        )
+        for path in () if lost_disk is None else chunks_under(world.node.disks[lost_disk].path):
+            path.unlink()
+        world.node.store.forget_all()
+        borders = (0, 1, 1 << 16, chunk_bytes - 1, chunk_bytes, chunk_bytes + 70_000, 2 * chunk_bytes)
+        for start, end in combinations(borders, 2):
+            out = bytearray(b"?" * (end - start))
+            await world.other.stripe_content.read_range(inode, stripe, start, end, memoryview(out))
+            assert out == content[start:end]

@@ -72,3 +72,12 @@ async def test_nobody_waits_with_an_unknown_scheduler(event, monkeypatch, variab
     monkeypatch.setattr(event_loop, "_scheduler_variables", lambda: variables)
     await trio.testing.wait_all_tasks_blocked()
     assert not WaitInPlace(event).wait()
+
+
+async def test_a_cancelled_task_does_not_wait(event):
+    os.eventfd_write(event, 1)
+    await trio.testing.wait_all_tasks_blocked()
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        assert not WaitInPlace(event).wait()
+        await trio.lowlevel.checkpoint()

@@ -1,13 +1,14 @@
 """Periodic workers wake up together, and keep their periods."""
 
 import logging
+from itertools import pairwise
 from math import inf
 
 import pytest
 import trio
 
 from wormfs.system.ticks import TICK_S, on_tick
-from wormfs.system.worker import Worker
+from wormfs.system.worker import Worker, seconds_of
 
 
 async def test_workers_that_begin_at_any_time_share_their_wakeups(autojump_clock):
@@ -29,7 +30,20 @@ async def test_workers_that_begin_at_any_time_share_their_wakeups(autojump_clock
     assert {own[8] - own[0] for own in times_s.values()} == {8.0}
 
 
-@pytest.mark.parametrize("pause_s", [0.0, 0.01, TICK_S, inf])
-async def test_short_pauses_and_endless_ones_stay_exact(mock_clock, pause_s):
+@pytest.mark.parametrize("pause_s", [0.0, 0.01, TICK_S, 1.5, 600.0, inf])
+async def test_short_pauses_and_long_ones_stay_exact(mock_clock, pause_s):
     mock_clock.jump(0.1)
     assert on_tick(pause_s) == 0.1 + pause_s
+
+
+@pytest.mark.parametrize("every_s", [600.0, lambda: 0.8], ids=["long", "function"])
+async def test_a_worker_with_a_schedule_never_wakes_early(autojump_clock, every_s):
+    async def round_():
+        times_s.append(trio.current_time())
+        await trio.sleep(0.003)
+        if len(times_s) == 5:
+            worker.stop()
+
+    times_s, worker = [], Worker("", "", logging.getLogger())
+    await worker.run(round_, every_s)
+    assert [b - a for a, b in pairwise(times_s)] == pytest.approx([seconds_of(every_s) + 0.003] * 4)

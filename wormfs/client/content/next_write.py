@@ -22,7 +22,7 @@ class NextWrite:
         self._state, self._end_bytes = state, offset_bytes + length_bytes
 
     def target(self) -> memoryview | None:
-        """Memory that holds no dirty data. It may be overwritten before any other call of the client."""
+        """Memory that holds no dirty data. The caller may overwrite it until its next call of the client."""
         state = self._state
         if state is None or not self._is_sequential:
             return None
@@ -40,7 +40,7 @@ class NextWrite:
     def buffer_for(self, dirty: DirtyStripe, size_bytes: int) -> bytearray:
         """A buffer for a stripe of this size, which is about to get a write."""
         spare = self._spare
-        # Earlier pieces would be laid over the data of that write.
+        # The spare may hold that write's data, and `give_buffer` would copy older pieces over it.
         if spare is None or dirty.pieces or len(spare) != size_bytes + STRIPE_SLACK_BYTES:
             return self._pool.acquire(size_bytes + STRIPE_SLACK_BYTES)
         self._spare = None

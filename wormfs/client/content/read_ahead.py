@@ -42,7 +42,7 @@ class Run:
     last_read: int = 0
     skipped_bytes: int = 0
     counted_bytes: int = 0  # of those that it has read, that `credit_bytes` includes
-    first_counted_bytes: int = 0  # this and the next: the bytes of all runs at these moments
+    first_counted_bytes: int = 0  # the clock of ReadWindows at its first counted read, and at its last
     last_counted_bytes: int = 0
     credit_bytes: int = 0
     ahead_bytes: int = 0  # the end of what was fetched ahead

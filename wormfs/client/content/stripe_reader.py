@@ -5,6 +5,7 @@ from the same range of any k others. Of copies, and of parity, those in the clie
 """
 
 import logging
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -33,6 +34,7 @@ from wormfs.core.errors import (
 from wormfs.core.limits import CHECKSUM_BLOCK_BYTES
 from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import coded_length_bytes
+from wormfs.core.model.stripes import split_range
 from wormfs.core.types import ChunkKey
 from wormfs.rpc.stream_client import Cancel
 from wormfs.rpc.v1 import types_pb2
@@ -99,12 +101,8 @@ class StripeReader:
         """
         length = stripe.chunk_length_bytes
         wanted: dict[tuple[int, int], dict[int, memoryview]] = {}
-        while start < end:
-            chunk, within = divmod(start, length)
-            count = min(length - within, end - start)
-            views = wanted.setdefault((within, within + count), {})
-            views[self._peers.nearest_copy(stripe, chunk)], out = out[:count], out[count:]
-            start += count
+        for chunk, part, view in chunk_parts(stripe, start, end, out):
+            wanted.setdefault(part, {})[self._peers.nearest_copy(stripe, chunk)] = view
 
         async def read(part: tuple[int, int]) -> None:
             low, high = block_range(*part, length)
@@ -283,6 +281,15 @@ class StripeReader:
             f"stripe {stripe.stripe_id}: {len(gather.have)} of the {stripe.k} chunks needed can be read "
             f"({causes}); bring the nodes or disks back"
         )
+
+
+def chunk_parts(
+    stripe: types_pb2.Stripe, start: int, end: int, out: memoryview
+) -> Iterator[tuple[int, tuple[int, int], memoryview]]:
+    """Split bytes [start, end) of the data chunks: each chunk, the range in it, and its part of `out`."""
+    for part in split_range(start, end - start, stripe.chunk_length_bytes):
+        yield part.index, (part.start_bytes, part.end_bytes), out[: part.length_bytes]
+        out = out[part.length_bytes :]
 
 
 def block_range(start: int, end: int, chunk_length: int) -> tuple[int, int]:
