@@ -104,12 +104,11 @@ class Stripes:
         return _Failures()
 
     async def _read_range(
-        self, inode: int, stripe: types_pb2.Stripe, chunk: int, start_bytes: int, end_bytes: int
-    ) -> bytearray:
+        self, inode: int, stripe: types_pb2.Stripe, start_bytes: int, end_bytes: int, out: memoryview
+    ) -> None:
         whole = bytearray(stripe.k * stripe.chunk_length_bytes)
         await self._read_full(inode, stripe, memoryview(whole), end_bytes - start_bytes)
-        start = chunk * stripe.chunk_length_bytes
-        return whole[start + start_bytes : start + end_bytes]
+        out[:] = whole[start_bytes:end_bytes]
 
     async def _read_full(
         self, inode: int, stripe: types_pb2.Stripe, out: memoryview, part_bytes: int = 0
