@@ -149,17 +149,17 @@ async def test_long_files_share_stripes_and_leave_no_bytes_in_the_metadata(tmp_p
 
 @pytest.mark.parametrize("encrypted", [False, True])
 async def test_the_chunks_of_a_long_file_are_read_at_the_same_time(tmp_path, monkeypatch, encrypted):
-    read_range, running, counts = StripeReader.read_range, set(), []
+    read_blocks, running, counts = StripeReader._read_blocks, set(), []
 
-    async def counted(reader, inode, stripe, chunk, *where):
-        running.add(chunk)
+    async def counted(reader, inode, stripe, start, length, wanted):
+        running.update(wanted)
         counts.append(len(running))
         try:
-            return await read_range(reader, inode, stripe, chunk, *where)
+            return await read_blocks(reader, inode, stripe, start, length, wanted)
         finally:
-            running.remove(chunk)
+            running.difference_update(wanted)
 
-    monkeypatch.setattr(StripeReader, "read_range", counted)
+    monkeypatch.setattr(StripeReader, "_read_blocks", counted)
     async with mounted(tmp_path, encrypted=encrypted) as world:
         await photos(world, 1, 900_000)  # it reaches into both chunks of the pack
         await photos(world, 1, 300_000)
