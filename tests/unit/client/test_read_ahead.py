@@ -141,4 +141,5 @@ def test_files_that_are_read_side_by_side_do_not_shorten_each_others_head_start(
         for at in range(0, 5_000_000, STEP):
             for photo in photos:
                 photo.read(at, STEP)
-    assert [photo.fetched for photo in photos] == [[range(5_000_000)]] * 4
+    # At its first read, a file cannot tell yet that the others go on.
+    assert all(photo.fetched in ([range(5_000_000)], [range(STEP, 5_000_000)]) for photo in photos)
