@@ -148,11 +148,9 @@ class _Day:
 
     def _grep(self, tree: Path) -> None:
         """The rate of the files that are searched within the time limit."""
-        self.meter.chill()
-        began_s = time.perf_counter()
         script = f'timeout {_GREP_MAX_S} grep -rc --max-count=1 --line-buffered import "$0" || [ $? = 124 ]'
-        count = len(run("sh", "-c", script, tree).splitlines())
-        self.meter.note("other_greps_tree", Row(count / (time.perf_counter() - began_s), "file/s"))
+        row = self.meter.measure_counted("file/s", lambda: len(run("sh", "-c", script, tree).splitlines()))
+        self.meter.note("other_greps_tree", row)
 
     def log_file(self) -> None:
         path, count = self.first / "log", self._count(500)

@@ -29,11 +29,20 @@ class Meter:
 
     def measure(self, count: int, unit: str, work: Callable[[], object]) -> Row:
         """The rate of work that does `count` units, from cold caches."""
+
+        def counted() -> int:
+            work()
+            return count
+
+        return self.measure_counted(unit, counted)
+
+    def measure_counted(self, unit: str, work: Callable[[], int]) -> Row:
+        """As `measure`, for work that returns how many units it has done."""
         self.chill()
         disks = self._site.spinning
         before = disks.counts() if disks else None
         began_s = time.perf_counter()
-        work()
+        count = work()
         rate = count / (time.perf_counter() - began_s)
         if disks is None or before is None:
             return Row(rate, unit)

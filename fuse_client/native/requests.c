@@ -94,14 +94,18 @@ static int is_long_write(void)
     return header->opcode == FUSE_WRITE && input_size - WRITE_HEAD_BYTES > COPIED_MAX_BYTES;
 }
 
+static Py_ssize_t placed_max_bytes(void)
+{
+    return Py_MIN(PyMemoryView_GET_BUFFER(placed)->len, WRITE_MAX);
+}
+
 /* Bring the bytes that were read into the target to `input`. */
 static void complete_input(void)
 {
-    if (placed && input_size > WRITE_HEAD_BYTES) {
-        const Py_buffer *target = PyMemoryView_GET_BUFFER(placed);
+    Py_ssize_t size = input_size - WRITE_HEAD_BYTES;
 
-        memcpy(input + WRITE_HEAD_BYTES, target->buf, Py_MIN(Py_MIN(target->len, WRITE_MAX), input_size - WRITE_HEAD_BYTES));
-    }
+    if (placed && size > 0)
+        memcpy(input + WRITE_HEAD_BYTES, PyMemoryView_GET_BUFFER(placed)->buf, Py_MIN(size, placed_max_bytes()));
     Py_CLEAR(placed);
 }
 
@@ -117,7 +121,7 @@ static ssize_t read_request(void)
         return read(device, input, INPUT_BYTES);
     }
     const Py_buffer *target = PyMemoryView_GET_BUFFER(placed);
-    size_t size = Py_MIN(target->len, WRITE_MAX), end = WRITE_HEAD_BYTES + size;
+    size_t size = placed_max_bytes(), end = WRITE_HEAD_BYTES + size;
     struct iovec parts[] = {{input, WRITE_HEAD_BYTES}, {target->buf, size}, {input + end, INPUT_BYTES - end}};
     size_t before = (uintptr_t)target->buf % getpagesize();
 
@@ -138,7 +142,7 @@ static void read_device(void)
     if (input_size && next_target && !is_long_write() && !--expected_within)
         Py_CLEAR(next_target);
     if (placed && (!is_long_write() || header->unique & RESENT || taken[FUSE_WRITE] ||
-                   input_size - WRITE_HEAD_BYTES > PyMemoryView_GET_BUFFER(placed)->len))
+                   input_size - WRITE_HEAD_BYTES > placed_max_bytes()))
         complete_input();
 }
 

@@ -78,7 +78,7 @@ bool plan_take_reply(struct expectation *expectation, struct incoming *reply)
     return true;
 }
 
-void plans_await(struct plans *plans)
+void plans_signal_ends(struct plans *plans)
 {
     plans->awaited = plans->begun;
     if (plans->ended.count)

@@ -10,7 +10,7 @@ struct plans {
     int device;
     int signal; /* an eventfd: `ended` has a plan that has failed, or is awaited */
     bool is_signalled;
-    uint64_t begun, awaited; /* how many plans there were so far, and at the last `plans_await` */
+    uint64_t begun, awaited; /* how many plans there were so far, and at the last `plans_signal_ends` */
     int answering; /* jobs that are queued or running */
     struct queue ended;
 };
@@ -36,7 +36,7 @@ void plan_fail(struct plan *plan);
 bool plan_take_reply(struct expectation *expectation, struct incoming *reply);
 
 /* Have the ends of all plans so far signalled. */
-void plans_await(struct plans *plans);
+void plans_signal_ends(struct plans *plans);
 struct plan *plans_take(struct plans *plans);
 /* Wait for the jobs. Plans that wait for a reply must be withdrawn from their links before. */
 void plans_finish(struct plans *plans);

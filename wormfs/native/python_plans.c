@@ -139,11 +139,11 @@ static PyObject *py_take_plan(Plans *self, PyObject *unused)
     return taken;
 }
 
-static PyObject *py_await_plans(Plans *self, PyObject *unused)
+static PyObject *py_signal_ends(Plans *self, PyObject *unused)
 {
     pool_lock();
     if (self->generation == pool_generation())
-        plans_await(&self->plans);
+        plans_signal_ends(&self->plans);
     pool_unlock();
     Py_RETURN_NONE;
 }
@@ -172,7 +172,7 @@ PyTypeObject plans_type = {
         {"answer", (PyCFunction)plans_answer, METH_VARARGS},
         {"fetch", (PyCFunction)plans_fetch, METH_VARARGS},
         {"take", (PyCFunction)py_take_plan, METH_NOARGS},
-        {"signal_ends", (PyCFunction)py_await_plans, METH_NOARGS},
+        {"signal_ends", (PyCFunction)py_signal_ends, METH_NOARGS},
         {"finish", (PyCFunction)py_finish_plans, METH_NOARGS},
         {"fileno", (PyCFunction)plans_fileno, METH_NOARGS},
         {NULL},

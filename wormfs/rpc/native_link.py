@@ -344,11 +344,9 @@ class NativeClientLink(NativeLink):
                     return None
                 self._native.acknowledge()
             kind, _, answered, _, _, data_bytes = found.header
-            if kind == KIND_REPLY and answered == request_id and data_bytes <= data_max_bytes:
-                self._native.forget(request_id)
-                del data[data_bytes:]
-                return found.message, data
-            self._taken = found
+            if kind != KIND_REPLY or answered != request_id or data_bytes > data_max_bytes:
+                self._taken = found
+                return None
         except ProtocolError as error:
             self._lost = UnavailableError(f"the peer broke the protocol: {error}")
             raise
@@ -356,7 +354,8 @@ class NativeClientLink(NativeLink):
             self._native.forget(request_id)
             if (self._notice() or self._taken is not None) and not self._is_closed:
                 os.eventfd_write(self._native.fileno(), 1)  # this call has taken the receiver's signal
-        return None
+        del data[data_bytes:]
+        return found.message, data
 
 
 Link: TypeAlias = FrameLink | NativeLink
