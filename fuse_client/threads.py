@@ -22,6 +22,7 @@ _READING_CALLS, _OPENAT = {
 }.get(os.uname().machine, (frozenset(), None))
 # read, pread64, readv, preadv
 _READS = {"x86_64": (0, 17, 19, 295), "aarch64": (63, 67, 65, 69)}.get(os.uname().machine, ())
+_WRITEV = {"x86_64": b"20", "aarch64": b"66"}.get(os.uname().machine)
 _CAP_FOWNER = 1 << 3
 _PF_EXITING = 4
 _MAPS_S = 1.0  # a page fault that waits for the mount can block the list of mappings
@@ -56,12 +57,21 @@ def read(thread: int, name: str) -> bytes | None:
 
 
 def is_blocked(thread: int) -> bool:
-    """Whether a thread of this process waits in the kernel for a lock: state D, see proc(5)."""
+    """Whether a thread of this process waits for a lock of the kernel within an invalidation.
+
+    That is state D (see proc(5)) in writev(2). A page fault before that call has the same state.
+    """
+    folder = Path(f"/proc/self/task/{thread}")
     try:
-        stat = Path(f"/proc/self/task/{thread}/stat").read_bytes()
+        call = (folder / "syscall").read_bytes().partition(b" ")[0]
+    except OSError:  # this kernel does not tell
+        call = None
+    if None not in (call, _WRITEV) and call != _WRITEV:
+        return False
+    try:
+        return (folder / "stat").read_bytes().rpartition(b")")[2].split()[0] == b"D"
     except OSError:
         return False
-    return stat.rpartition(b")")[2].split()[0] == b"D"
 
 
 def stat_fields(thread: int) -> list[bytes]:

@@ -2,6 +2,7 @@
 
 import os
 import stat
+import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ import trio.lowlevel
 from fuse_client.kernel_cache import MountKernelCache
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.notify import KernelNotifier
+from tests.support.waiting import until
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHandle
 from tests.unit.fuse_client.memory_mount import Mounted, MountFactory
 from wormfs.core.limits import ROOT_INODE
@@ -159,6 +161,36 @@ async def test_invalidation_is_not_left_before_it_began(mounting: MountFactory) 
                 filesystem.go_on.set()  # the kernel drops later pages only after the page that is being read
             assert await mounted.call(os.pread, file, 4, 0) == b"new!"
         await mounted.call(os.close, file)
+
+
+async def test_a_thread_that_is_blocked_before_its_invalidation_is_waited_for(mounting: MountFactory) -> None:
+    """A page fault puts a thread into the same state as the lock of a page does."""
+    filesystem = _SlowSecondPage()
+    inode = (await filesystem.make_node(ROOT_INODE, b"f", stat.S_IFREG | 0o644, 0, 0)).attributes.inode
+    await filesystem.write(MemoryHandle(inode, 0), 0, b"old!" * FAR_BYTES)
+    async with mounting(filesystem) as mounted, trio.open_nursery() as nursery:
+        file = await mounted.call(os.open, mounted.point / "f", os.O_RDONLY)
+        await mounted.call(os.posix_fadvise, file, 0, 0, os.POSIX_FADV_RANDOM)
+        nursery.start_soon(mounted.call, os.pread, file, 4, FAR_BYTES)
+        await filesystem.waiting.wait()
+        threads = []
+
+        def wait_for_the_page() -> bool:
+            threads.append(threading.get_native_id())
+            os.pread(file, 4, FAR_BYTES)
+            return True
+
+        async def release_page() -> None:
+            await until(lambda: threads, "the thread runs")
+            await trio.sleep(0.1)
+            filesystem.go_on.set()
+
+        nursery.start_soon(release_page)
+        result = await mounted.kernel._begin(wait_for_the_page, trio.lowlevel.checkpoint)
+        await filesystem.go_on.wait()
+        await mounted.call(os.pread, file, 4, FAR_BYTES)  # no read may outlast the mount
+        await mounted.call(os.close, file)
+    assert result is True
 
 
 @contextmanager

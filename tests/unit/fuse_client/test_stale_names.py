@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from fuse_client import interrupts
-from fuse_client.threads import hidden_callers, is_blocked, locks_no_directory
+from fuse_client.threads import hidden_callers, locks_no_directory, stat_fields
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem
 from wormfs.core.errors import UnavailableError
 from wormfs.core.limits import ROOT_INODE
@@ -110,7 +110,7 @@ async def test_a_program_that_gets_the_lock_before_the_invalidation_goes_on(moun
                 os.mkdir(mounted.point / "queued")
 
             nursery.start_soon(mounted.call, queue)
-            await until(lambda: threads and is_blocked(threads[0]))
+            await until(lambda: threads and stat_fields(threads[0])[0] == b"D")
             await filesystem.unlink(ROOT_INODE, b"f")
             await mounted.kernel.invalidate_entry(ROOT_INODE, b"f")
             filesystem.go_on.set()
