@@ -263,14 +263,19 @@ async def test_a_server_refuses_certificates_that_are_not_valid(
 ) -> None:
     """One of another authority, and one that has expired. The data threads get the alert before the call."""
 
+    async def start_late(link):
+        await trio.testing.wait_all_tasks_blocked()  # the receiver must wait already
+        await start(link)
+
     async def notice_late(link):
-        await trio.testing.wait_all_tasks_blocked()
         await trio.lowlevel.wait_readable(link.native)
         alerted.set()
         await trio.testing.wait_all_tasks_blocked()
         await notice(link)
 
     notice, alerted = NativeLink._wait_for_signal, trio.Event()
+    start = NativeClientLink.write_queued
+    monkeypatch.setattr(NativeClientLink, "write_queued", start_late)
     monkeypatch.setattr(NativeClientLink, "_wait_for_signal", notice_late)
     issuer = authority if valid_h < 0 else CertificateAuthority.form(CLUSTER, NOW)
     valid = datetime.timedelta(hours=valid_h)
