@@ -9,7 +9,7 @@ import trio
 from tests.sim.test_hard_mounts import dirty, read, simulate
 from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.core.limits import ROOT_INODE
-from wormfs.metadata.log.etcd import TRANSACTIONS_AT_ONCE
+from wormfs.metadata.log.etcd import CROWD
 from wormfs.rpc.stream_server import ServerConnection
 from wormfs.rpc.v1.event_pb2 import LogEntry
 from wormfs.sim.etcd import NAME as ETCD
@@ -74,8 +74,8 @@ def counted():
         yield counts
 
 
-@pytest.mark.parametrize("mount_count", [1, 4])
-def test_writers_share_transactions_and_need_no_tasks_and_no_kept_entries(mount_count):
+@pytest.mark.parametrize(("mount_count", "seed"), [(1, 1), (4, 1), (4, 2), (4, 3)])
+def test_writers_share_transactions_and_need_no_tasks_and_no_kept_entries(mount_count, seed):
     async def story(site, fs):
         files = await open_files(site, [fs, *[await site.mount() for _ in range(mount_count - 1)]])
         log = log_of(site)
@@ -84,12 +84,12 @@ def test_writers_share_transactions_and_need_no_tasks_and_no_kept_entries(mount_
             async with trio.open_nursery() as nursery:
                 start_writers(site, nursery, files, Counter())
         assert log.last_sequence - entries == WRITERS * ROUNDS
-        assert log.batch_count - transactions <= (1 + TRANSACTIONS_AT_ONCE) * ROUNDS
+        assert (log.batch_count - transactions) * CROWD <= WRITERS * ROUNDS
         assert counts["tasks"] < WRITERS  # of the nodes' own requests
         assert counts["kept"] == 0
         await check_contents(site)
 
-    simulate(story)
+    simulate(story, seed)
 
 
 @pytest.mark.parametrize("fault", ["kill", "power", "deposed", "connection"])
