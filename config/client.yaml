@@ -36,6 +36,7 @@ options:
   delegated_operations: true      # false: each change waits for the master, also in directories that only this mount uses
   straggler: 2s          # how long a write waits for its slowest disks before it goes elsewhere
   server_parity: auto    # a server makes the parity while this machine's link is the limit; or always, or never
+  holders: true          # false: small closed files also go to the master, and survive the death of the mount and another node
   # zone: ""             # reads prefer copies in this zone, such as rack-1; empty: that of a node on this machine
   # Seldom changed:
   # request_reader: true   # false: pyfuse3 handles all requests that it supports; slower

@@ -38,10 +38,15 @@ def kill(cluster, point, victim, master):
 
 
 @pytest.mark.parametrize("engine", ["embedded", pytest.param("etcd", marks=pytest.mark.unsampled)])
-def test_no_kill_loses_a_closed_file(cluster, engine, rounds):
+@pytest.mark.parametrize("holders", [True, False])
+def test_no_kill_loses_a_closed_file(cluster, engine, holders, rounds, monkeypatch):
+    monkeypatch.setenv("WORMFS_OPTIONS_HOLDERS", str(holders))
+    victims = ["process", "mount", "node", "master"]
+    if not holders:  # else that node may hold the tails (durability.md)
+        victims.append("mount and node")
     made = cluster(nodes=3, disks=1 if engine == "etcd" else 2, policy="2+1", engine=engine)
     point, random, files = made.mount(), Random(1), {}
-    for number, victim in enumerate(["process", "mount", "node", "master", "mount and node"] * rounds(1, 10)):
+    for number, victim in enumerate(victims * rounds(1, 10)):
         folder, master = point / str(number), made.master()
         folder.mkdir()
         batch = {folder / str(at): random.randbytes(size) for at, size in enumerate(SIZES_BYTES)}

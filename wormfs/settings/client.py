@@ -104,6 +104,9 @@ class ClientOptions:
     server_parity: str = setting(choice("auto", "always", "never"), default="auto")
     """Whether a server gets only the data of long stripes, and makes the parity. auto: while this machine's
     link is the limit."""
+    holders: bool = setting(BOOLEAN, default=True)
+    """Closed files wait for their pack at a storage node. False: at the master, so that they survive if the
+    mount dies together with any other node. They then cross the link 2.5 times."""
 
     @property
     def patience_s(self) -> float:

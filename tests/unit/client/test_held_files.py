@@ -72,6 +72,17 @@ async def test_what_files_cost_on_the_link(tmp_path, how, cost):
         await world.check()
 
 
+async def test_without_holders_the_master_gets_the_bytes(tmp_path):
+    async with mounted(tmp_path) as world:
+        table = world.one.session.delegated.holders
+        table.options = replace(table.options, holders=False)
+        (inode,) = await photos(world, 1)
+        await until(lambda: waiting(world) == 1, "the master has the command")
+        world.node.master.delegated_queues.finish(world.one.session.session_id)
+        assert (world.row(inode).size_bytes, world.node.held.held_bytes) == (PHOTO_BYTES, 0)
+        await world.check()
+
+
 async def test_short_files_share_a_pack_with_held_ones(tmp_path):
     async with mounted(tmp_path) as world:
         for size_bytes in (400_000, INLINE_MAX_BYTES, INLINE_MAX_BYTES + 1, 1000, 300_000):

@@ -215,7 +215,8 @@ class HolderTable:
 
     def hold_for(self, data: Buffer, neighbours: Iterable[Hold]) -> Hold | None:
         """None: the file's commands keep its bytes. `neighbours`: in its pack, the latest first."""
-        if len(data) <= INLINE_MAX_BYTES or Feature.HELD_FILES not in self.peers.map.features:
+        is_allowed = self.options.holders and Feature.HELD_FILES in self.peers.map.features
+        if len(data) <= INLINE_MAX_BYTES or not is_allowed:
             return None
         holder = next((each.holder for each in neighbours), None)
         if holder is None or holder.is_avoided:
