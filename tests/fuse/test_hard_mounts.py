@@ -109,6 +109,18 @@ def test_calls_wait_can_be_killed_and_lose_nothing(one: Cluster, monkeypatch: py
     assert [name for name in calls if (soft / name / "f").read_bytes() != CONTENT] == []
 
 
+def waits_for_reply(pid: int) -> bool:
+    """Only root may read `stack`, and in user-mode Linux `wchan` says nothing."""
+    name = "wchan" if os.geteuid() else "stack"
+    return any(
+        "request_wait_answer" in each.read_text() for each in Path(f"/proc/{pid}/task").glob(f"*/{name}")
+    )
+
+
+@pytest.mark.skipif(
+    "User Mode Linux" in Path("/proc/cpuinfo").read_text(),
+    reason="it repeats an interrupted page fault before it delivers the signal, and then raises SIGBUS",
+)
 def test_a_read_is_ended_by_a_signal_that_came_while_the_data_threads_had_it(one: Cluster) -> None:
     point, content = mount(one, "hard", hard=True, hedge_s=2), Random(1).randbytes(12 << 20)
     (point / "f").write_bytes(content)
@@ -122,7 +134,7 @@ def test_a_read_is_ended_by_a_signal_that_came_while_the_data_threads_had_it(one
         os.kill(one.pid(1), signal.SIGSTOP)
         try:
             program.stdin.close()
-            wait_until(lambda: "request_wait" in Path(f"/proc/{program.pid}/wchan").read_text(), "it waits")
+            wait_until(lambda: waits_for_reply(program.pid), "it waits")
             program.terminate()
             assert select.select([program.stdout], [], [], 30 * SLOWDOWN)[0], "the signal is not delivered"
         finally:
@@ -137,10 +149,7 @@ def test_a_flush_that_waits_for_the_cluster_ends_on_sigterm(one: Cluster) -> Non
         one.stop(1, kill=True)
         flushing = subprocess.Popen([WORMFS, "mount", "--flush", point])
         programs.callback(flushing.kill)
-        waits = Path(f"/proc/{flushing.pid}/task").glob
-        wait_until(
-            lambda: any("request_wait_answer" in each.read_text() for each in waits("*/wchan")), "it waits"
-        )
+        wait_until(lambda: waits_for_reply(flushing.pid), "it waits")
         flushing.terminate()
         assert flushing.wait(30 * SLOWDOWN) in (-signal.SIGTERM, 128 + signal.SIGTERM)
         one.start(1)
