@@ -18,10 +18,9 @@ from wormfs.core.errors import WormError
 from wormfs.core.values.addresses import split_address
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, put
-from wormfs.system.ticks import on_tick
 
 LOSES_LARGE = "its link loses large packets: check the MTU"
-PROBE_S = 0.5
+PROBE_S = 0.4
 LIMIT_S = 3.0
 RECOVERY_S = 5.0
 """A link is sound again when it has lost no probe for this long."""
@@ -110,7 +109,7 @@ class LinkProbe:
         """Until the next `probe`."""
         if self._packet_bytes and self.outcome is ProbeOutcome.LOST and not self.keeps_losing:
             return _CONFIRM_PAUSE_S
-        return on_tick(PROBE_S) - trio.current_time() if self._packet_bytes else _REFRESH_S
+        return PROBE_S if self._packet_bytes else _REFRESH_S
 
     async def probe(self) -> None:
         """Set `outcome` and `loses_large`."""
