@@ -16,7 +16,7 @@ import pytest
 import wormfs
 from tests.conftest import ClusterFactory
 from tests.monitoring.watched import ask
-from tests.support.clusters.harness import Cluster, mount_pid, run, wait_until
+from tests.support.clusters.harness import Cluster, freeze, mount_pid, run, wait_until
 from tests.support.files.lock_program import LockProgram
 from wormfs.rpc import methods as m
 
@@ -179,7 +179,7 @@ def test_a_frozen_hard_mount_is_shown_and_reports_what_it_lost(one: Cluster, pro
     holder, number, pid = opened(programs, first / "frozen"), client_at(one, first)["id"], mount_pid(first)
     unlocked = opened(programs, first / "unlocked")
     assert holder.do("lock x w 0 0") == holder.do("write x new") == unlocked.do("write x new") == "done"
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     try:
         (lock,) = shown(one, "locks")
         assert (lock["path"], lock["state"], lock["client_id"]) == ("/frozen", "unknown", number)

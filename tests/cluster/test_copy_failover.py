@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import WORMFS, Cluster, spawn
+from tests.support.clusters.harness import WORMFS, Cluster, freeze, spawn
 from wormfs.cli.main import main
 from wormfs.cli.progress import CopyObserver
 from wormfs.client.calls import Target
@@ -32,7 +32,7 @@ def three(module_cluster: ClusterFactory) -> Cluster:
 @contextmanager
 def lost(cluster: Cluster, master: int, how: str) -> Iterator[None]:
     if how == "frozen":
-        os.kill(cluster.pid(master), signal.SIGSTOP)
+        freeze(cluster.pid(master))
     else:
         cluster.stop(master, kill=how == "killed")
     try:

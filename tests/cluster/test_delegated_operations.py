@@ -12,7 +12,7 @@ from threading import Event, Thread
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, last_mount_pid
+from tests.support.clusters.harness import Cluster, freeze, last_mount_pid
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(7200)]
 
@@ -110,7 +110,7 @@ def kill_in_the_middle(cluster: Cluster, point: Path, name: str, victim: str, ra
     assert worker.ready.wait(60)
     assert worker.error is None
     master_pid = cluster.pid(master)
-    os.kill(master_pid, signal.SIGSTOP)
+    freeze(master_pid)
     worker.join(random.choice((0, 0.005, 0.05)))  # meanwhile commands pile up in the master's socket
     if victim != "master":
         os.kill(mount, signal.SIGKILL)

@@ -18,7 +18,7 @@ import pytest
 
 from tests.cluster.files import LONG_BYTES, SHORT_BYTES, SMALL_BYTES, digest
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, last_mount_pid, run_well, wait_until
+from tests.support.clusters.harness import Cluster, freeze, last_mount_pid, run_well, wait_until
 from tests.support.clusters.takeovers import sync_folder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
@@ -139,8 +139,7 @@ def close_ahead_of_master(folder: Path, master: int, tries: int) -> tuple[Path, 
             sync_folder(folder)
             file = FileIO(path, "x")
             file.write(b"closed")
-            os.kill(master, signal.SIGSTOP)
-            wait_until(lambda: "(stopped)" in Path(f"/proc/{master}/status").read_text(), "it has stopped")
+            freeze(master)
             closing = pool.submit(file.close)
             if not (is_ahead := bool(wait([closing], 0.5).done)):
                 os.kill(master, signal.SIGCONT)

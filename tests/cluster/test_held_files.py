@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, last_mount_pid, mount_pid, wait_until
+from tests.support.clusters.harness import Cluster, freeze, last_mount_pid, mount_pid, wait_until
 from wormfs.system.durable import fsync_folder
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(600)]
@@ -54,7 +54,7 @@ def test_closed_files_outlive_mount_and_supervisor(cluster: ClusterFactory, hold
         mount, album = last_mount_pid(point), Album(point / f"album-{number}")
         album.add(3)
         for pid in stopped:
-            os.kill(pid, signal.SIGSTOP)
+            freeze(pid)
         try:
             album.add(1)
             os.kill(mount, signal.SIGKILL)

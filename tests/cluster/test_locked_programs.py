@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, last_mount_pid, mount_pid, wait_until
+from tests.support.clusters.harness import Cluster, freeze, last_mount_pid, mount_pid, wait_until
 from tests.support.files.lock_program import LockProgram
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(3600)]
@@ -117,7 +117,7 @@ def test_who_lost_a_lock_is_told_and_writes_nothing(two: tuple[Path, Path]) -> N
         assert holder.do("lock x w 0 0") == "done"
         assert holder.do("write x dirty") == "done"
         mount = mount_pid(two[0])
-        os.kill(mount, signal.SIGSTOP)
+        freeze(mount)
         try:
             assert other.do("wait x w 0 0") == "done"
             assert other.do("write x theirs") == "done"

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import last_mount_pid, mount_pid
+from tests.support.clusters.harness import freeze, last_mount_pid, mount_pid
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(180)]
 
@@ -33,7 +33,7 @@ def test_unsaved_bytes_after_a_lost_lease(cluster: ClusterFactory, changed: bool
     os.fsync(fd)
     os.pwrite(fd, b"unsaved", 0)
     pid = mount_pid(first)
-    os.kill(pid, signal.SIGSTOP)
+    freeze(pid)
     try:  # no child process now: its copy of `fd` could not be closed while the mount is stopped
         assert (second / "f").read_bytes()[:7] == b"oldoldo"  # waits for the lease to run out
         if changed:
@@ -101,7 +101,7 @@ def test_work_goes_on_after_a_silence_longer_than_the_lease(
     pid = mount_pid(mount)
     for _ in range(rounds(1, 4)):
         time.sleep(1.0)  # work goes on for a while before each silence
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
         try:
             time.sleep(LEASE_S + 2)  # the length of the silence is what is tried here
         finally:

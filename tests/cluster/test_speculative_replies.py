@@ -11,7 +11,7 @@ from threading import Thread
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, last_mount_pid, run, wait_until
+from tests.support.clusters.harness import Cluster, freeze, last_mount_pid, run, wait_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(240)]
 STRIPED = bytes(range(256)) * 4000
@@ -36,7 +36,7 @@ def etcd_stopped(cluster: Cluster) -> Iterator[None]:
     pids = member_pids(cluster)
     assert len(pids) == 3
     for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
     try:
         yield
     finally:

@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 
-from tests.support.clusters.harness import SLOWDOWN, WORMFS, Cluster, mount_pid, run, wait_until
+from tests.support.clusters.harness import SLOWDOWN, WORMFS, Cluster, freeze, mount_pid, run, wait_until
 from wormfs.cli import mount_helper
 from wormfs.csi import statvfs
 from wormfs.system.mount_channel import TAKEOVER_S
@@ -131,7 +131,7 @@ def test_a_read_is_ended_by_a_signal_that_came_while_the_data_threads_had_it(one
     )
     with Programs() as programs:
         program = programs.start(point / "f", mapped, f"assert m[1 << 20] == {content[1 << 20]}")
-        os.kill(one.pid(1), signal.SIGSTOP)
+        freeze(one.pid(1))
         try:
             program.stdin.close()
             wait_until(lambda: waits_for_reply(program.pid), "it waits")

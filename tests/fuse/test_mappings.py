@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from tests.support.clusters.harness import SLOWDOWN, mount_pid
+from tests.support.clusters.harness import SLOWDOWN, freeze, mount_pid
 from wormfs.client.leases.page_leases import TAKEOVERS
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(900)]
@@ -219,7 +219,7 @@ def test_a_recall_waits_for_pages_whose_write_back_has_begun(mounts):
         mapped[:: 2 * PAGE] = b"A" * 300  # more requests than the kernel sends at a time
         stopped, whole = mount_pid(mounts[0]), ctypes.c_int64(0)
         resume = threading.Timer(0.5, os.kill, (stopped, signal.SIGCONT))
-        os.kill(stopped, signal.SIGSTOP)
+        freeze(stopped)
         resume.start()
         assert ctypes.CDLL(None).sync_file_range(descriptor, whole, whole, SYNC_FILE_RANGE_WRITE) == 0
         assert os.pread(reader.fileno(), 1, 598 * PAGE) == b"A"
@@ -246,7 +246,7 @@ def test_pages_of_a_mount_that_was_cut_off_overwrite_nothing_newer(mounts):
     with mapping(mounts[0] / "changed") as (_, changed), mapping(mounts[0] / "untouched") as (_, untouched):
         changed[0] = untouched[0] = ord("A")
         stopped = mount_pid(mounts[0])
-        os.kill(stopped, signal.SIGSTOP)
+        freeze(stopped)
         try:
             with (mounts[1] / "changed").open("r+b") as other:  # waits until the lease has expired
                 os.pwrite(other.fileno(), b"B", 1)

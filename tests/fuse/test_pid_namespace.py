@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fuse_client.interrupts import END_AFTER_S
-from tests.support.clusters.harness import WORMFS, mount_pid, wait_until
+from tests.support.clusters.harness import WORMFS, freeze, mount_pid, wait_until
 from tests.support.files.acls import ACCESS, ANNA, TEAM, acting_as
 from tests.support.files.lock_program import LockProgram, next_to_answer
 
@@ -87,7 +87,7 @@ def test_a_handled_signal_does_not_end_a_slow_open(shared, point):
 
     before = signal.signal(signal.SIGUSR1, lambda *_: None)
     signal.siginterrupt(signal.SIGUSR1, False)  # SA_RESTART
-    os.kill(shared.pid(1), signal.SIGSTOP)
+    freeze(shared.pid(1))
     (thread := threading.Thread(target=disturb)).start()
     descriptor = libc.open(bytes(point / "slow"), os.O_RDONLY)
     thread.join()

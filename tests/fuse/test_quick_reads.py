@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from tests.conftest import ClusterFactory
-from tests.support.clusters.harness import Cluster, drop_caches
+from tests.support.clusters.harness import Cluster, drop_caches, freeze
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(180)]
 PAGE = 4096
@@ -77,7 +77,7 @@ def test_random_reads_pass_a_suspended_node_and_its_late_replies(site: Site) -> 
     (one / "suspended").write_bytes(content)
     with (two / "suspended").open("rb", 0) as reader:
         check(reader.fileno(), content, offsets[0::3])
-        os.kill(cluster.pid(3), signal.SIGSTOP)
+        freeze(cluster.pid(3))
         try:
             check(reader.fileno(), content, offsets[1::27])
         finally:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.monitoring.watched import QUICK, ask, prepared, settings_of, told
-from tests.support.clusters.harness import Cluster, run, spawn, wait_until
+from tests.support.clusters.harness import Cluster, freeze, run, spawn, wait_until
 from tests.support.clusters.servers import NODE
 from wormfs.dev.layout import DevSize
 from wormfs.rpc import methods as m
@@ -77,7 +77,7 @@ def test_nothing_is_told_twice_when_the_checking_node_freezes_or_all_restart(
         _wait_told(cluster, 1, file, "firing NodeOffline node-5")
 
         checker = int(ask(cluster, 1, m.MONITORING_LIST_ALERTS).checked_by.removeprefix("node-"))
-        os.kill(cluster.pid(checker), signal.SIGSTOP)
+        freeze(cluster.pid(checker))
         try:
             _wait_told(cluster, checker % 3 + 1, file, f"firing NodeOffline node-{checker}")
         finally:

@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from tests.monitoring.watched import DOCS, ask, fetch, free_address, metrics_address, prepared, settings_of
-from tests.support.clusters.harness import Cluster, run, run_well, wait_until
+from tests.support.clusters.harness import Cluster, freeze, run, run_well, wait_until
 from tests.support.clusters.server_programs import server_program
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.placement.disk_health import Day
@@ -284,7 +284,7 @@ def test_a_neglected_server(programs: Path, short_folder: Callable[[], Path]) ->
     ):
 
         def stall() -> None:
-            os.kill(cluster.pid(1), signal.SIGSTOP)
+            freeze(cluster.pid(1))
             time.sleep(2)  # the fault itself
             os.kill(cluster.pid(1), signal.SIGCONT)
 

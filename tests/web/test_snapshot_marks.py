@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.clusters.admin_site import Site
-from tests.support.clusters.harness import mount_pid, run
+from tests.support.clusters.harness import freeze, mount_pid, run
 from tests.web.tab import open_tab
 
 pytestmark = [pytest.mark.cluster, pytest.mark.fuse, pytest.mark.timeout(300)]
@@ -27,7 +27,7 @@ def test_a_snapshot_that_a_stopped_mount_could_not_flush_for_is_marked_everywher
     pid = mount_pid(point)
     with (point / "dirty").open("wb", 0) as file:
         file.write(b"dirty")
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
         try:
             done = run("snapshot", "create", "stopped", "--json", "--config", one.config)
         finally:

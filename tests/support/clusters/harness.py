@@ -5,6 +5,7 @@ import ctypes
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -107,6 +108,18 @@ def wait_until(condition: Callable[[], bool], what: str, timeout_s: float = 30) 
             raise AssertionError(f"after {timeout_s} s still not so: {what}")
         # A condition that runs a command must not take the processors from the work that it waits for.
         time.sleep(min(max(0.05, time.monotonic() - began_s), 0.4))
+
+
+def freeze(pid: int) -> None:
+    """SIGSTOP, which holds on return. Until one thread has taken the signal, the others run on."""
+
+    def runs(thread: Path) -> bool:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+            return (thread / "stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"S")
+        return False
+
+    os.kill(pid, signal.SIGSTOP)
+    wait_until(lambda: not any(map(runs, Path(f"/proc/{pid}/task").iterdir())), "the process has stopped")
 
 
 def mount_pid(point: Path) -> int:
