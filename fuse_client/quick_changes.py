@@ -179,7 +179,7 @@ class QuickChanges:
         """Handle close(2) of a descriptor, unless it must wait for the cluster or report an error."""
         opened = self._tables.files.get(*_NUMBER.unpack_from(body))
         handle = opened.handle
-        if handle.state.dirty:
+        if handle.writable and handle.state.dirty:
             self._delegated.commit(handle.state)
         if not self._filesystem.known_flush(handle) or not self._commands.is_sent:
             return None

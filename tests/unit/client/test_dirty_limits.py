@@ -11,7 +11,7 @@ from tests.unit.client.chunk_stand_in import IN_STRIPES_BYTES, Stripes, add_disk
 from tests.unit.client.masters import Masters, masters
 from wormfs.client.filesystem import FileSystem, Handle, open_filesystem
 from wormfs.client.options import ClientOptions
-from wormfs.core.errors import NoSpaceError, UnavailableError
+from wormfs.core.errors import DataLossError, NoSpaceError, UnavailableError
 from wormfs.core.limits import ROOT_INODE
 
 pytestmark = pytest.mark.timeout(30)
@@ -47,6 +47,34 @@ async def test_a_write_is_not_told_what_is_wrong_with_another_file(tmp_path: Pat
             stripes.full_for.clear()
         await fs.fsync(good)
         assert bytes(await fs.read(good, 0, 1000)) == b"g" * 100
+
+
+async def test_the_close_of_a_reader_is_not_told_that_a_writer_has_no_space(tmp_path: Path) -> None:
+    stripes = Stripes()
+    async with masters(tmp_path) as made, mounted(made, stripes, ClientOptions()) as fs:
+        writer = await new_file(fs, b"f")
+        reader = await fs.open(writer.inode, os.O_RDONLY)
+        stripes.full_for.add(writer.inode)
+        await fs.write(writer, 0, b"b" * IN_STRIPES_BYTES)
+        try:
+            await fs.flush(reader)
+            with pytest.raises(NoSpaceError):
+                await fs.flush(writer)
+            await fs.flush(reader)
+        finally:
+            stripes.full_for.clear()
+        await fs.fsync(writer)
+        assert bytes(await fs.read(reader, 0, IN_STRIPES_BYTES)) == b"b" * IN_STRIPES_BYTES
+
+
+async def test_the_close_of_a_reader_leaves_the_report_of_a_loss_to_the_writer(tmp_path: Path) -> None:
+    async with masters(tmp_path) as made, made.mount("one") as one:
+        writer = await new_file(one.fs, b"f")
+        reader = await one.fs.open(writer.inode, os.O_RDONLY)
+        writer.state.lost = DataLossError("dropped")
+        await one.fs.flush(reader)
+        with pytest.raises(DataLossError):
+            await one.fs.flush(writer)
 
 
 async def test_one_file_that_cannot_be_written_keeps_no_other_from_it(tmp_path: Path) -> None:

@@ -123,7 +123,13 @@ class FlushRequests:
         self._options = options
 
     async def flush(self, handle: Handle) -> None:
-        """Commit what was written: every other mount sees it afterwards."""
+        """Commit what was written: every other mount sees it afterwards.
+
+        A read-only handle commits nothing and reports no loss, so that the error reaches the writer.
+        """
+        if not handle.writable:
+            await self._send_changes()
+            return
         state = handle.state
         state.end_append(handle)
         self._forget_refused_pages(handle)
@@ -134,14 +140,18 @@ class FlushRequests:
             # each.
             raise failure.copy() from failure
         await self._commit_dirty(state)
-        if not self._session.delegated.is_sent:
-            await self._session.send_delegated()
-        await self._locks.wait_reported()
+        await self._send_changes()
         if not self._is_heard():
             return
         self._report_loss(state)
         if handle.number in self._locks.damaged.writers.get(state.inode, ()):
             raise damage_error(state.inode)
+
+    async def _send_changes(self) -> None:
+        """Send the delegated operations, and wait until the master knows of released locks."""
+        if not self._session.delegated.is_sent:
+            await self._session.send_delegated()
+        await self._locks.wait_reported()
 
     def _forget_refused_pages(self, handle: Handle) -> None:
         """A writer's close or fsync has arrived, so an earlier call has reported the refused pages.
