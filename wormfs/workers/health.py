@@ -9,10 +9,11 @@ While the stripes cannot be read, the counts stay as they were.
 import logging
 from collections import defaultdict
 from collections.abc import Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 import trio
 
+from wormfs.core.errors import WormError
 from wormfs.core.placement.danger import Danger, danger_from_counts, danger_while_online, total
 from wormfs.core.placement.loss import is_lost
 from wormfs.master.nodes import Nodes
@@ -51,9 +52,15 @@ class Health:
             self._counted = trio.Event()
 
     async def counted(self, patience_s: float) -> Danger:
-        """The counts as of the last change, or older ones when counting takes longer than that."""
+        """The counts as of the last change, or older ones when counting takes longer than that.
+
+        They are current if no stripe has to be read for them, as while all disks are online.
+        """
         with trio.move_on_after(patience_s):
             await self._counted.wait()
+        with suppress(WormError):
+            if (found := danger_at_once(self._machine, self._online(self._offline()))) is not None:
+                self.by_policy = found
         return self.danger
 
     @property
@@ -80,7 +87,7 @@ class Health:
         offline, started_s = self._offline(), trio.current_time()
         self._urgent_count, self._pause_s = trio.CancelScope(), AGAIN_S
         with self._urgent_count if offline else nullcontext():
-            self.by_policy = await self._count(offline)
+            self.by_policy = await count_danger(self._machine, self._online(offline), is_urgent=bool(offline))
         took_s = self._took_s = trio.current_time() - started_s
         if not self._worker.is_woken:
             self._counted.set()
@@ -91,11 +98,10 @@ class Health:
             disk.number for disk in self._nodes.map().disks if disk.state != cluster_pb2.DISK_STATE_ONLINE
         )
 
-    async def _count(self, offline: frozenset[int]) -> dict[int, Danger]:
+    def _online(self, offline: frozenset[int]) -> dict[int, int]:
         # A stripe may be committed after its disk was forgotten: such a disk is in no map.
         servers = self._machine.cluster.topology().disk_servers
-        online = {disk: server for disk, server in servers.items() if disk not in offline}
-        return await count_danger(self._machine, online, is_urgent=bool(offline))
+        return {disk: server for disk, server in servers.items() if disk not in offline}
 
 
 def danger_at_once(machine: Machine, node_of: Mapping[int, int]) -> dict[int, Danger] | None:

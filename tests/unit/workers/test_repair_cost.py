@@ -45,6 +45,17 @@ def lose(world: OneNode, *disks: int) -> None:
         world.nodes.heartbeat(disk_state(world, disk, online=False))
 
 
+async def test_status_counts_the_stripes_written_since_the_last_round(tmp_path: Path) -> None:
+    """On full disks nothing else limits what `status` says may fail."""
+    async with one_node(tmp_path) as world:
+        health = Health(world.machine, world.nodes)
+        world.nursery.start_soon(health.run)
+        assert (await health.counted(10)).stripes == 0
+        await world.write_file(ONE_STRIPE, [1, 2, 4])
+        danger = await health.counted(10)
+        assert (danger.stripes, danger.disks, danger.servers) == (1, 1, 0)
+
+
 async def test_repair_and_status_read_only_the_stripes_of_a_lost_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
