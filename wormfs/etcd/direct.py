@@ -17,6 +17,7 @@ from wormfs.etcd.tls import TlsFiles
 from wormfs.rpc.link import LinkSocket
 from wormfs.rpc.sockets import adopt
 from wormfs.rpc.tls import TlsSocket, shake_hands
+from wormfs.system.event_loop import WaitInPlace
 
 REQUEST_MAX_BYTES = 60_000
 """Within the window that each stream has at its start."""
@@ -76,6 +77,7 @@ class DirectLink:
         """`tcp`: the socket below `sock`, or `sock` itself. Without it, every frame wakes a call."""
         self._sock = sock
         self._tcp = tcp
+        self._in_place = WaitInPlace(sock.fileno())
         self._update_bytes = _WINDOW_UPDATE_BYTES + (0 if sock is tcp else _RECORD_OVERHEAD_BYTES)
         self._wakes_at_bytes = 1
         self._stream = -1
@@ -179,7 +181,8 @@ class DirectLink:
         if least_bytes != self._wakes_at_bytes and self._tcp is not None:
             self._tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least_bytes)
             self._wakes_at_bytes = least_bytes
-        await trio.lowlevel.wait_readable(self._sock.fileno())
+        if not self._in_place.wait():
+            await trio.lowlevel.wait_readable(self._sock.fileno())
         try:
             count = self._sock.recv_into(self._buffer)
         except BlockingIOError:

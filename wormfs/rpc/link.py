@@ -3,6 +3,7 @@
 The hot path of every metadata operation and of every chunk byte. What makes it fast:
 
 - One recv takes in many small frames; messages are parsed straight out of the receive buffer.
+- While the event loop has no other work, the receiver waits without a task switch.
 - Raw data is received into its destination; only what came along with the header is copied.
 - A frame sent while nothing is queued goes out at once, without a task switch; what is queued
   meanwhile goes out in one gathering sendmsg.
@@ -25,6 +26,7 @@ import trio
 from wormfs.core.errors import ProtocolError, UnavailableError
 from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, MESSAGE_MAX_BYTES, Buffer, FrameHeader, parse_header
 from wormfs.rpc.registry import DataBuffer
+from wormfs.system.event_loop import WaitInPlace
 
 _RECEIVE_BUFFER_BYTES = 32 * 1024
 _SCRATCH = memoryview(bytearray(256 * 1024))  # where unwanted data goes; never read
@@ -131,6 +133,7 @@ class FrameLink:
         self.sock = sock
         self.message_max_bytes = message_max_bytes
         self._fd = sock.fileno()
+        self._in_place: WaitInPlace | None = None
         self._view = memoryview(bytearray(_RECEIVE_BUFFER_BYTES))
         self._start = 0  # the buffer holds received bytes in [start, end)
         self._end = 0
@@ -334,6 +337,10 @@ class FrameLink:
         return count
 
     async def _wait_readable(self) -> None:
+        if self._fd >= 0:
+            self._in_place = self._in_place or WaitInPlace(self._fd)
+            if self._in_place.wait():
+                return
         try:
             await trio.lowlevel.wait_readable(self._fd)
         except (trio.ClosedResourceError, OSError) as error:

@@ -2,6 +2,7 @@
 
 A pass of trio's scheduler costs about as much as a short request. trio has no public way to ask whether it
 has work, so this module looks into its runner. If a release of trio lacks these parts, nobody waits in place.
+Nor does anybody in a loop with a simulated clock, or in one that is the guest of another loop.
 """
 
 import inspect
@@ -15,7 +16,7 @@ _LONGEST_S = 3600.0
 
 
 class WaitInPlace:
-    """For the tasks of the event loop in which it is made. That loop must run on the system's clock."""
+    """For the tasks of the event loop in which it is made."""
 
     def __init__(self, descriptor: int) -> None:
         self._poll = select.poll()
@@ -23,17 +24,21 @@ class WaitInPlace:
         self._only_it = [(descriptor, select.POLLIN)]
         self._scheduler = _scheduler_variables()
         self._runnable: Sized = ()
+        self._awaiting_idle: Sized = ()
         try:
             runner = self._scheduler["runner"]
             self._now_s, self._next_deadline_s = runner.clock.current_time, runner.deadlines.next_deadline
             self._poll.register(runner.io_manager._epoll, select.POLLIN)
-            self._runnable = runner.runq
+            self._runnable, self._awaiting_idle = runner.runq, runner.waiting_for_idle
+            if runner.is_guest or type(runner.clock).__name__ != "SystemClock":
+                self._scheduler = {}
         except AttributeError, KeyError:
             self._scheduler = {}
 
     def wait(self) -> bool:
         """Block until the descriptor is readable (True), or until the loop has work (False)."""
-        if self._runnable or self._scheduler.get("batch", True):  # tasks of the next pass, or of this one
+        # Tasks of the next pass, those that wait until all others do, and tasks of this pass
+        if self._runnable or self._awaiting_idle or self._scheduler.get("batch", True):
             return False
         until_s = min(self._next_deadline_s(), trio.current_effective_deadline())  # the task may be cancelled
         left_s = min(until_s - self._now_s(), _LONGEST_S)

@@ -1,12 +1,15 @@
 """A task waits in place only while the loop has no work. This also checks that trio still has those parts."""
 
 import os
+import socket
 import threading
 
 import pytest
 import trio
 import trio.testing
 
+from wormfs.rpc.frames import KIND_REQUEST, pack_frame
+from wormfs.rpc.link import FrameLink
 from wormfs.system import event_loop
 from wormfs.system.event_loop import WaitInPlace
 
@@ -36,15 +39,17 @@ async def test_it_yields_to_a_task_that_can_run(event, nursery):
 async def test_only_the_last_task_of_a_pass_waits(event):
     async def look():
         answers.append(place.wait())
+        if len(answers) == 3:
+            all_looked.set()
         await trio.sleep_forever()
 
     os.eventfd_write(event, 1)
     await trio.testing.wait_all_tasks_blocked()
-    place, answers = WaitInPlace(event), []
+    place, answers, all_looked = WaitInPlace(event), [], trio.Event()
     async with trio.open_nursery() as nursery:
         for _ in range(3):
             nursery.start_soon(look)
-        await trio.testing.wait_all_tasks_blocked()
+        await all_looked.wait()
         nursery.cancel_scope.cancel()
     assert answers == [False, False, True]
 
@@ -81,3 +86,29 @@ async def test_a_cancelled_task_does_not_wait(event):
         scope.cancel()
         assert not WaitInPlace(event).wait()
         await trio.lowlevel.checkpoint()
+
+
+async def test_nobody_waits_on_a_simulated_clock(event, autojump_clock):
+    os.eventfd_write(event, 1)
+    await trio.testing.wait_all_tasks_blocked()
+    assert not WaitInPlace(event).wait()
+
+
+async def test_it_yields_to_a_task_that_waits_for_an_idle_loop(event, nursery):
+    os.eventfd_write(event, 1)
+    nursery.start_soon(trio.testing.wait_all_tasks_blocked, 10)
+    await trio.testing.wait_all_tasks_blocked()
+    assert not WaitInPlace(event).wait()
+
+
+async def test_a_link_gets_frames_without_a_task_switch_while_the_loop_is_idle():
+    near, far = socket.socketpair()
+    near.setblocking(False)
+    link = FrameLink(near)
+    with near, far:
+        far.send(pack_frame(KIND_REQUEST, 1, 1, 0, b"first", 0))
+        assert (await link.receive()).message == b"first"
+        await trio.testing.wait_all_tasks_blocked()
+        far.send(pack_frame(KIND_REQUEST, 1, 2, 0, b"second", 0))
+        with trio.testing.assert_no_checkpoints():
+            assert (await link.receive()).message == b"second"
