@@ -113,6 +113,10 @@ static void complete_input(void)
 static ssize_t read_request(void)
 {
     Py_CLEAR(placed);
+    if (next_target && !poll(&(struct pollfd){.fd = device, .events = POLLIN}, 1, 0)) { /* cheaper than a target */
+        errno = EAGAIN;
+        return -1;
+    }
     if (next_target && !(placed = PyObject_CallNoArgs(next_target)))
         PyErr_WriteUnraisable(NULL);
     if (!placed || !PyMemoryView_Check(placed)) {
