@@ -36,18 +36,15 @@ static bool is_long(const struct write *write)
 }
 
 /* Whether the chunk's folder exists, and the chunk does not. The rename checks the latter again. */
-static bool is_new(const struct write *write, char path[PATH_MAX])
+static bool is_new(const struct write *write, const char *target)
 {
-    const struct chunk_key *key = &write->put.fields.key;
+    char path[PATH_MAX];
 
-    if (!path_by_file(path, write->writer->chunks_path, key) || !access(path, F_OK) || errno != ENOENT ||
-        !path_by_stripe(path, write->writer->chunks_path, key))
+    if (!path_by_file(path, write->writer->chunks_path, &write->put.fields.key) || !access(path, F_OK) ||
+        errno != ENOENT)
         return false;
-    char *slash = strrchr(path, '/');
-    *slash = 0;
-    bool has_folder = !access(path, F_OK);
-    *slash = '/';
-    return has_folder;
+    *strrchr(strcpy(path, target), '/') = 0;
+    return !access(path, F_OK);
 }
 
 /* With O_DIRECT as far as the device takes it. To pad and truncate would make the kernel read the last page back. */
@@ -70,28 +67,46 @@ static bool write_all(int descriptor, const uint8_t *bytes, size_t size, bool is
     return true;
 }
 
-/* Write the header and the data, and rename the file. Returns whether `placed` has its descriptor. */
-static bool write_file(struct write *write, struct placed *placed)
+/* Write the header and the data. Returns the descriptor, or -1. */
+static int write_file(const struct write *write, const struct placed *placed, const char *temporary)
 {
     uint8_t *header = write->request.frame->data->data - CHUNK_HEADER_BYTES;
+    int flags = O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | (placed->is_direct ? O_DIRECT : 0);
+    int descriptor = open(temporary, flags, 0600);
+
+    if (descriptor < 0 ||
+        write_all(descriptor, header, CHUNK_HEADER_BYTES + placed->fields.length_bytes, placed->is_direct))
+        return descriptor;
+    close(descriptor);
+    unlink(temporary);
+    return -1;
+}
+
+/* Write the file and rename it. Returns whether `placed` has its descriptor.
+ *
+ * The steps are timed apart, as in store/chunk_writer.py. A rename in memory must not excuse a slow write. */
+static bool place_file(struct write *write, struct placed *placed)
+{
+    const struct server *server = write->writer->server;
+    struct lane *lane = &write->writer->lane;
     char temporary[PATH_MAX];
 
     if (snprintf(temporary, PATH_MAX, "%s/t%" PRIx64, write->writer->temporary_path, write->ticket) >= PATH_MAX)
         return false;
-    int flags = O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC | (placed->is_direct ? O_DIRECT : 0);
-    int descriptor = open(temporary, flags, 0600);
-    if (descriptor < 0)
+    int64_t began_ns = lane_begin_call(lane);
+    placed->descriptor = is_new(write, placed->path) ? write_file(write, placed, temporary) : -1;
+    lane_end_call(lane, began_ns, server->seek_s + placed->fields.length_bytes / server->bytes_s);
+    if (placed->descriptor < 0)
         return false;
-    if (write_all(descriptor, header, CHUNK_HEADER_BYTES + placed->fields.length_bytes, placed->is_direct)) {
-        if (!syscall(SYS_renameat2, AT_FDCWD, temporary, AT_FDCWD, placed->path, NO_REPLACE)) {
-            placed->descriptor = descriptor;
-            return true;
-        }
+    began_ns = lane_begin_call(lane);
+    bool is_placed = !syscall(SYS_renameat2, AT_FDCWD, temporary, AT_FDCWD, placed->path, NO_REPLACE);
+    if (!is_placed) {
         write->is_unsupported = errno == EINVAL || errno == ENOSYS;
+        close(placed->descriptor);
+        unlink(temporary);
     }
-    close(descriptor);
-    unlink(temporary);
-    return false;
+    lane_end_call(lane, began_ns, server->seek_s);
+    return is_placed;
 }
 
 /* It outlives the frame, so it has a copy of the message. */
@@ -130,12 +145,11 @@ static struct placed *store(struct write *write)
     if (memcmp(found, fields->checksums.bytes, fields->checksums.size))
         return NULL;
     pack_chunk_header(fields, &server->parity, data - CHUNK_HEADER_BYTES);
-    int64_t began_ns = lane_begin_call(&write->writer->lane);
-    if (is_new(write, path) && (placed = placed_new(write, path)) && !write_file(write, placed)) {
+    if (path_by_stripe(path, write->writer->chunks_path, &fields->key) && (placed = placed_new(write, path)) &&
+        !place_file(write, placed)) {
         free(placed);
         placed = NULL;
     }
-    lane_end_call(&write->writer->lane, began_ns, 2 * server->seek_s + fields->length_bytes / server->bytes_s);
     return placed;
 }
 

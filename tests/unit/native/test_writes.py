@@ -38,6 +38,7 @@ from wormfs.core.errors import (
     WormError,
     WrongClusterError,
 )
+from wormfs.core.placement.slow_disks import expected_s
 from wormfs.core.types import ChunkKey
 from wormfs.node.chunks.service import header_from
 from wormfs.rpc import methods as m
@@ -506,3 +507,18 @@ async def test_a_hanging_disk_goes_offline_and_its_chunks_are_not_deleted_yet(se
             lane._timeout_s = 0
             await until(lambda: len(failed) == 16, "those that no thread has begun are answered")
         assert failed == {**{stripe(number): DiskError for number in range(20)}, hung: StaleError}
+
+
+@pytest.mark.process
+@pytest.mark.skipif(os.geteuid() != 0, reason="it mounts")
+async def test_a_slow_write_counts_as_one_seek_as_in_python(serving):
+    """With two, a disk that does 20 writes a second does not look slow."""
+    async with serving(options=StoreOptions(health_interval_s=3600)) as node:
+        await prepare(node)
+        lane = node.store._lanes[1].writes
+        async with trio.open_nursery() as nursery, hanging(node.disk.path / "tmp"):
+            nursery.start_soon(partial(send, node, stripe(1), defer=True))
+            await until(lambda: lane._native.longest_write_s > 0.2, "the write is slow")
+        busy_s, done_s = node.disk.writes.take_others()
+        assert busy_s > expected_s(2, len(DATA))
+        assert done_s == pytest.approx(expected_s(1, len(DATA)))
