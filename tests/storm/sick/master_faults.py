@@ -118,7 +118,9 @@ def _corrupt_database(cluster: SickCluster) -> Iterator[Sickness]:
     """The leader no longer finds the master's epoch, so it alone refuses the appends."""
     node = _server(cluster, "leader")
     with (cluster.etcd_disks[node].path / "data/member/snap/db").open("r+b") as database:
-        for found in re.finditer(rb"/epoch\x10.{1,12}?\x2a\x01(\d)", database.read(), re.DOTALL):
+        epochs = list(re.finditer(rb"/epoch\x10.{1,12}?\x2a[\x01-\x04](\d)", database.read(), re.DOTALL))
+        assert epochs, "the database has the key"
+        for found in epochs:
             os.pwrite(database.fileno(), bytes([found[1][0] ^ 1]), found.start(1))
     yield Sickness([_member(cluster, node)], ["start wormfs-node"])
 
