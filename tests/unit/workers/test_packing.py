@@ -392,6 +392,27 @@ async def test_files_without_parity_leave_the_metadata_only_on_request(tmp_path:
         assert world.packs == (1, 10)
 
 
+async def test_a_listing_finds_packed_files_with_few_queries_and_as_one_by_one(tmp_path, monkeypatch):
+    async with space_world(tmp_path) as world:
+        machine, folder = world.node.machine, await world.directory(b"d")
+        written, cut, grown, *_ = await world.make_many(40, folder)
+        await world.pack()
+        await world.write(written, 10, b"inline, over the pack")
+        await world.truncate(cut, 300)
+        await world.write(grown, STRIPE_BYTES, world.random.randbytes(100_000))
+        await world.make(b"tiny", folder)
+        await world.closed()
+        request = filesystem_pb2.ReadDirRequest(inode=folder, want_attributes=True, content_bytes=1 << 20)
+        queries = []
+        machine.keeper.state.connection.set_trace_callback(queries.append)
+        listing = machine.execute(request).reply
+        machine.keeper.state.connection.set_trace_callback(None)
+        assert sum(bool(each.patches) for each in listing.entries) == 39
+        assert len(queries) < 20
+        monkeypatch.setattr(machine.keeper.state.content, "wholly_packed", lambda _: {})
+        assert machine.execute(request).reply == listing
+
+
 async def test_a_foreign_pack_in_a_snapshot_spoils_no_listing(tmp_path: Path) -> None:
     async with space_world(tmp_path) as world:
         folder = await world.directory(b"d")

@@ -3,8 +3,10 @@
 import sqlite3
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cache
 from typing import Any
 
+from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, NUMBER_MAX
 from wormfs.core.model.encryption import EncryptedBytes, InlineData
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, is_pack
@@ -89,6 +91,19 @@ class SqliteContent:
         query = f"SELECT {_STRIPE_COLUMNS} FROM stripes {_INDEXES} ORDER BY stripe_index LIMIT ?"
         for row in self._select(STRIPES, query, inode, first_index, end_index, limit):
             yield _stripe(row)
+
+    def wholly_packed(self, inodes: Sequence[int]) -> dict[int, tuple[bytes, Stripe]]:
+        """Of these real inodes, those that have nothing but a part of a pack: their patches, and the pack."""
+        rows = self._execute(
+            f"SELECT inode, (SELECT packed FROM patches WHERE inode = stripes.inode), {_STRIPE_COLUMNS} "
+            "FROM json_each(?) AS each CROSS JOIN stripes ON inode = each.value AND stripe_index = ? "
+            "WHERE (SELECT count(*) FROM stripes WHERE inode = each.value) = 1 "
+            "AND (SELECT max(stripe_index) FROM patches WHERE inode = each.value) = 0 "
+            "AND NOT EXISTS (SELECT 1 FROM extents WHERE inode = each.value)",
+            (str(list(inodes)), PACK_INDEX),
+        )
+        stripe_of = cache(_stripe)  # neighbours mostly share their pack
+        return {row[0]: (row[1], stripe_of(row[2:])) for row in rows}
 
     def stripe_count(self, inode: int, first_index: int, end_index: int) -> int:
         """How many stripes or overlays a file has in [first, end)."""

@@ -2,6 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from functools import cache
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
@@ -113,16 +114,26 @@ def _add_entries(
     """
     told_bytes = 0
     add, plain = reply.entries.add, without_xattrs(state, page)
+    # One query for the page: three for each packed file would be most of a listing's time.
+    small = [row.inode for _, row in page if _has_small_content(row)] if content_bytes > 0 else ()
+    packed, message_of = state.content.wholly_packed(small) if small else {}, cache(stripe_message)
     for name, child in page:
         entry = add()
         entry.name, entry.inode, entry.mode = name, child.inode, child.mode
         entry.lacks_xattrs = child.inode in plain
         fill_attributes(entry.attributes, child)
-        if told_bytes < content_bytes and child.is_file:
+        if told_bytes < content_bytes and child.inode in packed:
+            entry.patches, pack = packed[child.inode]
+            entry.stripes.append(message_of(pack))
+        elif told_bytes < content_bytes and child.is_file:
             told_bytes += _add_content(state, child, entry)
             if stop and told_bytes >= content_bytes:
                 break
     return told_bytes
+
+
+def _has_small_content(row: Inode) -> bool:
+    return row.inode < MADE_UP and 0 < row.allocated_bytes <= row.size_bytes <= row.stripe_size_bytes
 
 
 def _add_content(state: SqliteState, row: Inode, entry: fs.DirEntry) -> int:
