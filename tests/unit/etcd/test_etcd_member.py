@@ -648,7 +648,8 @@ async def test_our_environment_does_not_change_the_members_settings(
     async with living(node := Node(settings(tmp_path, free_endpoints(1)))):
         variables = (await trio.Path(f"/proc/{node.process.pid}/environ").read_text()).split("\0")
     assert [each for each in variables if each.startswith("ETCD_")] == [
-        "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=2000"
+        "ETCD_EXPERIMENTAL_COMPACTION_BATCH_LIMIT=200",
+        "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=2000",
     ]
     kept = etcd_command.environment(os.environ)
     assert "HTTPS_PROXY" not in kept

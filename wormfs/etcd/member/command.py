@@ -21,6 +21,9 @@ _REQUEST_BYTES = 8 << 20
 # etcd keeps up to the sum of these entries in memory: ours may be hundreds of KiB each. A member that is
 # further behind gets the database, which is small.
 _SNAPSHOT_ENTRIES, _CATCH_UP_ENTRIES = 1_000, 2_000
+_COMPACTED_AT_ONCE = 200
+"""Revisions. A member applies nothing while it writes their pages, which are scattered. With etcd's 1,000,
+that takes a slow disk longer than the master's lease lasts."""
 _SLOW_S = 5.0
 ALONE = "--force-new-cluster"
 """Makes a member with data remove all other members. For one start only."""
@@ -133,8 +136,11 @@ def environment(ours: Mapping[str, str]) -> dict[str, str]:
 
 
 def member_environment(ours: Mapping[str, str]) -> dict[str, str]:
-    """As `environment`, with a setting that older versions would refuse as an argument. They keep 5,000."""
-    return environment(ours) | {"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": str(_CATCH_UP_ENTRIES)}
+    """As `environment`, with settings that some versions would refuse as arguments. They keep their own."""
+    return environment(ours) | {
+        "ETCD_EXPERIMENTAL_COMPACTION_BATCH_LIMIT": str(_COMPACTED_AT_ONCE),
+        "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": str(_CATCH_UP_ENTRIES),
+    }
 
 
 def data_argument(data: Path) -> str:
