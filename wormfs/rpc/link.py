@@ -3,7 +3,7 @@
 The hot path of every metadata operation and of every chunk byte. What makes it fast:
 
 - One recv takes in many small frames; messages are parsed straight out of the receive buffer.
-- While the event loop has no other work, the receiver waits without a task switch.
+- While the event loop has no other work, a server's receiver waits without a task switch.
 - Raw data is received into its destination; only what came along with the header is copied.
 - A frame sent while nothing is queued goes out at once, without a task switch; what is queued
   meanwhile goes out in one gathering sendmsg.
@@ -129,11 +129,14 @@ class OutgoingFrame:
 class FrameLink:
     """Frames over one non-blocking socket. The owner runs the tasks that send and receive."""
 
-    def __init__(self, sock: LinkSocket, *, message_max_bytes: int = MESSAGE_MAX_BYTES) -> None:
+    def __init__(
+        self, sock: LinkSocket, *, message_max_bytes: int = MESSAGE_MAX_BYTES, is_server: bool = False
+    ) -> None:
+        """`is_server`: the receiver may wait in place. A client's must not get its program's signals."""
         self.sock = sock
         self.message_max_bytes = message_max_bytes
         self._fd = sock.fileno()
-        self._in_place: WaitInPlace | None = None
+        self._in_place = WaitInPlace(self._fd) if is_server else None
         self._view = memoryview(bytearray(_RECEIVE_BUFFER_BYTES))
         self._start = 0  # the buffer holds received bytes in [start, end)
         self._end = 0
@@ -337,10 +340,8 @@ class FrameLink:
         return count
 
     async def _wait_readable(self) -> None:
-        if self._fd >= 0:
-            self._in_place = self._in_place or WaitInPlace(self._fd)
-            if self._in_place.wait():
-                return
+        if self._in_place is not None and self._fd >= 0 and self._in_place.wait():
+            return
         try:
             await trio.lowlevel.wait_readable(self._fd)
         except (trio.ClosedResourceError, OSError) as error:

@@ -596,7 +596,7 @@ class _Clients:
             else:
                 self._unauthenticated.welcome(scope)
                 most_bytes = MESSAGE_MAX_BYTES if principal.grants is None else BOUND_MESSAGE_MAX_BYTES
-                frames = FrameLink(link, message_max_bytes=most_bytes)
+                frames = FrameLink(link, message_max_bytes=most_bytes, is_server=True)
                 self._make_space(principal)
             if principal.identity:
                 self._registry.trail.logged_in(principal)

@@ -35,6 +35,7 @@ class WaitInPlace:
         except AttributeError, KeyError:
             self._scheduler = {}
 
+    @trio.lowlevel.enable_ki_protection  # Ctrl-C is for the main task, as when the loop itself waits
     def wait(self) -> bool:
         """Block until the descriptor is readable (True), or until the loop has work (False)."""
         # Tasks of the next pass, those that wait until all others do, and tasks of this pass

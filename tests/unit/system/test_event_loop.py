@@ -1,6 +1,7 @@
 """A task waits in place only while the loop has no work. This also checks that trio still has those parts."""
 
 import os
+import signal
 import socket
 import threading
 
@@ -104,7 +105,7 @@ async def test_it_yields_to_a_task_that_waits_for_an_idle_loop(event, nursery):
 async def test_a_link_gets_frames_without_a_task_switch_while_the_loop_is_idle():
     near, far = socket.socketpair()
     near.setblocking(False)
-    link = FrameLink(near)
+    link = FrameLink(near, is_server=True)
     with near, far:
         far.send(pack_frame(KIND_REQUEST, 1, 1, 0, b"first", 0))
         assert (await link.receive()).message == b"first"
@@ -112,3 +113,24 @@ async def test_a_link_gets_frames_without_a_task_switch_while_the_loop_is_idle()
         far.send(pack_frame(KIND_REQUEST, 1, 2, 0, b"second", 0))
         with trio.testing.assert_no_checkpoints():
             assert (await link.receive()).message == b"second"
+
+
+def test_ctrl_c_reaches_the_main_task_and_not_the_one_that_waits(event):
+    async def wait():
+        threading.Timer(0.05, signal.pthread_kill, (threading.get_ident(), signal.SIGINT)).start()
+        answers.append(WaitInPlace(event).wait())
+
+    async def main():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(wait)
+            with pytest.raises(KeyboardInterrupt):
+                await trio.sleep_forever()
+
+    answers, handler = [], signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        trio.run(main)
+    except* KeyboardInterrupt:
+        answers.append("interrupted")
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    assert answers == [False]
