@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from functools import cache
+from functools import lru_cache
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,8 @@ if TYPE_CHECKING:  # see operations/record.py
 LISTING_PAGE_MAX = 10_000
 SMALL_STRIPES = 4
 """Listings include the content of files of up to this many stripes."""
+_pack_message = lru_cache(maxsize=64)(stripe_message)
+"""Neighbours mostly share their pack. The messages are shared, too: only copy them."""
 
 
 def page_limit(request: fs.ReadDirRequest) -> int:
@@ -116,7 +118,7 @@ def _add_entries(
     add, plain = reply.entries.add, without_xattrs(state, page)
     # One query for the page: three for each packed file would be most of a listing's time.
     small = [row.inode for _, row in page if _has_small_content(row)] if content_bytes > 0 else ()
-    packed, message_of = state.content.wholly_packed(small) if small else {}, cache(stripe_message)
+    packed = state.content.wholly_packed(small) if small else {}
     for name, child in page:
         entry = add()
         entry.name, entry.inode, entry.mode = name, child.inode, child.mode
@@ -124,7 +126,7 @@ def _add_entries(
         fill_attributes(entry.attributes, child)
         if told_bytes < content_bytes and child.inode in packed:
             entry.patches, pack = packed[child.inode]
-            entry.stripes.append(message_of(pack))
+            entry.stripes.append(_pack_message(pack))
         elif told_bytes < content_bytes and child.is_file:
             told_bytes += _add_content(state, child, entry)
             if stop and told_bytes >= content_bytes:
