@@ -19,7 +19,8 @@ def sizes(few: int) -> tuple[int, int]:
     return few, GROWTH * few
 
 
-def _task() -> object:
+def running_task() -> object:
+    """None outside trio. Other tasks must not count: timers, such as the state's commit, come at any time."""
     try:
         return trio.lowlevel.current_task()
     except RuntimeError:
@@ -34,20 +35,20 @@ class Work:
     def counting(self, *databases: sqlite3.Connection) -> Iterator[None]:
         """Count one run."""
         steps: Counter[str] = Counter()
-        task = _task()
+        task = running_task()
 
         def trace(frame, _event, _argument):
             steps[frame.f_code.co_qualname] += 1
             return trace
 
         def begin(frame, *rest):
-            return (
-                trace(frame, *rest) if _task() is task and frame.f_code is not instruction.__code__ else None
-            )
+            is_counted = running_task() is task and frame.f_code not in own
+            return trace(frame, *rest) if is_counted else None
 
         def instruction() -> None:
-            steps["SQLite"] += 1
+            steps["SQLite"] += running_task() is task
 
+        own = instruction.__code__, running_task.__code__
         for each in databases:
             each.set_progress_handler(instruction, 1)
         before = sys.gettrace()
