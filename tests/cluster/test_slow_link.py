@@ -27,7 +27,8 @@ def write_synced(path):
 def test_a_slow_link_carries_no_parity_and_the_files_survive_a_server(tmp_path):
     with net_cluster(tmp_path / "c", nodes=3, policy=(4, 2), disks=[2] * 3) as net:
         net.up()
-        one, other = net.mount(1), net.mount(2)
+        # Beside other tests a server may wait 2 s for a core. The default would then send its stripes again.
+        one, other = net.mount(1, straggler="8s"), net.mount(2)
 
         def sent_bytes():
             return net.hosts.sent_bytes("client-1")
