@@ -46,8 +46,9 @@ class Connection(sick_servers.Connection):
         cluster.servers.append(self._address)
         if cluster.error is not None and cluster.fails(self._address, request):
             raise cluster.error("no")
-        if any(cluster.delays_s.get(put.disk) for put in request.chunks):
-            await trio.sleep(request.limit_ms / 1000)
+        needed_s = max(cluster.delays_s.get(put.disk, 0) for put in request.chunks)
+        await trio.sleep(min(needed_s, limit_s := min(request.limit_ms / 1000, timeout_s)))
+        if needed_s > limit_s:
             raise DeadlineError("not all chunks were stored")
         return CallReply(chunk_pb2.PutStripeReply(tickets=[0] * len(request.chunks)), 0, 0)
 
@@ -168,6 +169,24 @@ async def test_a_disk_that_hangs_is_found_by_the_second_try(cluster, autojump_cl
     assert trio.current_time() - began_s == pytest.approx(4, abs=0.2)
     assert 5 not in cluster.stripe.disks
     assert len(cluster.servers) == 1
+
+
+async def test_servers_that_are_all_busy_get_only_the_first_stripe_twice(cluster, autojump_clock):
+    cluster.delays_s = dict.fromkeys(sick_servers.NODE_OF, 3)
+    assert await cluster.costs(8) == [2.5, 1.5, *[1] * 6]
+
+
+@pytest.mark.parametrize(("busy_s", "quick_count", "limit_s"), [(3, 0, 6), (7, 0, 8), (3, LEAST, 2)])
+async def test_a_whole_stripe_waits_for_a_disk_that_hangs_as_long_as_the_last_stripes_suggest(
+    cluster, autojump_clock, busy_s, quick_count, limit_s
+):
+    cluster.delays_s = dict.fromkeys(sick_servers.NODE_OF, busy_s)
+    await cluster.costs(3)
+    cluster.delays_s = {}
+    await cluster.costs(quick_count)
+    cluster.delays_s[5], began_s = inf, trio.current_time()
+    assert await cluster.costs(1) == [pytest.approx(4, abs=0.5)]
+    assert trio.current_time() - began_s == pytest.approx(limit_s + 2, abs=0.2)
 
 
 async def test_full_disks_give_enospc(cluster, autojump_clock):

@@ -34,6 +34,16 @@ class ServerParity:
         self._as_server = defaultdict[Peer, Backoff](Backoff)
         self._as_target = defaultdict[Peer, Backoff](Backoff)
         self._looks = deque[bool](maxlen=LEAST)  # at the last stripes: whether they met a backlog
+        self._took_s = deque([0.0], maxlen=LEAST)  # of the last stripes, whichever way they went
+
+    def note_stored(self, took_s: float) -> None:
+        """All chunks of a long stripe were stored in this time."""
+        self._took_s.append(took_s)
+
+    def _limit_s(self) -> float:
+        """How long a whole stripe may stand still. If all servers are busy, a second try would not help."""
+        options = self._options
+        return max(options.straggler_s, min(2 * max(self._took_s), options.chunk_write_s))
 
     def _connections(self) -> Iterator[StreamConnection]:
         peers = (*self._peers.all(), *self._bulk.values())
@@ -86,7 +96,7 @@ class ServerParity:
 
         `longest_s`: for the whole call, while its bytes move.
         """
-        limit_s, bulk = self._options.straggler_s, self._bulk_peer(server)
+        limit_s, bulk = self._limit_s(), self._bulk_peer(server)
         targets = self._nodes_of(put.disk for put in puts)
         backoffs = [self._as_server[server], *(self._as_target[node] for node in targets)]
         request = chunk_pb2.PutStripeRequest(chunks=puts, limit_ms=round(1000 * limit_s))

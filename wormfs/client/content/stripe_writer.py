@@ -87,6 +87,11 @@ class _Attempt:
     may_go_whole: bool = False  # to a server that makes the parity
     assemble: Assemble | None = None
 
+    @property
+    def is_long(self) -> bool:
+        """Whether the stripe is over half full."""
+        return 2 * self.stripe.length_bytes > self.stripe_size_bytes
+
 
 class StripeWriter:
     """Makes stripes durable on the cluster; the caller commits them to the metadata."""
@@ -333,8 +338,11 @@ class StripeWriter:
             )
 
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
+            began_s = trio.current_time()
             if not await self._put_whole(attempt, requests, view, failures):
                 await self._for_each_chunk(attempt, put, failures)
+            if attempt.is_long and not failures.disks:
+                self._server_parity.note_stored(trio.current_time() - began_s)
         chunks.clear()
         parity.release()
         view.release()
@@ -352,13 +360,12 @@ class StripeWriter:
         self, attempt: _Attempt, puts: list[chunk_pb2.PutChunkRequest], data: memoryview, failures: _Failures
     ) -> bool:
         """Have a server make the parity, if that is quicker. False: nothing was sent."""
-        is_long = 2 * attempt.stripe.length_bytes > attempt.stripe_size_bytes
         if not attempt.may_go_whole or attempt.frees_space:
             return False
         began_s, longest_s = trio.current_time(), _FIRST_TRY_SHARE * self._options.deadline_s
         try:
             if attempt.assemble is None or not await attempt.assemble(attempt.stripe, puts):
-                if not is_long or (server := self._server_parity.server_for(attempt.stripe)) is None:
+                if not attempt.is_long or (server := self._server_parity.server_for(attempt.stripe)) is None:
                     return False
                 failures.tickets = await self._server_parity.put(server, puts, data, longest_s)
         except WormError as error:
