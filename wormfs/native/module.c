@@ -25,17 +25,23 @@ static PyObject *py_start(PyObject *module, PyObject *arguments)
     return error ? raise_errno(error) : Py_NewRef(Py_None);
 }
 
+/* A long buffer begins at a huge page: the kernel looks up each page of it for each request that it copies. */
 static PyObject *py_new_buffer(PyObject *module, PyObject *argument)
 {
     Py_ssize_t size = PyLong_AsSsize_t(argument);
-    PyObject *made = PyErr_Occurred() ? NULL : PyByteArray_FromStringAndSize(NULL, size);
 
-    if (made && size >= HUGE_PAGE_BYTES) {
-        char *start = PyByteArray_AS_STRING(made);
-        size_t before = (uintptr_t)start % getpagesize();
+    if (size < HUGE_PAGE_BYTES || size > PY_SSIZE_T_MAX - HUGE_PAGE_BYTES)
+        return PyErr_Occurred() ? NULL : PyByteArray_FromStringAndSize(NULL, size);
+    PyObject *made = PyByteArray_FromStringAndSize(NULL, size + HUGE_PAGE_BYTES - 1);
+    if (!made)
+        return NULL;
+    char *start = PyByteArray_AS_STRING(made);
+    Py_ssize_t before = -(uintptr_t)start % HUGE_PAGE_BYTES;
 
-        madvise(start - before, before + size, MADV_HUGEPAGE);
-    }
+    madvise(start + before, size - size % HUGE_PAGE_BYTES, MADV_HUGEPAGE);
+    /* A bytearray that loses under half of its length stays in place. Nobody touches the cut ends. */
+    if (PyByteArray_Resize(made, before + size) < 0 || PySequence_DelSlice(made, 0, before) < 0)
+        Py_CLEAR(made);
     return made;
 }
 

@@ -1,10 +1,13 @@
 """How many stripes are in flight, when they leave, and which buffers are kept for them."""
 
+import ctypes
+
 import pytest
 import trio
 
 from wormfs.client.content.buffers import LENGTHS_MAX, BytesPool
 from wormfs.client.content.window import WAIT_MAX_S, Convoy, Window
+from wormfs.native import library
 
 
 @pytest.mark.parametrize(("took_s", "size_bytes", "most"), [(0.1, 1, 12), (2.0, 1, 3), (0.1, 20, 5)])
@@ -77,3 +80,11 @@ def test_lengths_that_do_not_repeat_take_little_of_a_large_pool() -> None:
         pool.release(buffer)
         assert pool.acquire(4096) is stripe
     assert sum(pool.acquire(len(buffer)) is buffer for buffer in odd) == LENGTHS_MAX - 1
+
+
+@pytest.mark.skipif(library is None, reason="it needs the native library")
+@pytest.mark.parametrize("length_bytes", [2 << 20, (2 << 20) + 1, (4 << 20) + 4096, 64 << 20])
+def test_a_long_buffer_begins_at_a_huge_page(length_bytes):
+    buffers = [BytesPool(0).acquire(length_bytes) for _ in range(4)]
+    assert {len(each) for each in buffers} == {length_bytes}
+    assert {ctypes.addressof(ctypes.c_char.from_buffer(each)) % (2 << 20) for each in buffers} == {0}
