@@ -20,10 +20,11 @@ from pathlib import Path
 import trio
 
 from wormfs.rpc import methods
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.grpc_client import GrpcClient
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.memory import raise_mmap_threshold
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import Answer, DataBuffer, Registry, RequestContext, serve_streams
 from wormfs.rpc.v1 import chunk_pb2, metadata_pb2, types_pb2
 

@@ -714,6 +714,11 @@ NAMES: dict[str, dict[str, str]] = {
     "wormfs.rpc.link": {"Outgoing": "OutgoingFrame"},
     "wormfs.rpc.meeting": {"Meeting": "Rendezvous"},
     "wormfs.rpc.registry": {"Entry": "RegistryEntry"},
+    "wormfs.rpc.stream_client": {
+        "connect": "wormfs.rpc.dialing:connect",
+        "open_connection": "wormfs.rpc.dialing:open_connection",
+        "renew_plain_connections": "wormfs.rpc.dialing:renew_plain_connections",
+    },
     "wormfs.rpc.unauthenticated": {"Strangers": "UnauthenticatedClients"},
     "wormfs.s3.api.parts": {"Part": "ObjectPart"},
     "wormfs.s3.http.connection": {"Source": "ByteSource", "Connection": "HttpConnection"},

@@ -20,8 +20,8 @@ from tests.support.clusters.harness import (
 )
 from tests.support.network.net_routers import RoutedHosts
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.sockets import peer_of
-from wormfs.rpc.stream_client import open_connection
 from wormfs.security.credentials import TlsCredentials
 
 SERVERS = ("server-1", "server-2")

@@ -26,10 +26,11 @@ from wormfs.core.errors import (
 )
 from wormfs.hosting.network.relay import LINKS_OF_PAIR_MAX, REQUESTS_AT_ONCE
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.meeting import MEET_S, meet, pack_greeting, receive_exactly
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.sockets import TcpAddress, parse_address
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.tls import receive_some
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty

@@ -9,7 +9,8 @@ from typing import Any
 from google.protobuf.message import Message
 
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.dialing import open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2, metadata_pb2, types_pb2
 
 CALL_S = 10.0

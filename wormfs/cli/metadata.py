@@ -40,7 +40,7 @@ from wormfs.node.setup.files import write_client_file
 from wormfs.rescue.target import RESCUED_BACKUP
 from wormfs.rpc import methods
 from wormfs.rpc.cluster_map import usable_addresses
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import cluster_pb2, monitoring_pb2, replication_pb2
 from wormfs.settings.node import load_node_config
 from wormfs.store.layout import CATALOG_NAME

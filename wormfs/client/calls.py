@@ -12,8 +12,9 @@ from wormfs.client.master.search import SEARCH_S, election_within
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import NotFoundError, NotMasterError, UnavailableError, WrongClusterError
 from wormfs.rpc import methods
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.methods import Method, Reply, Request
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import cluster_pb2, shares_pb2
 from wormfs.system.nurseries import plain_nursery
 from wormfs.system.retry import retry

@@ -14,8 +14,8 @@ from wormfs.core.auth.identities import Kind, proper_name
 from wormfs.core.auth.tokens import NO_TOKEN, JoinToken
 from wormfs.core.errors import InvalidError, NotPermittedError, UnavailableError, WormError, WrongClusterError
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.enrollment_messages import kind_number
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.ca import CertificateAuthority, PrivateKey, identity_in, key_pem, signing_request
 from wormfs.security.credentials import (

@@ -21,7 +21,7 @@ from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.core.wording import human_time
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.ca import (
     CLOCKS_DIFFER,

@@ -20,8 +20,8 @@ from wormfs.core.auth.tokens import parse_token
 from wormfs.core.errors import WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import renew_plain_connections
 from wormfs.rpc.enrollment_messages import kind_number
-from wormfs.rpc.stream_client import renew_plain_connections
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.credentials import TlsCredentials, find_identity, note_open, own, use
 

@@ -13,9 +13,10 @@ from wormfs.core.errors import NotPermittedError, UnavailableError, WormError
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_messages import rights_record
 from wormfs.rpc.cluster_map import addresses_of_master
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.methods import Method, Reply, Request
 from wormfs.rpc.peer import Peer
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import cluster_pb2, people_pb2
 from wormfs.settings.client import ClientOptions
 

@@ -10,7 +10,7 @@ import trio
 from wormfs.core.errors import DeadlineError, ExistsError
 from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import access_pb2, accounts_pb2
 from wormfs.security.credentials import unauthenticated_context
 from wormfs.security.passwords import hash_password

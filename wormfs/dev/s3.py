@@ -8,7 +8,7 @@ import trio
 from wormfs.core.errors import ConfigError, ExistsError, UnavailableError, UnknownCallerError
 from wormfs.dev.layout import DevFolder
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import s3_keys_pb2 as pb
 from wormfs.rpc.v1.access_pb2 import ROLE_ADMIN, MappedUser
 from wormfs.rpc.v1.accounts_pb2 import AddAccountRequest

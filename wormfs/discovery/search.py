@@ -15,7 +15,7 @@ import trio
 from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.wording import counted, printable
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import enrollment_pb2 as pb
 from wormfs.security.credentials import has_identity, unauthenticated_context
 from wormfs.security.trusted import pinned_ca, with_renewals

@@ -8,8 +8,8 @@ import trio
 
 from wormfs.core.errors import ConfigError, WormError
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.sockets import AddressError, Listener, listen
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.settings.node import NodeConfig
 from wormfs.system.retry import retry

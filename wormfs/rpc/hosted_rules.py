@@ -1,6 +1,6 @@
 """What may be sent to a hosted node, and what is believed of its answers (docs/hosting/hosting.md). No I/O.
 
-Every connection to a hosted node keeps these rules (stream_client.py), so no caller can forget them.
+Every connection to a hosted node keeps these rules (dialing.py), so no caller can forget them.
 """
 
 from typing import Any

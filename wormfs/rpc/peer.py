@@ -9,11 +9,12 @@ from typing import Any
 import trio
 
 from wormfs.core.errors import DeadlineError, UnavailableError, WormError
+from wormfs.rpc.dialing import connect
 from wormfs.rpc.frames import Buffer
 from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.methods import CHUNKS_ECHO, Method, Reply, Request
 from wormfs.rpc.staggering import start_staggered
-from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection, connect
+from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.settings.client import ClientOptions
 

@@ -22,7 +22,7 @@ from wormfs.core.auth.access import EVERYTHING, Principal, resolve
 from wormfs.core.auth.identities import Identity, Kind
 from wormfs.hosting.network import uplinks
 from wormfs.node import listening
-from wormfs.rpc import stream_client, stream_server
+from wormfs.rpc import dialing, stream_server
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
 from wormfs.settings.node import NodeConfig
@@ -306,7 +306,7 @@ async def _find_addresses(_: NodeConfig, bound: str) -> list[str]:
 def faked_sockets(sockets: SimSockets) -> Iterator[None]:
     """Let the stream protocol use these sockets."""
     fakes: tuple[tuple[Any, str, Any], ...] = (
-        (stream_client, "dial", sockets.dial),
+        (dialing, "dial", sockets.dial),
         (listening, "listen", sockets.listen),
         (stream_server, "admit", partial(_admit, sockets)),
         (stream_server, "address_of", _address_of),

@@ -11,9 +11,10 @@ import trio
 from wormfs.client.calls import Target, call_master, master_map
 from wormfs.client.master import search
 from wormfs.core.errors import DeadlineError, NotFoundError, NotMasterError, UnavailableError
+from wormfs.rpc.dialing import connect
 from wormfs.rpc.methods import CLUSTER_FORGET_DISK, CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_STATUS
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
-from wormfs.rpc.stream_client import StreamConnection, connect
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2, types_pb2
 

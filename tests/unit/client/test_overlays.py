@@ -25,7 +25,7 @@ from wormfs.core.model.records import Stripe
 from wormfs.core.namespace.changes import existing_inode
 from wormfs.core.shares.membership import decide_make_share
 from wormfs.rpc import methods
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import metadata_pb2
 
 pytestmark = pytest.mark.timeout(120)

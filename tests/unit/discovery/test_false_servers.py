@@ -18,8 +18,8 @@ from wormfs.core.auth.identities import Identity, Kind
 from wormfs.core.errors import InvalidError, UnavailableError
 from wormfs.discovery import mdns
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.frames import KIND_REPLY, pack_frame
-from wormfs.rpc.stream_client import open_connection
 from wormfs.security.ca import CertificateAuthority, new_key, pinned, public_key_hash, signing_request
 from wormfs.security.credentials import unauthenticated_context
 

@@ -16,8 +16,8 @@ from wormfs.node.chunks import service
 from wormfs.rpc import methods as m
 from wormfs.rpc import stream_server
 from wormfs.rpc.admission import Admission
+from wormfs.rpc.dialing import connect
 from wormfs.rpc.native_link import NativeLink, use_threads
-from wormfs.rpc.stream_client import connect
 from wormfs.store.chunk_store import ChunkStore
 
 

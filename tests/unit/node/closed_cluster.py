@@ -17,8 +17,9 @@ from wormfs.node.people import People
 from wormfs.node.registration import NodeRegistration, NodeReport
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.ca import CertificateAuthority

@@ -22,7 +22,8 @@ from wormfs.metadata.machine.machine import Machine
 from wormfs.node.admin.logins import LoginService
 from wormfs.node.admin.operations import Cluster, register_operations
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.dialing import open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import Registry, serve_streams
 from wormfs.rpc.v1 import cluster_pb2, filesystem_pb2, metadata_pb2, types_pb2
 from wormfs.security.cluster_keys import ClusterKeys

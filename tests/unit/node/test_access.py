@@ -21,8 +21,8 @@ from wormfs.node.registration import NodeRegistration, NodeReport
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_copy import AccessCopy, changes_after_restore
 from wormfs.rpc.admission import Admission
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import access_pb2, cluster_pb2, metadata_pb2, types_pb2
 from wormfs.security.ca import CertificateAuthority

@@ -15,8 +15,8 @@ from wormfs.node.admin.metadata import mark_differing
 from wormfs.node.registration import NodeRegistration, NodeReport
 from wormfs.rpc import methods as m
 from wormfs.rpc import stream_server
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import job_pb2, types_pb2

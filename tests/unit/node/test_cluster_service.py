@@ -25,8 +25,8 @@ from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.machine.machine import Machine
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry, RequestContext
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2 as pb
 from wormfs.rpc.v1 import types_pb2

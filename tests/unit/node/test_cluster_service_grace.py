@@ -19,8 +19,9 @@ from wormfs.core.state import Decision
 from wormfs.master.nodes import Nodes
 from wormfs.node.admin import operations
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry, RequestContext
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import cluster_pb2 as pb
 

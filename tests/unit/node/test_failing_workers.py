@@ -20,7 +20,7 @@ from wormfs.metadata.state.content import SqliteContent
 from wormfs.node.monitoring.activity import PastActivity
 from wormfs.node.node import run_node
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.settings.node import load_node_config
 from wormfs.system.worker import Worker
 from wormfs.workers import collector

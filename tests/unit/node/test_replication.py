@@ -24,8 +24,8 @@ from wormfs.node.replica.checkpoints import PIECE_MAX_BYTES, ReplicaService, fet
 from wormfs.node.replica.follower import Follower
 from wormfs.node.replica.followers import Followers
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import replication_pb2 as pb
 

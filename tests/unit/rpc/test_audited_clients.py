@@ -13,7 +13,7 @@ from tests.unit.security.machines import CLUSTER, make_machine
 from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.rpc.admission import Admission
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import filesystem_pb2
 from wormfs.security.ca import CertificateAuthority

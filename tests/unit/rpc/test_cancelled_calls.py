@@ -9,10 +9,10 @@ import trio
 
 from tests.unit.rpc.conftest import ECHO, SLOW, Server, unix_address
 from wormfs.core.errors import UnavailableError, WormError
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.grpc_client import GrpcClient, call
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import filesystem_pb2
 

@@ -10,8 +10,8 @@ from tests.unit.rpc.conftest import ECHO, SLOW, WAITS, Server, unix_address
 from wormfs.core.errors import DeadlineError, NoSpaceError, UnavailableError, WormError
 from wormfs.rpc import stream_server
 from wormfs.rpc.deferred import DeferredReply
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import filesystem_pb2 as pb
 from wormfs.rpc.v1 import metadata_pb2
 

@@ -15,11 +15,11 @@ from wormfs.core.auth.rights import AccessTable, Rights, Role, ShareGrant
 from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.rpc.access_copy import AccessCopy
 from wormfs.rpc.admission import Admission
+from wormfs.rpc.dialing import open_connection, renew_plain_connections
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.grpc_server import serve_grpc
 from wormfs.rpc.local_identity import as_node
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection, renew_plain_connections
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import filesystem_pb2
 from wormfs.security.ca import CertificateAuthority

@@ -33,7 +33,7 @@ def test_error_of_a_newer_version_keeps_its_errno() -> None:
 @pytest.mark.process
 def test_stream_client_does_not_load_grpc() -> None:
     check = (
-        "import sys, wormfs.rpc.stream_client, wormfs.rpc.stream_server;"
+        "import sys, wormfs.rpc.dialing, wormfs.rpc.stream_server;"
         "sys.exit(any(name == 'grpc' or name.startswith('grpc.') for name in sys.modules))"
     )
     assert subprocess.run([sys.executable, "-c", check], check=False, timeout=60).returncode == 0

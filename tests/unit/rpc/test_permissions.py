@@ -10,9 +10,9 @@ from tests.unit.rpc.conftest import ECHO, PUT, Server, allocate, unix_address
 from wormfs.core.auth.access import Permission, Principal
 from wormfs.core.errors import NotPermittedError
 from wormfs.rpc import grpc_server, stream_server
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.grpc_client import call
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
 
 LIMIT_S = 20.0

@@ -11,8 +11,9 @@ import trio.testing
 
 from tests.unit.rpc.conftest import GET, PUT
 from wormfs.core.errors import DeadlineError
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.frames import HEADER_BYTES, KIND_REPLY, KIND_REQUEST, pack_frame
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2
 
 pytestmark = pytest.mark.timeout(30)

@@ -13,8 +13,8 @@ import trio
 
 from tests.support.clusters.etcd_members import make_certificates
 from wormfs.core.errors import UnavailableError
+from wormfs.rpc.dialing import connect
 from wormfs.rpc.sockets import adopt, dial, listen, principal_of
-from wormfs.rpc.stream_client import connect
 
 pytestmark = pytest.mark.timeout(20)
 

@@ -23,6 +23,7 @@ from tests.unit.rpc.conftest import (
     unix_address,
 )
 from wormfs.core.errors import ConfigError, DeadlineError, ProtocolError, UnavailableError, WormError
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.frames import (
     DATA_MAX_BYTES,
     KIND_CANCEL,
@@ -34,7 +35,6 @@ from wormfs.rpc.frames import (
 )
 from wormfs.rpc.methods import Method
 from wormfs.rpc.sockets import TcpAddress, UnixAddress, parse_address
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import Answer, DataBuffer, Registry, RequestContext, serve_streams
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
 

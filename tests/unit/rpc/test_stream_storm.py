@@ -8,7 +8,8 @@ import trio
 
 from tests.unit.rpc.conftest import GET, PUT, pattern, unix_address
 from wormfs.core.errors import DeadlineError
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.dialing import open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.stream_server import Answer, DataBuffer, HeapBuffer, Registry, RequestContext, serve_streams
 from wormfs.rpc.v1 import chunk_pb2
 

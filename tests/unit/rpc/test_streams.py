@@ -29,7 +29,8 @@ from wormfs.core.errors import (
     UnavailableError,
     WormError,
 )
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.dialing import open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2, metadata_pb2
 
 pytestmark = pytest.mark.usefixtures("links")

@@ -24,10 +24,10 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import NotPermittedError, UnavailableError
 from wormfs.rpc import tls
 from wormfs.rpc.admission import Admission
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.link import FrameLink, OutgoingFrame
 from wormfs.rpc.native_link import NativeClientLink, NativeLink, in_threads, use_threads
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.tls import TlsSocket
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2

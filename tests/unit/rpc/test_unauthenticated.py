@@ -15,8 +15,8 @@ from wormfs.core.auth.identities import Kind
 from wormfs.core.errors import UnavailableError
 from wormfs.rpc import unauthenticated as strangers
 from wormfs.rpc.admission import Admission
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Registry
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.stream_server import serve_streams
 from wormfs.rpc.v1 import chunk_pb2, filesystem_pb2
 from wormfs.security.ca import CertificateAuthority

@@ -21,10 +21,11 @@ from wormfs.core.errors import (
 )
 from wormfs.core.wording import counted, one_of
 from wormfs.rpc.cluster_map import addresses_of_master
+from wormfs.rpc.dialing import connect
 from wormfs.rpc.methods import CLUSTER_GET_CLUSTER_MAP, CLUSTER_GET_LOG_MEMBERS, RELAYS_REACH
 from wormfs.rpc.relayed import dial_master
 from wormfs.rpc.sockets import peer_of
-from wormfs.rpc.stream_client import StreamConnection, connect
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import cluster_pb2, relay_pb2
 from wormfs.security.credentials import own
 

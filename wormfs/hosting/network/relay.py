@@ -24,9 +24,9 @@ from wormfs.rpc import meeting
 from wormfs.rpc import methods as m
 from wormfs.rpc.admission import Admission
 from wormfs.rpc.cluster_map import addresses_of_master
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Connection, Registry, RequestContext
 from wormfs.rpc.sockets import TcpAddress, adopt, parse_address
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.cluster_pb2 import GetClusterMapRequest
 from wormfs.rpc.v1.types_pb2 import Empty

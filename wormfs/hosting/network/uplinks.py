@@ -16,10 +16,10 @@ from wormfs.core.errors import BusyError, UnavailableError, WormError
 from wormfs.core.repeats import RepeatFilter
 from wormfs.hosting.network.relay import DIAL_BACK_S
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.meeting import MEET_S, meet, punch
 from wormfs.rpc.relayed import VIA
 from wormfs.rpc.sockets import TcpAddress, peer_of, reason_of
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.tls import FIRST_BYTE, receive_some
 from wormfs.rpc.v1 import relay_pb2 as pb
 from wormfs.rpc.v1.types_pb2 import Empty

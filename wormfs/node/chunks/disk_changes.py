@@ -35,7 +35,7 @@ from wormfs.node.chunks.disks import identity_at
 from wormfs.node.chunks.home import Home
 from wormfs.node.fast_disks import folders
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import own_disks_pb2 as pb
 from wormfs.settings.editing import with_disk, without_disk
 from wormfs.settings.membership import effective_config

@@ -16,9 +16,10 @@ from wormfs.codec.erasure import get_codec
 from wormfs.core.errors import ChunkError, ChunkSizeError, InvalidError, UnavailableError, WormError
 from wormfs.core.pacing import BatchLimit, batches
 from wormfs.rpc.cluster_map import usable_addresses
+from wormfs.rpc.dialing import connect
 from wormfs.rpc.methods import REBUILDS_READ_CHUNKS
 from wormfs.rpc.registry import Answer
-from wormfs.rpc.stream_client import StreamConnection, connect
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import chunk_pb2
 from wormfs.rpc.v1 import rebuild_pb2 as pb
 from wormfs.store.buffer_pool import BufferPool, ChunkBuffer

@@ -15,8 +15,8 @@ from wormfs.node.membership.own_member import OwnMember
 from wormfs.node.membership.state import MembershipState
 from wormfs.node.trust.joining import has_used_token
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import servers_pb2 as pb
 from wormfs.security.credentials import own
 from wormfs.settings.membership import is_recovering

@@ -25,8 +25,8 @@ from wormfs.core.errors import ConfigError, WormError
 from wormfs.metrics.report import machine_facts, plain_settings
 from wormfs.rpc import methods as m
 from wormfs.rpc.cluster_map import trusted_nodes, usable_addresses
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.plain import to_plain
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 from wormfs.rpc.v1.cluster_pb2 import StatusReply
 from wormfs.settings.node import load_node_config

@@ -11,7 +11,7 @@ from wormfs.core.errors import UnavailableError, WormError
 from wormfs.core.model.records import NodeRecord
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.rpc.cluster_map import usable_addresses
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1.cluster_pb2 import NodeInfo
 from wormfs.rpc.v1.loss_pb2 import LostFile
 from wormfs.workers.lost_files import LostFiles

@@ -32,8 +32,8 @@ from wormfs.metadata.replica import Replica
 from wormfs.metadata.state_copy import StateCopies
 from wormfs.node.replica.follower import Follower
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import Answer, DataBuffer, Registry, RequestContext
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import replication_pb2 as pb
 from wormfs.system import damage
 from wormfs.system.machine import reaches

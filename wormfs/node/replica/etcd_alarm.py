@@ -20,8 +20,8 @@ from wormfs.metadata.log.replica_table import majority_of
 from wormfs.metadata.replica import Replica, TrimmedError
 from wormfs.node.replica.checkpoints import peers_of
 from wormfs.rpc import methods as m
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.registry import DataBuffer, Registry, RequestContext
-from wormfs.rpc.stream_client import open_connection
 from wormfs.rpc.v1 import replication_pb2 as pb
 from wormfs.system.machine import reaches
 

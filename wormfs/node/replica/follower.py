@@ -19,7 +19,8 @@ from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.metadata.replica import GapError, Replica, TrimmedError
 from wormfs.node.replica.space import space_report
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import StreamConnection, open_connection
+from wormfs.rpc.dialing import open_connection
+from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import replication_pb2 as pb
 from wormfs.system.ticks import on_tick
 

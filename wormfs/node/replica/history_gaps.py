@@ -17,7 +17,7 @@ from wormfs.node.audit.past_keeper import PastKeeper
 from wormfs.node.replica.checkpoints import CONNECT_S, peers_of
 from wormfs.node.webhooks import delivered_through
 from wormfs.rpc import methods as m
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.system.machine import reaches
 from wormfs.system.worker import NodeWorker
 

@@ -20,7 +20,7 @@ from wormfs.node.trust.waiting import WaitForServers
 from wormfs.rpc import methods as m
 from wormfs.rpc.access_copy import kept_table
 from wormfs.rpc.cluster_map import trusted_nodes, usable_addresses
-from wormfs.rpc.stream_client import open_connection
+from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.v1 import cluster_pb2
 from wormfs.security.ca import (
     CertificateAuthority,

@@ -17,7 +17,7 @@ from wormfs.node.trust.file_records import note_certificate
 from wormfs.node.trust.first_start import note_formed
 from wormfs.node.trust.maintenance import IdentityMaintenance
 from wormfs.rpc.access_copy import AccessCopy
-from wormfs.rpc.stream_client import renew_plain_connections
+from wormfs.rpc.dialing import renew_plain_connections
 from wormfs.security.ca import CertificateAuthority
 from wormfs.security.credentials import note_open, own, use
 from wormfs.security.offline import give_identity
