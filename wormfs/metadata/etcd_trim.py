@@ -88,7 +88,7 @@ class LogTrimmer:
         self._members = members
         self.limits = limits or TrimLimits()  # may be changed at any time
         self._sizes: dict[int, int] = {}  # of the batches in etcd, by their last sequence
-        self._compact_to = 0
+        self._compacted_to = self._compact_to = 0
         self._worker = NodeWorker(
             "etcd-trim",
             "deletes log entries that all replicas have",
@@ -214,9 +214,14 @@ class LogTrimmer:
         return len(going)
 
     async def _compact(self) -> None:
-        """Compact etcd's history up to the revision of the previous call: no watch is so far behind."""
-        if self._compact_to:
+        """Compact etcd's history up to the revision of the previous call: no watch is so far behind.
+
+        etcd reads all keys for that, and commits its database again and again, which holds up the log on slow
+        disks. So the history must first be as long as the log. QuotaGuard limits its bytes.
+        """
+        if self._compact_to - self._compacted_to > len(self._sizes):
             await self._client.compact(self._compact_to)
+            self._compacted_to = self._compact_to
         # Members cannot be compared at the revision of a compaction, where an idle etcd would stay.
         self._compact_to = (await self._client.range(self._keys.epoch)).revision - 1
 

@@ -287,6 +287,24 @@ async def test_trimmer_runs_by_itself_and_forgets_the_history(
         await machine.log.confirm()
 
 
+async def test_the_history_is_compacted_only_when_it_is_as_long_as_the_log(nodes, table):
+    one = nodes[0]
+    async with one.leading() as machine:
+        for number in range(20):
+            await fill(machine, 1, f"{number}-")
+            await machine.log.confirm()
+        trimmer, compacted = trimmer_of(one, machine.epoch, table), []
+        await trimmer.load()
+        batch_count = len(trimmer._sizes)
+        for _ in range(3 * batch_count):
+            await trimmer.touch()
+            revision = (await one.client.range(one.keys.head)).revision
+            await trimmer._compact()
+            compacted.append(await is_compacted(one, revision - 3))
+        assert batch_count >= 20
+        assert compacted[2:].count(True) in (2, 3)
+
+
 async def test_an_idle_log_is_not_compacted_to_its_last_revision(nodes, table):
     """There the hashes of etcd's members could not be compared."""
     one = nodes[0]
