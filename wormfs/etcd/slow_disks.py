@@ -4,7 +4,7 @@ A disk is slow only in comparison with those of a majority. So no member is blam
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import ceil
 
 from wormfs.etcd.queries import Syncs
@@ -18,6 +18,8 @@ RECOVERY_S = 10.0
 """It is taken back when it has had no slow sample for this long."""
 IS_SLOW = "its disk is slow"
 """How the complaint about a member begins that still stores entries. `wormfs node ready` looks for it."""
+_RECENT_S = 3.0
+"""A disk that is short of operations has quick syncs now and then. So it is judged by this time, too."""
 _SAMPLE_MAX_S = 0.5  # one hiccup is not enough, however long
 _STUCK_SAMPLE_S = 0.2
 
@@ -31,6 +33,20 @@ class _Disk:
     evidence_s: float = 0.0
     slow_at_s: float = 0.0
     complaint: str = ""
+    recent: list[tuple[float, int, float]] = field(default_factory=list)  # samples: when, syncs, their time
+
+    def note(self, count: int, spent_s: float, now_s: float) -> None:
+        self.mean_s, self.synced_s = spent_s / count, now_s
+        self.recent = [
+            *(each for each in self.recent if now_s < each[0] + _RECENT_S),
+            (now_s, count, spent_s),
+        ]
+
+    @property
+    def usual_s(self) -> float:
+        """The time of a sync, as a measure for other disks."""
+        _, counts, times_s = zip(*self.recent, strict=True)
+        return max(self.mean_s or 0.0, float(sum(times_s) / sum(counts)))
 
 
 class SlowDisks:
@@ -62,13 +78,13 @@ class SlowDisks:
             before, disk.syncs, disk.seen_s = disk.syncs, sample[endpoint], now_s
             if count := disk.syncs.count - before.count:
                 spent_s[endpoint] = disk.syncs.total_s - before.total_s
-                disk.mean_s, disk.synced_s = spent_s[endpoint] / count, now_s
+                disk.note(count, spent_s[endpoint], now_s)
         # A slow disk also delays the member's answers.
         self._disks = {each: disk for each, disk in self._disks.items() if now_s < disk.seen_s + RECOVERY_S}
         self._disks |= {
             endpoint: known.get(endpoint) or _Disk(syncs, now_s) for endpoint, syncs in sample.items()
         }
-        means_s = sorted(disk.mean_s for disk in known.values() if disk.mean_s is not None)
+        means_s = sorted(disk.usual_s for disk in known.values() if disk.recent)
         if len(means_s) < self._needed:
             return
         usual_s = means_s[self._needed - 1]

@@ -83,6 +83,10 @@ def test_a_member_that_stores_nothing_any_more_is_not_merely_slow(has_leader):
     assert (is_slow[6], is_slow[-1], bool(disks.complaints)) == (True, False, has_leader)
 
 
+def test_a_disk_that_stays_slow_after_all_were_is_named():
+    assert named([(0.2, 0.2, 0.2)] * 5 + [(0.2, 0.001, 0.001)] * 4)[-2:] == ["", "a"]
+
+
 def test_a_disk_that_hangs_is_named():
     assert named([QUICK] + [(0.001, 0.001, 0)] * 4)[-2:] == ["", "c"]
 
@@ -91,6 +95,7 @@ def test_a_disk_that_hangs_is_named():
     "samples",
     [
         pytest.param([(0.3, 0.1, 0.2)] * 9, id="all slow"),
+        pytest.param([(0.15, 0.15, 0.15), *[(0.15, 0.001, 0.002)] * 2] * 3, id="all slow, two lucky"),
         pytest.param([(0.3, 0.3, 0.001)] * 9, id="one quick"),
         pytest.param([(0.012, 0.0002, 0.0002)] * 99, id="one spinning"),
         pytest.param([(3.0, 0.001, 0.001), QUICK] * 9, id="hiccups"),
