@@ -7,10 +7,12 @@ Work is lines of Python in the calling task, and instructions of SQLite. Loops i
 import sqlite3
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import trio
+
+from wormfs.system import worker
 
 GROWTH = 30
 
@@ -19,12 +21,20 @@ def sizes(few: int) -> tuple[int, int]:
     return few, GROWTH * few
 
 
-def running_task() -> object:
-    """None outside trio. Other tasks must not count: timers, such as the state's commit, come at any time."""
+def _task() -> object:
     try:
         return trio.lowlevel.current_task()
     except RuntimeError:
         return None
+
+
+def without_timers() -> Callable[[], bool]:
+    """Makes a function that tells whether the running code may be working for the calling task.
+
+    Background workers and their threads do not. They come at any time, as the state's commit does.
+    """
+    task = _task()
+    return lambda: _task() is task or (_task() is not None and worker._current.get() is None)
 
 
 class Work:
@@ -35,20 +45,19 @@ class Work:
     def counting(self, *databases: sqlite3.Connection) -> Iterator[None]:
         """Count one run."""
         steps: Counter[str] = Counter()
-        task = running_task()
+        task, is_counted = _task(), without_timers()
 
         def trace(frame, _event, _argument):
             steps[frame.f_code.co_qualname] += 1
             return trace
 
         def begin(frame, *rest):
-            is_counted = running_task() is task and frame.f_code not in own
-            return trace(frame, *rest) if is_counted else None
+            return trace(frame, *rest) if _task() is task and frame.f_code not in own else None
 
         def instruction() -> None:
-            steps["SQLite"] += running_task() is task
+            steps["SQLite"] += is_counted()
 
-        own = instruction.__code__, running_task.__code__
+        own = instruction.__code__, is_counted.__code__, _task.__code__
         for each in databases:
             each.set_progress_handler(instruction, 1)
         before = sys.gettrace()

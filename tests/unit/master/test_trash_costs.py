@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.support.run.sampling import runs_whole
-from tests.support.work import running_task
+from tests.support.work import without_timers
 from tests.unit.master.test_share_gate import shared
 from tests.unit.master.trash_world import DAY_S, ROOT, TrashWorld
 from tests.unit.workers.test_trash_keeper import AMPLE, keeper_of, set_servers
@@ -31,10 +31,10 @@ _UNIT = 100
 class Costs(trio.abc.Instrument):
     def __init__(self):
         self.statements, self.total, self.step, self.longest_step = [], 0, 0, 0
-        self.task = running_task()
+        self.is_counted = without_timers()
 
     def count(self):
-        if running_task() is not self.task:
+        if not self.is_counted():
             return
         self.total += _UNIT
         self.step += _UNIT
