@@ -39,7 +39,7 @@ static PyObject *py_new_buffer(PyObject *module, PyObject *argument)
     Py_ssize_t before = -(uintptr_t)start % HUGE_PAGE_BYTES;
 
     madvise(start + before, size - size % HUGE_PAGE_BYTES, MADV_HUGEPAGE);
-    /* A bytearray that loses under half of its length stays in place. Nobody touches the cut ends. */
+    /* A bytearray that loses under half of its length stays in place. */
     if (PyByteArray_Resize(made, before + size) < 0 || PySequence_DelSlice(made, 0, before) < 0)
         Py_CLEAR(made);
     return made;

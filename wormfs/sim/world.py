@@ -374,8 +374,8 @@ class World:
     def _counted_forwarding(self) -> AbstractContextManager[object]:
         real = ServerParity.put
 
-        async def put(*arguments: Any) -> dict[int, int]:
-            tickets = await real(*arguments)
+        async def put(*arguments: Any, **more: Any) -> dict[int, int]:
+            tickets = await real(*arguments, **more)
             self.report.forwarded += 1
             return tickets
 

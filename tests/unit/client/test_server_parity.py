@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from math import inf
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ import trio
 from tests.unit.client import test_sick_servers as sick_servers
 from wormfs.client.content.stripe_writer import STRIPE_SLACK_BYTES
 from wormfs.client.content.window import LEAST, Window
+from wormfs.client.master.pack_files import PackKind
 from wormfs.core.errors import DeadlineError, NoSpaceError, NotPermittedError, ProtocolError, WormError
 from wormfs.rpc import methods as m
 from wormfs.rpc import peer as rpc_peer
@@ -44,6 +46,7 @@ class Connection(sick_servers.Connection):
         if method is not m.CHUNKS_PUT_STRIPE:
             return await super().call(method, request, timeout_s=timeout_s, data=data, **more)
         cluster.servers.append(self._address)
+        cluster.limits_s.append(timeout_s)
         if cluster.error is not None and cluster.fails(self._address, request):
             raise cluster.error("no")
         needed_s = max(cluster.delays_s.get(put.disk, 0) for put in request.chunks)
@@ -59,6 +62,7 @@ class Cluster(sick_servers.Cluster):
         self.is_limited, self.error, self.sent_bytes = True, None, 0
         self.fails = lambda _server, _request: True
         self.local, self.connections, self.servers = set(), [], []
+        self.limits_s = []
 
     async def connect(self, _, addresses, **__):
         return Connection(self, addresses[0])
@@ -66,6 +70,13 @@ class Cluster(sick_servers.Cluster):
     def set_mode(self, mode):
         parity = self._writer._server_parity
         parity._options = replace(parity._options, server_parity=mode)
+
+    async def time_out(self, count):
+        """Let so many whole stripes time out, and the next one succeed."""
+        for error in (*[DeadlineError] * count, None):
+            self.error, before = error, len(self.servers)
+            while len(self.servers) == before:
+                await self.costs(1)
 
     async def costs(self, count, stripe_size_bytes=len(DATA)):  # noqa: B008
         """The sent bytes for each byte, of some stripes in turn."""
@@ -176,17 +187,25 @@ async def test_servers_that_are_all_busy_get_only_the_first_stripe_twice(cluster
     assert await cluster.costs(8) == [2.5, 1.5, *[1] * 6]
 
 
-@pytest.mark.parametrize(("busy_s", "quick_count", "limit_s"), [(3, 0, 6), (7, 0, 8), (3, LEAST, 2)])
-async def test_a_whole_stripe_waits_for_a_disk_that_hangs_as_long_as_the_last_stripes_suggest(
-    cluster, autojump_clock, busy_s, quick_count, limit_s
+@pytest.mark.parametrize(("timeouts", "idle_s", "limit_s"), [(0, 0, 2), (1, 0, 4), (3, 0, 8), (3, 30, 2)])
+async def test_timeouts_raise_the_limit_of_whole_stripes_for_a_while(
+    cluster, autojump_clock, timeouts, idle_s, limit_s
 ):
-    cluster.delays_s = dict.fromkeys(sick_servers.NODE_OF, busy_s)
-    await cluster.costs(3)
-    cluster.delays_s = {}
-    await cluster.costs(quick_count)
-    cluster.delays_s[5], began_s = inf, trio.current_time()
-    assert await cluster.costs(1) == [pytest.approx(4, abs=0.5)]
-    assert trio.current_time() - began_s == pytest.approx(limit_s + 2, abs=0.2)
+    await cluster.time_out(timeouts)
+    await trio.sleep(idle_s)
+    await cluster.costs(1)
+    assert cluster.limits_s[-1] == limit_s
+
+
+async def test_a_pack_keeps_the_short_limit(cluster, autojump_clock, monkeypatch):
+    await cluster.time_out(3)
+    cluster.limits_s.clear()
+    placements, kind = cluster._writer._placements, Mock(PackKind, stripe_size_bytes=len(DATA), replaces=())
+    take = placements.take
+    monkeypatch.setattr(placements, "take", lambda until_s, _, *more: take(until_s, 1, *more))
+    monkeypatch.setattr(placements, "compresses", lambda _: False)
+    await cluster._writer.store_pack(kind, 1, bytearray(DATA + bytes(STRIPE_SLACK_BYTES)), len(DATA), None)
+    assert cluster.limits_s == [2]
 
 
 async def test_full_disks_give_enospc(cluster, autojump_clock):

@@ -10,12 +10,15 @@ link runs empty, and the next stripes go directly again.
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
+from math import inf
+
+import trio
 
 from wormfs.client.content.window import LEAST
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.backoff import Backoff
-from wormfs.core.errors import ProtocolError, WormError
+from wormfs.core.errors import DeadlineError, ProtocolError, WormError
 from wormfs.core.limits import FORWARDED_STRIPE_MAX_BYTES
 from wormfs.rpc.methods import CHUNKS_PUT_STRIPE
 from wormfs.rpc.peer import Peer
@@ -34,16 +37,7 @@ class ServerParity:
         self._as_server = defaultdict[Peer, Backoff](Backoff)
         self._as_target = defaultdict[Peer, Backoff](Backoff)
         self._looks = deque[bool](maxlen=LEAST)  # at the last stripes: whether they met a backlog
-        self._took_s = deque([0.0], maxlen=LEAST)  # of the last stripes, whichever way they went
-
-    def note_stored(self, took_s: float) -> None:
-        """All chunks of a long stripe were stored in this time."""
-        self._took_s.append(took_s)
-
-    def _limit_s(self) -> float:
-        """How long a whole stripe may stand still. If all servers are busy, a second try would not help."""
-        options = self._options
-        return max(options.straggler_s, min(2 * max(self._took_s), options.chunk_write_s))
+        self._longer_limit = 0.0, -inf  # after a timeout, and when it expires
 
     def _connections(self) -> Iterator[StreamConnection]:
         peers = (*self._peers.all(), *self._bulk.values())
@@ -89,14 +83,26 @@ class ServerParity:
             self._bulk[node] = node.twin()
         return self._bulk[node]
 
+    def _limit_s(self) -> float:
+        """How long a whole stripe may stand still."""
+        (longer_s, until_s), options = self._longer_limit, self._options
+        raised_s = min(longer_s, options.chunk_write_s) if trio.current_time() < until_s else 0.0
+        return max(options.straggler_s, raised_s)
+
     async def put(
-        self, server: Peer, puts: Sequence[chunk_pb2.PutChunkRequest], data: memoryview, longest_s: float
+        self,
+        server: Peer,
+        puts: Sequence[chunk_pb2.PutChunkRequest],
+        data: memoryview,
+        longest_s: float,
+        *,
+        is_urgent: bool,
     ) -> dict[int, int]:
         """Store all chunks of a stripe. Returns the tickets by disk. Raises WormError.
 
-        `longest_s`: for the whole call, while its bytes move.
+        `longest_s`: for the whole call, while its bytes move. `is_urgent`: the limit is never raised.
         """
-        limit_s, bulk = self._limit_s(), self._bulk_peer(server)
+        limit_s, bulk = self._options.straggler_s if is_urgent else self._limit_s(), self._bulk_peer(server)
         targets = self._nodes_of(put.disk for put in puts)
         backoffs = [self._as_server[server], *(self._as_target[node] for node in targets)]
         request = chunk_pb2.PutStripeRequest(chunks=puts, limit_ms=round(1000 * limit_s))
@@ -109,6 +115,8 @@ class ServerParity:
         except WormError as error:
             for each in backoffs:
                 each.failed()
+            if isinstance(error, DeadlineError):  # if all servers are busy, a second copy only adds to it
+                self._longer_limit = 2 * limit_s, trio.current_time() + self._options.deadline_s
             if not error.is_reply:
                 bulk.disconnect()  # TCP may take long to send lost packets again
             raise

@@ -84,13 +84,9 @@ class _Attempt:
     is_retry: bool  # its bytes have failed on other disks
     frees_space: bool  # it replaces at least as many bytes on its disks
     defers_flush: bool
+    is_pack: bool = False  # the master waits for it only for a few seconds
     may_go_whole: bool = False  # to a server that makes the parity
     assemble: Assemble | None = None
-
-    @property
-    def is_long(self) -> bool:
-        """Whether the stripe is over half full."""
-        return 2 * self.stripe.length_bytes > self.stripe_size_bytes
 
 
 class StripeWriter:
@@ -180,6 +176,7 @@ class StripeWriter:
                 is_retry=bool(pause_s) and suspects.keys().isdisjoint(stripe.disks),
                 frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
                 defers_flush=deferral is not None and not deferral.written.is_set(),
+                is_pack=isinstance(purpose, PackKind),
                 may_go_whole=may_go_whole,
                 assemble=assemble,
             )
@@ -338,11 +335,8 @@ class StripeWriter:
             )
 
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
-            began_s = trio.current_time()
             if not await self._put_whole(attempt, requests, view, failures):
                 await self._for_each_chunk(attempt, put, failures)
-            if attempt.is_long and not failures.disks:
-                self._server_parity.note_stored(trio.current_time() - began_s)
         chunks.clear()
         parity.release()
         view.release()
@@ -360,14 +354,17 @@ class StripeWriter:
         self, attempt: _Attempt, puts: list[chunk_pb2.PutChunkRequest], data: memoryview, failures: _Failures
     ) -> bool:
         """Have a server make the parity, if that is quicker. False: nothing was sent."""
+        is_long = 2 * attempt.stripe.length_bytes > attempt.stripe_size_bytes
         if not attempt.may_go_whole or attempt.frees_space:
             return False
         began_s, longest_s = trio.current_time(), _FIRST_TRY_SHARE * self._options.deadline_s
         try:
             if attempt.assemble is None or not await attempt.assemble(attempt.stripe, puts):
-                if not attempt.is_long or (server := self._server_parity.server_for(attempt.stripe)) is None:
+                if not is_long or (server := self._server_parity.server_for(attempt.stripe)) is None:
                     return False
-                failures.tickets = await self._server_parity.put(server, puts, data, longest_s)
+                failures.tickets = await self._server_parity.put(
+                    server, puts, data, longest_s, is_urgent=attempt.is_pack
+                )
         except WormError as error:
             failures.disks, failures.refused = list(attempt.stripe.disks), True
             failures.whole_s = trio.current_time() - began_s
