@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -138,7 +139,7 @@ class Story:
         assert chunks_of(made, self.later) == kept
         collected = json.loads(made.wormfs("fsck", "--collect-unknown", "--json"))
         assert collected["clean"]
-        assert sum("chunks of" in line for line in collected["collected"]) == len(collected["collected"]) > 0
+        assert {bool(re.search(r"\d chunks? of", line)) for line in collected["collected"]} == {True}
         assert chunks_of(made, self.later) == []
         drop_caches()
         self.known.check()
