@@ -28,25 +28,33 @@ _STUCK_SAMPLE_S = 0.2
 class _Disk:
     syncs: Syncs
     seen_s: float
-    mean_s: float | None = None  # in the last sample with a sync
-    synced_s: float = 0.0  # when that sample was taken
     evidence_s: float = 0.0
     slow_at_s: float = 0.0
     complaint: str = ""
     recent: list[tuple[float, int, float]] = field(default_factory=list)  # samples: when, syncs, their time
 
     def note(self, count: int, spent_s: float, now_s: float) -> None:
-        self.mean_s, self.synced_s = spent_s / count, now_s
         self.recent = [
             *(each for each in self.recent if now_s < each[0] + _RECENT_S),
             (now_s, count, spent_s),
         ]
 
     @property
+    def synced_s(self) -> float:
+        """When the last sample with a sync was taken."""
+        return self.recent[-1][0] if self.recent else 0.0
+
+    @property
+    def mean_s(self) -> float:
+        """The time of a sync in that sample. There must be one."""
+        _, count, spent_s = self.recent[-1]
+        return spent_s / count
+
+    @property
     def usual_s(self) -> float:
         """The time of a sync, as a measure for other disks."""
         _, counts, times_s = zip(*self.recent, strict=True)
-        return max(self.mean_s or 0.0, float(sum(times_s) / sum(counts)))
+        return max(self.mean_s, float(sum(times_s) / sum(counts)))
 
 
 class SlowDisks:
@@ -96,7 +104,7 @@ class SlowDisks:
                 if len(spent_s) >= self._needed and disk.syncs.has_leader and usual_s < SLOW_S:
                     text = disk.complaint or "it stores nothing: its disk hangs, or its link loses packets"
                     _blame(disk, _STUCK_SAMPLE_S, text, now_s)
-            elif disk.mean_s is not None and disk.mean_s >= limit_s:
+            elif disk.mean_s >= limit_s:
                 its_ms, usual_ms = ceil(disk.mean_s * 1000), ceil(usual_s * 1000)
                 text = f"{IS_SLOW}: a sync takes {its_ms} ms, and {usual_ms} ms elsewhere"
                 _blame(disk, min(spent_s[endpoint], _SAMPLE_MAX_S), text, now_s)
