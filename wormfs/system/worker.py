@@ -26,6 +26,7 @@ import trio
 from wormfs.core.errors import FatalError, NoSpaceError, NotMasterError, UnavailableError, WormError, leaves
 from wormfs.core.lru import LruDict
 from wormfs.core.repeats import RepeatFilter
+from wormfs.system.alarms import Alarm
 from wormfs.system.ticks import on_tick
 
 BACKOFF_MIN_S = 1.0
@@ -109,7 +110,8 @@ class Worker:
         self._causes = RepeatFilter()
         self._failure = _Failure()
         self._failed_items: LruDict[Hashable, _Failure] = LruDict(FAILED_ITEMS_MAX)
-        self._woken = trio.Event()
+        self._alarm = Alarm()
+        self._is_woken = False
         self._is_stopped = False
         self.round_count = 0
         self.busy_s = 0.0
@@ -151,11 +153,12 @@ class Worker:
     @property
     def is_woken(self) -> bool:
         """Whether `wake` was called since the last round began."""
-        return self._woken.is_set()
+        return self._is_woken
 
     def wake(self) -> None:
         """Have a new round begin as soon as the pacing allows, also if one is under way."""
-        self._woken.set()
+        self._is_woken = True
+        self._alarm.wake()
 
     def stop(self) -> None:
         """Let `run` return instead of beginning another round."""
@@ -210,14 +213,12 @@ class Worker:
         """False if the worker was stopped."""
         until_s = trio.current_time() + most_s if is_exact else on_tick(most_s)
         if least_s and not self._is_stopped:
-            await trio.sleep(least_s)
-        if most_s > least_s:
-            with trio.move_on_at(until_s):
-                await self._woken.wait()
+            await Alarm().wait(trio.current_time() + least_s)
+        if most_s > least_s and not self._is_woken:
+            await self._alarm.wait(until_s)
         else:
             await trio.lowlevel.checkpoint()
-        if self._woken.is_set():
-            self._woken = trio.Event()
+        self._is_woken = False
         return not self._is_stopped
 
     def _unlist(self) -> None:
