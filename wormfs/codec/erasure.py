@@ -33,6 +33,8 @@ class StripeCodec(ABC):
     codec: Codec
     makes_copies = False
     """Whether all chunks of a stripe hold the same bytes, so that nothing need be encoded."""
+    encoder: isal.Encoder | None = None
+    """Lets the data threads do the work of `complete`."""
 
     def __init__(self, k: int, m: int) -> None:
         self.k = k
@@ -197,6 +199,7 @@ class IsalCodec(StripeCodec):
         super().__init__(k, m)
         self._matrix = isal.cauchy_matrix(k, m)
         self._encoder = isal.Product(self._matrix[k * k :], k) if m else None
+        self.encoder = self._encoder.for_threads() if self._encoder else None
         self._plan = lru_cache(maxsize=DECODE_PLANS_CACHED)(self._make_plan)
 
     def _encode(self, data: Sequence[Buffer], parity: Sequence[WritableBuffer], length: int) -> None:

@@ -12,7 +12,7 @@ import importlib.util
 from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from wormfs.codec.buffers import Buffer, WritableBuffer
 
@@ -99,6 +99,14 @@ def invert(matrix: bytes, k: int) -> bytes:
     return inverse.raw
 
 
+class Encoder(NamedTuple):
+    """A product as the data threads run it (native/batches.h)."""
+
+    function: int  # the address of ec_encode_data
+    tables: bytes
+    k: int
+
+
 class Product:
     """Multiplies `rows` x k field factors with k buffers into `rows` buffers."""
 
@@ -113,6 +121,10 @@ class Product:
         self._encode = loaded.ec_encode_data
         self._views_type = _PyBuffer * (k + self._rows)
         self._pointers_type = ctypes.c_void_p * (k + self._rows)
+
+    def for_threads(self) -> Encoder:
+        """The same product."""
+        return Encoder(ctypes.cast(self._encode, ctypes.c_void_p).value or 0, self._tables.raw, self._k)
 
     def run(self, inputs: Sequence[Buffer], outputs: Sequence[WritableBuffer], length_bytes: int) -> None:
         """Fill `outputs` from `inputs`, all contiguous and at least `length_bytes` long (not checked).

@@ -220,6 +220,11 @@ bool parse_put_request(const uint8_t *message, size_t size, size_t data_bytes, s
     return data_bytes && data_bytes <= CHUNK_MAX_BYTES && fits_one_block(&request->fields);
 }
 
+size_t pack_put_checksums_start(uint32_t size, uint8_t start[PUT_CHECKSUMS_START_MAX_BYTES])
+{
+    return put_number(put_number(start, BYTES(10)), size) - start;
+}
+
 size_t pack_put_reply(uint64_t ticket, uint8_t message[PUT_REPLY_MAX_BYTES])
 {
     return ticket ? put_number(put_number(message, NUMBER(2)), ticket) - message : 0;

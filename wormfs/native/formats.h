@@ -81,6 +81,11 @@ struct put_request {
 /* As parse_get_request. It also refuses a chunk that is empty, or whose header would not be one sound block. */
 bool parse_put_request(const uint8_t *message, size_t size, size_t data_bytes, struct put_request *request);
 
+#define PUT_CHECKSUMS_START_MAX_BYTES 6
+
+/* What precedes so many bytes of checksums in a PutChunkRequest. Returns the length. */
+size_t pack_put_checksums_start(uint32_t size, uint8_t start[PUT_CHECKSUMS_START_MAX_BYTES]);
+
 #define PUT_REPLY_MAX_BYTES 11
 
 /* Returns the length. */

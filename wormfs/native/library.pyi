@@ -128,6 +128,29 @@ class Link:
     # Then no thread uses the socket or pinned memory. Returns as `reap`.
     def close(self) -> list[int]: ...
 
+# Calls for the chunks of one stripe (batches.h), which are pinned until `close`.
+@final
+class Batch:
+    # `calls`: the link, the request's id and its message, for each chunk. `offset_bytes`: where gets begin;
+    # None: they are puts, whose messages get the checksums. `encoder`: see codec/isal.py.
+    # Raises OSError if a link takes no calls; nothing is sent then.
+    def __init__(
+        self,
+        method: int,
+        timeout_ms: int,
+        calls: Sequence[tuple[Link, int, bytes]],
+        chunks: Sequence[_Buffer],
+        offset_bytes: int | None,
+        encoder: tuple[int, bytes, int] | None,
+        /,
+    ) -> None: ...
+    # For each call that has succeeded: the message of its reply, and its seconds.
+    def replies(self) -> list[tuple[bytes, float] | None]: ...
+    # Let `Link.take` return the reply to this call.
+    def hand_over(self, index: int, /) -> None: ...
+    # Requests that are not begun are not sent any more.
+    def close(self) -> None: ...
+
 # Answers to READ requests of one FUSE device (plans.h). The threads must have been started.
 # `unique` names a request, and its plan. Its memory is pinned until `take` returns it.
 @final

@@ -9,6 +9,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "batches.h"
 #include "plans.h"
 #include "server.h"
 
@@ -52,7 +53,7 @@ static void finish(struct link *link, struct outgoing *outgoing)
 {
     link->owes_signal |= outgoing->signals;
     buffer_give_back(outgoing->data);
-    if (outgoing->ticket)
+    if (outgoing->lent)
         queue_append(&link->sent, outgoing);
     else
         free(outgoing);
@@ -82,6 +83,11 @@ void link_enqueue(struct link *link, struct outgoing *outgoing)
         link->output_bytes += unsent_bytes(outgoing);
         queue_append(&link->output, outgoing);
     }
+}
+
+bool link_takes_calls(const struct link *link)
+{
+    return !link->has_ended && !link->send_error && link->output.count < QUEUE_MAX_FRAMES;
 }
 
 /* TLS must not be given only the first byte of a frame (rpc/ssl_records.py), so a part is cut late or not at all. */
@@ -256,11 +262,23 @@ static void add_checksums(struct incoming *incoming, const struct expectation *f
     }
 }
 
-/* Takes the expectation of the plan that waits for this reply or error. */
+/* No parser is needed: a sound reply is the very message that a node packs for the bytes that have come. */
+bool is_sound_get_reply(const struct incoming *reply, uint32_t offset_bytes, size_t size)
+{
+    uint8_t wanted[GET_REPLY_OVERHEAD_BYTES + 8 * CHUNK_CHECKSUMS_MAX];
+
+    if (reply->header.kind != KIND_REPLY || reply->header.data_bytes != size || !reply->checksums ||
+        reply->checksums_bytes > 8 * CHUNK_CHECKSUMS_MAX)
+        return false;
+    size = pack_get_reply(offset_bytes, reply->checksums, reply->checksums_bytes, wanted);
+    return size == reply->header.message_bytes && !memcmp(wanted, reply->bytes + FRAME_HEADER_BYTES, size);
+}
+
+/* Takes the expectation of the plan or the batch that waits for this reply or error. */
 static struct expectation *take_planned(struct link *link, const struct frame_header *header)
 {
     FOR_EACH(struct expectation, each, before, &link->expectations)
-        if (each->request_id == header->request_id && each->plan &&
+        if (each->request_id == header->request_id && (each->plan || each->call) &&
             (header->kind == KIND_REPLY || header->kind == KIND_ERROR)) {
             queue_remove(&link->expectations, before, each);
             return each;
@@ -281,6 +299,10 @@ static bool end_frame(struct link *link)
     link->incoming = NULL;
     link->filling = NULL;
     struct expectation *planned = take_planned(link, &incoming->header);
+    if (planned && planned->call) {
+        call_answered(planned->call, incoming);
+        return false;
+    }
     bool is_job = planned ? plan_take_reply(planned, incoming) : link->rights && server_take(link, incoming);
     free(planned);
     if (!is_job)
@@ -529,10 +551,14 @@ struct expectation *link_forget(struct link *link, uint64_t request_id)
                     link->filling = NULL;
                 link_schedule(link);
             }
-            if (!each->plan)
+            if (each->call) {
+                call_answered(each->call, NULL);
+            } else if (each->plan) {
+                plan_fail(each->plan);
+                free(each);
+            } else {
                 return each;
-            plan_fail(each->plan);
-            free(each);
+            }
             break;
         }
     return NULL;
@@ -595,7 +621,7 @@ void link_close(struct link *link)
     for (size_t left = link->expectations.count; left; left--) {
         struct expectation *first = (void *)link->expectations.first;
 
-        if (first->plan)
+        if (first->plan || first->call)
             link_forget(link, first->request_id);
         else
             queue_append(&link->expectations, queue_pop(&link->expectations));

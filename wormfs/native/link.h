@@ -2,7 +2,7 @@
  *
  * At most one thread *owns* a link at a time, and only the owner uses its socket. A thread never waits for the peer.
  * Received frames go to the inbox, which Python empties; requests for chunks may go to server.c instead, and
- * their replies to plans.c. */
+ * their replies to plans.c or batches.c. */
 #pragma once
 #include "formats.h"
 #include "pool.h"
@@ -20,13 +20,14 @@ struct incoming {
     uint8_t bytes[]; /* header and message; of a frame that breaks the protocol only the header */
 };
 
+struct call;
 struct plan;
 
 /* A frame in the send queue. */
 struct outgoing {
     struct item item;
-    uint64_t ticket;     /* 0: nobody needs to learn that it is sent; else it then goes to `sent` */
-    void *lent;          /* for the one who has lent the memory of its parts */
+    uint64_t ticket;     /* names it for `link_withdraw` */
+    void *lent;          /* for the one who has lent the memory of its parts. With this, it ends in `sent` */
     struct buffer *data; /* is given back with it */
     bool is_begun, signals;
     int next, count;
@@ -39,6 +40,7 @@ struct expectation {
     uint64_t request_id;
     void *lent;
     struct plan *plan; /* see plans.h. With one, it has one target, and the link frees it */
+    struct call *call; /* see batches.h. With one, the call frees it */
     bool is_used;
     int count;
     struct iovec targets[];
@@ -96,12 +98,16 @@ void link_flush(struct link *link);
 /* Needs no lock. The first part is a copy of `head`, or space for so many bytes. NULL: no memory. */
 struct outgoing *outgoing_new(const void *head, size_t size, int more_parts);
 void link_enqueue(struct link *link, struct outgoing *outgoing);
+/* False: it is broken, or its peer has stopped reading. */
+bool link_takes_calls(const struct link *link);
 /* Move a frame to `sent` now. If it is begun, a copy of its rest is sent. False: none of it was or will be sent. */
 bool link_withdraw(struct link *link, uint64_t ticket);
 
-/* Returns the expectation, whose targets are not written any more; NULL if there is none, or if its plan fails now. */
+/* Returns the expectation, whose targets are not written any more; NULL if there is none, or if it has an owner. */
 struct expectation *link_forget(struct link *link, uint64_t request_id);
 
 void link_deliver(struct link *link, struct incoming *incoming);
 struct incoming *link_take(struct link *link);
 void incoming_free(struct incoming *incoming);
+/* Whether it is the reply to a GetChunk for this range, and all its bytes have their checksums. */
+bool is_sound_get_reply(const struct incoming *reply, uint32_t offset_bytes, size_t size);

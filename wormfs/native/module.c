@@ -143,7 +143,7 @@ PyMODINIT_FUNC PyInit_library(void)
 
     if (module && (PyModule_AddType(module, &link_type) || PyModule_AddType(module, &server_type) ||
                    PyModule_AddType(module, &plans_type) || PyModule_AddType(module, &writer_type) ||
-                   PyModule_AddIntMacro(module, HEADROOM_BYTES)))
+                   PyModule_AddType(module, &batch_type) || PyModule_AddIntMacro(module, HEADROOM_BYTES)))
         Py_CLEAR(module);
     return module;
 }

@@ -3,8 +3,6 @@
 
 #include <errno.h>
 #include <linux/fuse.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/eventfd.h>
 
 static void signal_end(struct plans *plans)
@@ -52,23 +50,11 @@ void plan_answer(struct plan *plan)
     pool_submit(&plan->job);
 }
 
-/* No parser is needed: a sound reply is the very message that a node packs for the bytes that have come. */
-static bool is_sound(const struct expectation *expectation, const struct incoming *reply)
-{
-    uint8_t wanted[GET_REPLY_OVERHEAD_BYTES + 8 * CHUNK_CHECKSUMS_MAX];
-
-    if (reply->header.kind != KIND_REPLY || reply->header.data_bytes != expectation->targets[0].iov_len ||
-        !reply->checksums || reply->checksums_bytes > 8 * CHUNK_CHECKSUMS_MAX)
-        return false;
-    size_t size = pack_get_reply(expectation->plan->offset_bytes, reply->checksums, reply->checksums_bytes, wanted);
-    return size == reply->header.message_bytes && !memcmp(wanted, reply->bytes + FRAME_HEADER_BYTES, size);
-}
-
 bool plan_take_reply(struct expectation *expectation, struct incoming *reply)
 {
     struct plan *plan = expectation->plan;
 
-    if (!is_sound(expectation, reply)) {
+    if (!is_sound_get_reply(reply, plan->offset_bytes, expectation->targets[0].iov_len)) {
         plan_fail(plan);
         return false;
     }

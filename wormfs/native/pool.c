@@ -118,6 +118,16 @@ void pool_submit(struct job *job)
     queue_append(&pool.jobs, job);
 }
 
+bool pool_withdraw(struct job *job)
+{
+    FOR_EACH(struct job, each, before, &pool.jobs)
+        if (each == job) {
+            queue_remove(&pool.jobs, before, job);
+            return true;
+        }
+    return false;
+}
+
 /* Waits if there is no job. Returns false if nothing has happened for IDLE_MS. */
 static bool poll_watches(void)
 {

@@ -48,6 +48,8 @@ unsigned pool_generation(void);
 /* A thread of the pool takes its own jobs next. Other callers, and threads that have more to do, call pool_wake. */
 void pool_submit(struct job *job);
 void pool_wake(void);
+/* False: it is not queued; a thread may be running it. */
+bool pool_withdraw(struct job *job);
 
 int pool_watch(struct watch *watch); /* returns 0 or an errno */
 void pool_arm(struct watch *watch, uint32_t events);

@@ -7,7 +7,7 @@
 
 #include "server.h"
 
-extern PyTypeObject memory_type, server_type, link_type, plans_type, writer_type;
+extern PyTypeObject memory_type, server_type, link_type, plans_type, batch_type, writer_type;
 
 typedef struct {
     PyObject_HEAD

@@ -75,6 +75,11 @@ class FrameHeader(NamedTuple):
     data_bytes: int
 
 
+def timeout_ms_of(timeout_s: float) -> int:
+    """A request's time limit, as its header has it."""
+    return min(int(timeout_s * 1000) + 1, TIMEOUT_MAX_MS)
+
+
 def pack_frame(
     kind: int, method: int, request_id: int, timeout_ms: int, message: bytes, data_bytes: int
 ) -> bytes:

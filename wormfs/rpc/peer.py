@@ -309,7 +309,36 @@ class Peer:
         A task for each call would cost more than the call. So there is one only where `call` must wait for a
         connection, or has more rules to keep. Raises UnavailableError if no task can be started.
         """
-        live, reply_count = self._connection, self.reply_count
+        live, ended = self._connection, self._noting(done, timeout_s)
+        if live is not None and not live.is_relayed:
+            with suppress(WormError):  # nothing was sent, and `call` finds the same
+                if cancel := live.start(method, request, ended, timeout_s=timeout_s, **more):
+                    return cancel
+        call = partial(self.call, method, request, timeout_s=timeout_s, repeatable=repeatable, **more)
+        return self.start_task(call, done)
+
+    def adopt(
+        self,
+        live: StreamConnection,
+        method: Method[Any, Reply],
+        request_id: int,
+        done: Done[CallReply[Reply]],
+        into: Sequence[memoryview],
+        began_s: float,
+        timeout_s: float,
+        longest_s: float,
+    ) -> Cancel:
+        """As StreamConnection.adopt, on one of this node's connections."""
+        ended = self._noting(done, timeout_s)
+        try:
+            return live.adopt(method, request_id, ended, into, began_s, timeout_s, longest_s)
+        except UnavailableError:
+            self.mark_suspect()
+            raise
+
+    def _noting(self, done: Done[CallReply[Reply]], timeout_s: float) -> Done[CallReply[Reply]]:
+        """As `done`, after noting what the result says about the node."""
+        reply_count = self.reply_count
 
         def ended(result: CallReply[Reply] | WormError) -> None:
             if isinstance(result, UnavailableError):
@@ -317,12 +346,7 @@ class Peer:
             self.reply_count += isinstance(result, CallReply)
             done(result)
 
-        if live is not None and not live.is_relayed:
-            with suppress(WormError):  # nothing was sent, and `call` finds the same
-                if cancel := live.start(method, request, ended, timeout_s=timeout_s, **more):
-                    return cancel
-        call = partial(self.call, method, request, timeout_s=timeout_s, repeatable=repeatable, **more)
-        return self.start_task(call, done)
+        return ended
 
     def start_task[T](self, call: Callable[[], Awaitable[T]], done: Done[T]) -> Cancel:
         """As `start`, for a `call` that stops using its buffers as soon as it is cancelled."""

@@ -32,9 +32,9 @@ from wormfs.rpc.frames import (
     KIND_REPLY,
     KIND_REQUEST,
     MESSAGE_MAX_BYTES,
-    TIMEOUT_MAX_MS,
     Buffer,
     pack_frame,
+    timeout_ms_of,
 )
 from wormfs.rpc.link import DataSink, Frame, FrameLink, LinkSocket, OutgoingFrame
 from wormfs.rpc.link_meter import LinkMeter
@@ -48,6 +48,7 @@ from wormfs.rpc.sockets import (
     waits_for_device,
 )
 from wormfs.rpc.v1 import types_pb2
+from wormfs.system.alarms import Alarm
 
 log = logging.getLogger(__name__)
 _NOW_TIMEOUT_MS = 1000  # the server gives up a request of `call_now` after this time
@@ -101,22 +102,23 @@ class _Call:
         self,
         method: Method[Any, Any],
         into: Sequence[memoryview],
+        began_s: float,
         timeout_s: float,
-        deadline: float,
+        longest_s: float,
         pushes_seen: int,
     ) -> None:
         self.method = method.name
         self.reply_class: type[Message] = method.reply
         self.sink = DataSink(into) if into else None
         self.timeout_s = timeout_s
-        self.deadline = deadline
+        self.patience = Patience(began_s, timeout_s, longest_s) if longest_s > timeout_s else None
+        self.deadline = self.patience.look_s if self.patience else began_s + timeout_s  # or the next look
         self.pushes_seen = pushes_seen
         self.task: trio.lowlevel.Task | None = None  # while it is parked
         self.done: Done[CallReply[Any]] | None = None  # instead of a task
         self.result: outcome.Outcome[Any] | None = None
         self.served_us = 0
         self.outgoing: OutgoingFrame | None = None
-        self.patience: Patience | None = None  # then `deadline` is the time of its next look
 
     def finish(self, result: outcome.Outcome[Any]) -> None:
         self.result = result
@@ -160,6 +162,8 @@ class StreamConnection:
         link = FrameLink(sock, message_max_bytes=self._message_max_bytes)
         self._link: Link = in_threads(link, is_server=False) if for_chunks else link
         self._pending: dict[int, _Call] = {}
+        self.batched: dict[int, Alarm] = {}
+        """The calls of batches, by their ids. The alarm rings at a batch's end, and at the connection's."""
         self._next_id = 1
         self._is_prompt = False  # the server is on this machine, and the last wait in place was short
         self._wake_at = math.inf
@@ -169,7 +173,7 @@ class StreamConnection:
     @property
     def busy(self) -> bool:
         """Whether calls are under way."""
-        return bool(self._pending)
+        return bool(self._pending or self.batched)
 
     async def call(
         self,
@@ -250,14 +254,11 @@ class StreamConnection:
         if self.closed.is_set():
             raise self._unavailable()
         request_id = self._next_id
-        timeout_ms = min(int(max(timeout_s, longest_s) * 1000) + 1, TIMEOUT_MAX_MS)
+        timeout_ms = timeout_ms_of(max(timeout_s, longest_s))
         data_bytes = sum(memoryview(buffer).nbytes for buffer in data) if data else 0
         message = request.SerializeToString()
         frame = pack_frame(KIND_REQUEST, method.number, request_id, timeout_ms, message, data_bytes)
-        call = _Call(method, into, timeout_s, trio.current_time() + timeout_s, self.pushes_seen)
-        if longest_s > timeout_s:
-            call.patience = Patience(trio.current_time(), timeout_s, longest_s)
-            call.deadline = call.patience.look_s
+        call = _Call(method, into, trio.current_time(), timeout_s, longest_s, self.pushes_seen)
         if into:
             self._link.expect(request_id, into)
         try:
@@ -366,7 +367,7 @@ class StreamConnection:
 
         None: use `call`. The connection is busy or broken, or the reply is late, long or an error.
         """
-        if self._pending or self.on_push is not None or hops.listener is not None:
+        if self.busy or self.on_push is not None or hops.listener is not None:
             return None
         request_id = self._next_id
         self._next_id += 1
@@ -389,16 +390,39 @@ class StreamConnection:
 
         None: use `call`. The caller keeps the deadline (`cancel_prepared`), and counts the reply's bytes.
         """
+        if (reserved := self.reserve_call()) is None:
+            return None
+        message = request.SerializeToString()
+        frame = pack_frame(KIND_REQUEST, method.number, reserved[1], timeout_ms_of(timeout_s), message, 0)
+        self.meter.sent_bytes += len(frame)
+        return *reserved, frame
+
+    def reserve_call(self) -> tuple[library.Link, int] | None:
+        """As `prepare_call`, without the frame."""
         link = self._link
         if not isinstance(link, NativeLink) or hops.listener is not None:
             return None
-        request_id, timeout_ms = self._next_id, min(int(timeout_s * 1000) + 1, TIMEOUT_MAX_MS)
         self._next_id += 1
-        frame = pack_frame(
-            KIND_REQUEST, method.number, request_id, timeout_ms, request.SerializeToString(), 0
-        )
-        self.meter.sent_bytes += len(frame)
-        return link.native, request_id, frame
+        return link.native, self._next_id - 1
+
+    def adopt(
+        self,
+        method: Method[Any, Reply],
+        request_id: int,
+        done: Done[CallReply[Reply]],
+        into: Sequence[memoryview],
+        began_s: float,
+        timeout_s: float,
+        longest_s: float,
+    ) -> Cancel:
+        """As `start`, for a call in `batched` that the data threads have handed over."""
+        del self.batched[request_id]
+        if self.closed.is_set():
+            raise self._unavailable()
+        call = _Call(method, into, began_s, timeout_s, longest_s, self.pushes_seen)
+        call.done, self._pending[request_id] = done, call
+        self._keep_deadline(call)
+        return partial(self._cancel, request_id)
 
     def cancel_prepared(self, request_id: int) -> None:
         """End such a call, unless its reply has come."""
@@ -447,6 +471,8 @@ class StreamConnection:
             error = self._unavailable()
             for request_id in list(self._pending):
                 self._fail(request_id, error)
+            for alarm in self.batched.values():
+                alarm.wake()
 
     def _fail(self, request_id: int, error: WormError) -> None:
         call = self._take(request_id)
@@ -474,6 +500,11 @@ class StreamConnection:
             self._deliver_error(frame)
         elif kind == KIND_PUSH:
             self._receive_push(frame)
+        elif kind == KIND_CANCEL and isinstance(self._link, NativeLink):  # from the data threads
+            self.meter.received_bytes -= HEADER_BYTES
+            self._check_issued(frame.header.request_id)
+            if alarm := self.batched.get(frame.header.request_id):
+                alarm.wake()
         else:
             raise ProtocolError(f"a server sent a frame of kind {kind}")
 

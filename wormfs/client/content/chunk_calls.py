@@ -1,9 +1,11 @@
 """Reading and writing one chunk of a stripe: for clients, and for the master's background work."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from wormfs.codec.checksums import block_checksums, verify_blocks
+from wormfs.codec.isal import Encoder
 from wormfs.core.errors import ChunkSizeError, RefusedError, WormError
+from wormfs.rpc.batches import CallBatch, ChunkCall
 from wormfs.rpc.methods import CHUNKS_FLUSH_CHUNKS, CHUNKS_GET_CHUNK, CHUNKS_PUT_CHUNK
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection
@@ -84,14 +86,7 @@ def start_get(
     longest_s: float,
 ) -> Cancel:
     """As `get_chunk`; see Peer.start."""
-
-    def ended(answer: CallReply[chunk_pb2.GetChunkReply] | WormError) -> None:
-        try:
-            result = answer if isinstance(answer, WormError) else _checked(request, answer, out)
-        except WormError as error:
-            result = error
-        done(result)
-
+    ended = checking(request, out, done)
     return peer.start(
         CHUNKS_GET_CHUNK,
         request,
@@ -101,6 +96,69 @@ def start_get(
         into=[out],
         repeatable=True,
     )
+
+
+def checking(
+    request: chunk_pb2.GetChunkRequest, out: memoryview, done: Done[chunk_pb2.GetChunkReply]
+) -> Done[CallReply[chunk_pb2.GetChunkReply]]:
+    """Calls `done` after checking the reply and the bytes in `out`."""
+
+    def ended(answer: CallReply[chunk_pb2.GetChunkReply] | WormError) -> None:
+        try:
+            result = answer if isinstance(answer, WormError) else _checked(request, answer, out)
+        except WormError as error:
+            result = error
+        done(result)
+
+    return ended
+
+
+def batch_of_gets(
+    peer_of_disk: Callable[[int], Peer],
+    request: chunk_pb2.GetChunkRequest,
+    disks: Sequence[int],
+    wanted: Mapping[int, memoryview],
+    *,
+    timeout_s: float,
+    longest_s: float,
+) -> CallBatch | None:
+    """Let the data threads make this request for each of a stripe's wanted chunks. None: they cannot."""
+    return CallBatch.begin(
+        CHUNKS_GET_CHUNK,
+        _for_chunks(peer_of_disk, request, disks, wanted),
+        timeout_s=timeout_s,
+        longest_s=longest_s,
+        offset_bytes=request.offset_bytes,
+    )
+
+
+def batch_of_puts(
+    peer_of_disk: Callable[[int], Peer],
+    request: chunk_pb2.PutChunkRequest,
+    disks: Sequence[int],
+    chunks: Sequence[memoryview],
+    encoder: Encoder | None,
+    *,
+    timeout_s: float,
+    longest_s: float,
+) -> CallBatch | None:
+    """As `batch_of_gets`, for all chunks. The threads compute the checksums, and with `encoder` the parity."""
+    calls = _for_chunks(peer_of_disk, request, disks, dict(enumerate(chunks)))
+    return CallBatch.begin(CHUNKS_PUT_CHUNK, calls, timeout_s=timeout_s, longest_s=longest_s, encoder=encoder)
+
+
+def _for_chunks(
+    peer_of_disk: Callable[[int], Peer],
+    request: chunk_pb2.GetChunkRequest | chunk_pb2.PutChunkRequest,
+    disks: Sequence[int],
+    chunks: Mapping[int, memoryview],
+) -> list[ChunkCall]:
+    calls, chunk_id = [], request.chunk
+    for index, chunk in chunks.items():
+        disk = request.disk = disks[index]
+        chunk_id.index = index
+        calls.append((peer_of_disk(disk), request.SerializeToString(), chunk))
+    return calls
 
 
 def _checked(

@@ -8,9 +8,15 @@ import trio
 from wormfs.client.master.peers import PeerTable
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.v1 import types_pb2
+from wormfs.system.alarms import Alarm
 
 _LOOKS = 4
 """So often within `straggler_s` a writer that waits looks at the connections."""
+
+
+def first_look_s(began_s: float, straggler_s: float) -> float:
+    """Until then no put is late, and nobody needs to know which ones have ended."""
+    return began_s + straggler_s / _LOOKS
 
 
 class Stragglers:
@@ -28,6 +34,7 @@ class Stragglers:
         straggler_s: float,
         stored_s: Mapping[int, float],
         needed: Collection[int],
+        began_s: float,
     ) -> None:
         """`stored_s`: when each disk last stored a chunk. `needed`: disks that the master could not avoid."""
         self.waiting = set(stripe.disks)
@@ -40,41 +47,37 @@ class Stragglers:
         self._durable = 0
         self._replies: dict[Peer, int] = {}  # of each node, at the first look
         self._sent: dict[Peer, tuple[int, int]] = {}  # `sent_bytes` at the last look, and after this stripe
-        self._began_s = self._moved_s = trio.current_time()
-        self._ended = trio.lowlevel.ParkingLot()
-        self._scope = trio.CancelScope()
+        self._began_s = self._moved_s = began_s
+        self._until_s = inf
+        self._alarm = Alarm()
 
     @property
     def waited_s(self) -> float:
         """Since the puts began."""
         return trio.current_time() - self._began_s
 
-    def note_ended(self, disk: int, *, is_durable: bool) -> None:
-        """The put to this disk has ended."""
+    def note_ended(self, disk: int, at_s: float, *, is_durable: bool) -> None:
+        """The put to this disk has ended at this time. Call it in the order of the times."""
         self.waiting.discard(disk)
         self._durable += is_durable
         if not self.waiting:
-            self._ended.unpark()
-            self._scope.cancel()
-        elif is_durable and self._scope.deadline == inf:
-            self._moved_s = trio.current_time()  # on a slow network, all disks are slow and uneven
-            self.grace_s = max(self._straggler_s, self.waited_s)
+            self._alarm.wake()
+        elif is_durable and self._until_s == inf:
+            self._moved_s = at_s  # on a slow network, all disks are slow and uneven
+            self.grace_s = max(self._straggler_s, at_s - self._began_s)
             if self._durable > self._stripe.k or (
                 self._durable == self._stripe.k and self._are_of_one_host()
             ):
-                self._scope.deadline = self._moved_s + self.grace_s
+                self._until_s = at_s + self.grace_s  # after the next look
 
     async def wait(self) -> None:
         """Return when all puts have ended, or when those in `waiting` are to be given up."""
-        look_s = self._straggler_s / _LOOKS
-        with trio.move_on_after(look_s):  # most stripes end here, which costs less than a cancellation
-            if self.waiting:
-                await self._ended.park()
-        if not self.waiting:
-            return
-        with self._scope:
-            while (left_s := self._left_s()) > 0:  # noqa: ASYNC110 - traffic has no event
-                await trio.sleep(min(look_s, left_s))
+        next_s = first_look_s(self._began_s, self._straggler_s)
+        while self.waiting and not await self._alarm.wait(next_s) and self.waiting:
+            now_s = trio.current_time()
+            if now_s >= self._until_s or (left_s := self._left_s()) <= 0:
+                return
+            next_s = min(now_s + self._straggler_s / _LOOKS, now_s + left_s, self._until_s)
 
     def _left_s(self) -> float:
         if not all(map(self._peers.knows_disk, self.waiting)):

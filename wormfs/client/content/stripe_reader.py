@@ -6,14 +6,21 @@ from the same range of any k others. Of copies, and of parity, those in the clie
 
 import logging
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.chunk_calls import get_chunk, get_request, payload_bytes, start_get
+from wormfs.client.content.chunk_calls import (
+    batch_of_gets,
+    checking,
+    get_chunk,
+    get_request,
+    payload_bytes,
+    start_get,
+)
 from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.local_chunks import LocalChunks
 from wormfs.client.content.parallel_reads import read_each
@@ -36,9 +43,12 @@ from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import coded_length_bytes
 from wormfs.core.model.stripes import split_range
 from wormfs.core.types import ChunkKey
+from wormfs.rpc.batches import CallBatch
+from wormfs.rpc.native_link import has_threads
 from wormfs.rpc.stream_client import Cancel
 from wormfs.rpc.v1 import types_pb2
 from wormfs.security.encryption import ShareKey
+from wormfs.system.alarms import Alarm
 
 log = logging.getLogger(__name__)
 
@@ -55,7 +65,7 @@ class _Gather:
     stripe: types_pb2.Stripe
     start: int
     length: int
-    began_s: float = field(default_factory=trio.current_time)
+    began_s: float
     last_took_s: float = 0.0  # the chunk that has arrived last
     have: dict[int, memoryview] = field(default_factory=dict)
     problems: dict[int, WormError] = field(default_factory=dict)
@@ -63,7 +73,17 @@ class _Gather:
     slow: set[int] = field(default_factory=set)  # no read relies on these
     is_plain: bool = True  # it fetches only the wanted chunks, and none has failed
     scratch: list[bytearray] = field(default_factory=list)  # for chunks that were not wanted
-    changed: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
+    changed: Alarm = field(default_factory=Alarm)
+
+    def note_ended(self, chunk: int, out: memoryview, result: object) -> None:
+        del self.running[chunk]
+        if isinstance(result, WormError):
+            self.problems[chunk] = result
+            log.debug("stripe %d chunk %d: %s", self.stripe.stripe_id, chunk, result.message)
+        else:
+            self.have[chunk], self.last_took_s = out, trio.current_time() - self.began_s
+        if not (self.is_plain and self.running and chunk in self.have):  # else nothing is to decide
+            self.changed.wake()
 
 
 class StripeReader:
@@ -156,7 +176,40 @@ class StripeReader:
         self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]
     ) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()
-        gather = _Gather(inode, stripe, start, length)
+        began_s = trio.current_time()
+        with self._batch_for(inode, stripe, start, length, wanted) or nullcontext() as batch:
+            replies = await batch.wait(began_s + self._options.hedge_s) if batch else []
+            if replies and None not in replies:
+                return
+            gather = _Gather(inode, stripe, start, length, began_s)
+            for position, (j, out) in enumerate(wanted.items()) if batch else ():
+                if (reply := replies[position]) is not None:
+                    gather.have[j], gather.last_took_s = out, max(gather.last_took_s, reply[1])
+                    continue
+                request = get_request(inode, stripe, j, start, length)
+                done = checking(request, out, partial(gather.note_ended, j, out))
+                try:
+                    gather.running[j] = batch.take_over(position, done)
+                except WormError as error:
+                    gather.problems[j] = error
+            await self._complete(gather, wanted)
+
+    def _batch_for(
+        self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]
+    ) -> CallBatch | None:
+        """Let the data threads fetch the wanted chunks, if all their disks will probably answer."""
+        peers, disks = self._peers, list(stripe.disks)
+        if not has_threads() or not length or not wanted:
+            return None
+        if any(peers.likely_down(disks[j]) or self._is_local(stripe, j, length) for j in wanted):
+            return None
+        request = get_request(inode, stripe, 0, start, length)
+        each_s, all_s = self._options.chunk_read_s, self._options.deadline_s
+        return batch_of_gets(peers.peer_of_disk, request, disks, wanted, timeout_s=each_s, longest_s=all_s)
+
+    async def _complete(self, gather: _Gather, wanted: dict[int, memoryview]) -> None:
+        """Fetch the wanted chunks that are missing, or decode them from others."""
+        stripe, length = gather.stripe, gather.length
         try:
             try:
                 await self._drive(gather, wanted)
@@ -180,7 +233,8 @@ class StripeReader:
     async def _drive(self, gather: _Gather, wanted: dict[int, memoryview]) -> None:
         """Start fetches until all wanted chunks, or any k chunks, have arrived, or none is left to fetch."""
         stripe, have, running = gather.stripe, gather.have, gather.running
-        doubtful = {j for j in wanted if self._peers.likely_down(stripe.disks[j])}
+        unasked = [j for j in wanted if j not in have and j not in running and j not in gather.problems]
+        doubtful = {j for j in unasked if self._peers.likely_down(stripe.disks[j])}
         spare = [j for j in range(stripe.k + stripe.m) if j not in wanted]
         near = self._peers.near_disks
         spare.sort(key=lambda j: (self._peers.likely_down(stripe.disks[j]), stripe.disks[j] not in near))
@@ -195,13 +249,14 @@ class StripeReader:
             except WormError as error:
                 gather.problems[j] = error
 
-        for j in wanted:
+        for j in unasked:
             if j not in doubtful:
                 start(j)
         hedge_at_s = gather.began_s + self._options.hedge_s
+        is_first = True  # after a batch, its first wait may be over before it begins
         while not all(j in have for j in wanted) and len(have) < stripe.k:
             impaired = bool(doubtful or gather.problems)
-            if impaired or trio.current_time() >= hedge_at_s:
+            if impaired or (not is_first and trio.current_time() >= hedge_at_s):
                 while queue and len(have) + len(running) < stripe.k:
                     start(queue.pop(0))
             if not running:
@@ -209,9 +264,8 @@ class StripeReader:
             gather.is_plain = not (impaired or gather.slow)
             if impaired or not queue:
                 hedge_at_s = max(hedge_at_s, trio.current_time() + self._options.hedge_s)
-            with trio.move_on_at(hedge_at_s) as scope:
-                await gather.changed.park()
-            if not scope.cancelled_caught:
+            is_first = False
+            if await gather.changed.wait(hedge_at_s):
                 continue
             if gather.is_plain and (due_s := self._hedge_due_s(gather, len(queue))) > trio.current_time():
                 hedge_at_s = due_s
@@ -232,18 +286,8 @@ class StripeReader:
         each_s, all_s = self._options.chunk_read_s, self._options.deadline_s
         peers, local, disk = self._peers, self._local, stripe.disks[chunk]
         peer = peers.peer_of_disk(disk)
-
-        def done(result: object) -> None:
-            del gather.running[chunk]
-            if isinstance(result, WormError):
-                gather.problems[chunk] = result
-                log.debug("stripe %d chunk %d: %s", stripe.stripe_id, chunk, result.message)
-            else:
-                gather.have[chunk], gather.last_took_s = out, trio.current_time() - gather.began_s
-            if not (gather.is_plain and gather.running and chunk in gather.have):  # else nothing is to decide
-                gather.changed.unpark_all()
-
-        if local is None or len(out) != stripe.chunk_length_bytes or not self._is_local(disk):
+        done = partial(gather.note_ended, chunk, out)
+        if local is None or not self._is_local(stripe, chunk, len(out)):
             request = get_request(inode, stripe, chunk, start, len(out))
             return start_get(peer, request, out, done, timeout_s=each_s, longest_s=all_s)
         key, path = ChunkKey(stripe.file or inode, stripe.stripe_id, chunk), peers.disk_paths[disk]
@@ -256,9 +300,11 @@ class StripeReader:
 
         return peer.start_task(read_locally, done)
 
-    def _is_local(self, disk: int) -> bool:
-        """Whether this process may read the disk's chunk files itself."""
-        link = self._peers.connection_of_disk(disk)
+    def _is_local(self, stripe: types_pb2.Stripe, chunk: int, length: int) -> bool:
+        """Whether this process reads so many bytes of a chunk from its file, and not through the node."""
+        if self._local is None or length != stripe.chunk_length_bytes:
+            return False
+        link = self._peers.connection_of_disk(disk := stripe.disks[chunk])
         return link is not None and link.opens_chunk_files and disk not in self._peers.spinning_disks
 
     def _kind_of_failure(self, stripe: types_pb2.Stripe, gather: _Gather) -> type[TooFewChunksError]:

@@ -15,20 +15,20 @@ from typing import Any, TypeAlias
 import trio
 
 from wormfs.client.content.buffers import BytesPool
-from wormfs.client.content.chunk_calls import payload_bytes, put_request, start_put
+from wormfs.client.content.chunk_calls import batch_of_puts, payload_bytes, put_request, start_put
 from wormfs.client.content.compressed_stripes import compress_stripe
 from wormfs.client.content.computing import compute_if_long
 from wormfs.client.content.deferred_flushes import Deferral
 from wormfs.client.content.placements import Placements, Purpose
 from wormfs.client.content.server_parity import ServerParity
-from wormfs.client.content.stragglers import Stragglers
+from wormfs.client.content.stragglers import Stragglers, first_look_s
 from wormfs.client.content.window import Convoy, Window
 from wormfs.client.master.pack_files import PackKind
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.session import ClientSession
 from wormfs.client.options import ClientOptions
 from wormfs.codec.checksums import block_checksums
-from wormfs.codec.erasure import get_codec
+from wormfs.codec.erasure import StripeCodec, get_codec
 from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import (
     CapabilityError,
@@ -46,6 +46,8 @@ from wormfs.core.limits import CHUNK_ALIGNMENT_BYTES, STRIPE_WIDTH_MAX
 from wormfs.core.model.encryption import encrypted_length_bytes
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX
 from wormfs.core.model.stripes import chunk_length_bytes
+from wormfs.rpc.native_link import has_threads
+from wormfs.rpc.peer import Peer
 from wormfs.rpc.stream_client import CallReply, Cancel, Done
 from wormfs.rpc.v1 import chunk_pb2, types_pb2
 from wormfs.security.encryption import ShareKey, encrypt_stripe
@@ -72,6 +74,14 @@ class _Failures:
     hosted: list[int] = field(default_factory=list)  # those of `disks` that are to be doubted
     tickets: dict[int, int] = field(default_factory=dict)  # by disk, of puts that are not durable yet
 
+    def noting_ticket(self, disk: int, done: Done[Any]) -> Done[CallReply[chunk_pb2.PutChunkReply]]:
+        def ended(result: CallReply[chunk_pb2.PutChunkReply] | WormError) -> None:
+            if isinstance(result, CallReply) and result.message.ticket:
+                self.tickets[disk] = result.message.ticket
+            done(result)
+
+        return ended
+
 
 @dataclass(frozen=True, slots=True)
 class _Attempt:
@@ -89,6 +99,14 @@ class _Attempt:
     assemble: Assemble | None = None
 
 
+def _encode(codec: StripeCodec, chunks: list[memoryview]) -> list[bytes]:
+    """Compute the parity. Returns the checksums of all chunks, while the processor has these cached."""
+    if codec.makes_copies:
+        return [block_checksums(chunks[0])] * len(chunks)
+    codec.complete(chunks)
+    return [block_checksums(chunk) for chunk in chunks]
+
+
 class StripeWriter:
     """Makes stripes durable on the cluster; the caller commits them to the metadata."""
 
@@ -100,6 +118,7 @@ class StripeWriter:
         self._link = session.link
         self._pool = pool
         self._options = options
+        self._longest_s = _FIRST_TRY_SHARE * options.deadline_s
         self.window = Window(options.stores_in_flight, options.dirty_bytes, options.straggler_s / 4)
         self._server_parity = ServerParity(peers, options)
         self._convoy = Convoy(self.window, self._server_parity.backlog_bytes)
@@ -168,17 +187,19 @@ class StripeWriter:
             stripe.length_bytes = stripe.valid_bytes = length_bytes
             compresses = may_compress and self._placements.compresses(purpose)
             put = self._put_compressed if compresses else self._put_payload
+            frees_space = isinstance(purpose, PackKind) and bool(purpose.replaces)
+            may_go_whole &= not frees_space
             attempt = _Attempt(
                 inode,
                 stripe,
                 stripe_size_bytes,
                 key,
                 is_retry=bool(pause_s) and suspects.keys().isdisjoint(stripe.disks),
-                frees_space=isinstance(purpose, PackKind) and bool(purpose.replaces),
+                frees_space=frees_space,
                 defers_flush=deferral is not None and not deferral.written.is_set(),
                 is_pack=isinstance(purpose, PackKind),
                 may_go_whole=may_go_whole,
-                assemble=assemble,
+                assemble=assemble if may_go_whole else None,
             )
             try:
                 run = partial(put, attempt, buffer)
@@ -243,7 +264,7 @@ class StripeWriter:
             done(None)
             return None
 
-        await self._for_each_chunk(attempt, flushed, failures)
+        await self._for_each_chunk(attempt, flushed, failures, trio.current_time(), {})
         if failures.disks:
             deferral.hurry()
         return failures
@@ -308,35 +329,15 @@ class StripeWriter:
         parity = memoryview(parity_buffer)
         chunks = codec.chunks_in(view, parity)
 
-        def encode() -> list[bytes]:
-            if codec.makes_copies:
-                return [block_checksums(chunks[0])] * len(chunks)
-            codec.complete(chunks)
-            return [block_checksums(chunk) for chunk in chunks]  # while the processor has them cached
-
         failures = _Failures()
-        checksums = await compute_if_long(data_end, encode)
-        requests = [self._request(attempt, index, each) for index, each in enumerate(checksums)]
-
-        def put(index: int, done: Done[Any]) -> Cancel:
-            def ended(result: CallReply[chunk_pb2.PutChunkReply] | WormError) -> None:
-                if isinstance(result, CallReply) and result.message.ticket:
-                    failures.tickets[stripe.disks[index]] = result.message.ticket
-                done(result)
-
-            return start_put(
-                self._peers.peer_of_disk(stripe.disks[index]),
-                stripe,
-                requests[index],
-                chunks[index],
-                ended,
-                timeout_s=self._options.chunk_write_s,
-                longest_s=_FIRST_TRY_SHARE * self._options.deadline_s,
-            )
-
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
-            if not await self._put_whole(attempt, requests, view, failures):
-                await self._for_each_chunk(attempt, put, failures)
+            is_long = 2 * stripe.length_bytes > size_bytes
+            server = self._server_parity.server_for(stripe) if is_long and attempt.may_go_whole else None
+            if server or attempt.assemble or not await self._put_in_threads(attempt, codec, chunks, failures):
+                checksums = await compute_if_long(data_end, partial(_encode, codec, chunks))
+                puts = [self._request(attempt, index, each) for index, each in enumerate(checksums)]
+                if not await self._put_whole(attempt, server, puts, view, failures):
+                    await self._put_each(attempt, puts, chunks, failures)
         chunks.clear()
         parity.release()
         view.release()
@@ -350,20 +351,80 @@ class StripeWriter:
         request.defer_flush = attempt.defers_flush
         return request
 
-    async def _put_whole(
-        self, attempt: _Attempt, puts: list[chunk_pb2.PutChunkRequest], data: memoryview, failures: _Failures
+    async def _put_in_threads(
+        self, attempt: _Attempt, codec: StripeCodec, chunks: list[memoryview], failures: _Failures
     ) -> bool:
-        """Have a server make the parity, if that is quicker. False: nothing was sent."""
-        is_long = 2 * attempt.stripe.length_bytes > attempt.stripe_size_bytes
-        if not attempt.may_go_whole or attempt.frees_space:
+        """Let the data threads encode the stripe and put its chunks. False: nothing was sent."""
+        disks, peers = list(attempt.stripe.disks), self._peers
+        if not has_threads() or (codec.m and not codec.makes_copies and codec.encoder is None):
             return False
-        began_s, longest_s = trio.current_time(), _FIRST_TRY_SHARE * self._options.deadline_s
+        if not all(map(peers.knows_disk, disks)):
+            return False
+        request, limit_s = self._request(attempt, 0, b""), self._options.chunk_write_s
+        batch = batch_of_puts(
+            peers.peer_of_disk,
+            request,
+            disks,
+            chunks,
+            codec.encoder,
+            timeout_s=limit_s,
+            longest_s=self._longest_s,
+        )
+        if batch is None:
+            return False
+
+        def take_over(index: int, done: Done[Any]) -> Cancel:
+            return batch.take_over(index, failures.noting_ticket(disks[index], done))
+
+        with batch:
+            stored_s: dict[int, float] = {}
+            replies = await batch.wait(first_look_s(batch.began_s, self._straggler_s(attempt)))
+            for disk, reply in zip(disks, replies, strict=True):
+                if reply is not None:
+                    stored_s[disk] = batch.began_s + reply[1]
+                    self._stored_s[disk] = max(stored_s[disk], self._stored_s.get(disk, 0.0))
+                    if ticket := chunk_pb2.PutChunkReply.FromString(reply[0]).ticket:
+                        failures.tickets[disk] = ticket
+            if None in replies:
+                await self._for_each_chunk(attempt, take_over, failures, batch.began_s, stored_s)
+        return True
+
+    async def _put_each(
+        self,
+        attempt: _Attempt,
+        puts: list[chunk_pb2.PutChunkRequest],
+        chunks: list[memoryview],
+        failures: _Failures,
+    ) -> None:
+        def put(index: int, done: Done[Any]) -> Cancel:
+            return start_put(
+                self._peers.peer_of_disk(puts[index].disk),
+                attempt.stripe,
+                puts[index],
+                chunks[index],
+                failures.noting_ticket(puts[index].disk, done),
+                timeout_s=self._options.chunk_write_s,
+                longest_s=self._longest_s,
+            )
+
+        await self._for_each_chunk(attempt, put, failures, trio.current_time(), {})
+
+    async def _put_whole(
+        self,
+        attempt: _Attempt,
+        server: Peer | None,
+        puts: list[chunk_pb2.PutChunkRequest],
+        data: memoryview,
+        failures: _Failures,
+    ) -> bool:
+        """Have the node that holds the data make the parity, or else `server`. False: nothing was sent."""
+        began_s = trio.current_time()
         try:
             if attempt.assemble is None or not await attempt.assemble(attempt.stripe, puts):
-                if not is_long or (server := self._server_parity.server_for(attempt.stripe)) is None:
+                if server is None:
                     return False
                 failures.tickets = await self._server_parity.put(
-                    server, puts, data, longest_s, is_urgent=attempt.is_pack
+                    server, puts, data, self._longest_s, is_urgent=attempt.is_pack
                 )
         except WormError as error:
             failures.disks, failures.refused = list(attempt.stripe.disks), True
@@ -373,17 +434,34 @@ class StripeWriter:
             self._stored_s.update(dict.fromkeys(attempt.stripe.disks, trio.current_time()))
         return True
 
+    def _straggler_s(self, attempt: _Attempt) -> float:
+        """A stripe that is written again may meet further disks that hang, and the waits add up."""
+        return self._options.straggler_s / (2 if attempt.is_retry else 1)
+
     async def _for_each_chunk(
-        self, attempt: _Attempt, start: Callable[[int, Done[Any]], Cancel | None], failures: _Failures
+        self,
+        attempt: _Attempt,
+        start: Callable[[int, Done[Any]], Cancel | None],
+        failures: _Failures,
+        began_s: float,
+        done_s: Mapping[int, float],
     ) -> None:
-        """Start a step for all chunks, wait, and note the disks that fail or fall behind."""
-        # A stripe that is written again may meet further disks that hang, and the waits add up.
-        stripe, straggler_s = attempt.stripe, self._options.straggler_s / (2 if attempt.is_retry else 1)
-        stragglers = Stragglers(stripe, self._peers, straggler_s, self._stored_s, self._placements.needed)
+        """Start a step for each chunk, wait, and note the disks that fail or fall behind.
+
+        `done_s`: the disks for which the step has succeeded already, and when.
+        """
+        stripe, needed = attempt.stripe, self._placements.needed
+        stragglers = Stragglers(
+            stripe, self._peers, self._straggler_s(attempt), self._stored_s, needed, began_s
+        )
+        for disk in sorted(done_s, key=done_s.__getitem__):
+            stragglers.note_ended(disk, done_s[disk], is_durable=True)
         cancels: dict[int, Cancel | None] = {}
         await trio.lowlevel.checkpoint_if_cancelled()
         try:
             for index, disk in enumerate(stripe.disks):
+                if disk in done_s:
+                    continue
                 done = partial(self._note_ended, stripe, disk, failures, stragglers)
                 try:
                     cancels[disk] = start(index, done)
@@ -405,7 +483,7 @@ class StripeWriter:
         self, stripe: types_pb2.Stripe, disk: int, failures: _Failures, stragglers: Stragglers, result: object
     ) -> None:
         if isinstance(result, WormError):
-            stragglers.note_ended(disk, is_durable=False)
+            stragglers.note_ended(disk, trio.current_time(), is_durable=False)
             if isinstance(result, UnavailableError) and stragglers.waited_s > self._options.hedge_s:
                 self._peers.note_late(disk)
             failures.disks.append(disk)
@@ -420,5 +498,5 @@ class StripeWriter:
             elif isinstance(result, RefusedError):
                 failures.refused = True
         else:
-            self._stored_s[disk] = trio.current_time()
-            stragglers.note_ended(disk, is_durable=True)
+            now_s = self._stored_s[disk] = trio.current_time()
+            stragglers.note_ended(disk, now_s, is_durable=True)
