@@ -48,12 +48,14 @@ class EtcdMethod[Reply: Message]:
     """A call of etcd's API. `repeatable`: doing it twice does no harm.
 
     `needs_leader`: a member that knows no leader refuses the call at once, and ends its streams.
+    `fills_packet`: see DirectLink.call.
     """
 
     path: str
     reply: type[Reply]
     repeatable: bool = True
     needs_leader: bool = True
+    fills_packet: bool = False
 
 
 STATUS = EtcdMethod("/etcdserverpb.Maintenance/Status", etcd_pb2.EtcdStatusReply, needs_leader=False)
@@ -268,9 +270,8 @@ class EtcdEndpoint:
                 if not link.takes(len(raw)):
                     reply = b""
                     return None
-                reply = await link.call(
-                    header_block(self.address, method.path, token, secure=bool(self.tls)), raw
-                )
+                headers = header_block(self.address, method.path, token, secure=bool(self.tls))
+                reply = await link.call(headers, raw, fills_packet=method.fills_packet)
                 return method.reply.FromString(reply)
             except DirectCallError, DecodeError:
                 return None

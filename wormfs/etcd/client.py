@@ -42,6 +42,7 @@ from wormfs.rpc.v1 import etcd_pb2
 T = TypeVar("T")
 _RANGE = EtcdMethod("/etcdserverpb.KV/Range", etcd_pb2.EtcdRangeReply)
 _RANGE_LOCAL = replace(_RANGE, needs_leader=False)
+_PROBE = replace(_RANGE_LOCAL, fills_packet=True)
 _TXN = EtcdMethod("/etcdserverpb.KV/Txn", etcd_pb2.EtcdTxnReply, repeatable=False)
 _COMPACT = EtcdMethod("/etcdserverpb.KV/Compact", etcd_pb2.EtcdCompactReply)
 _DELETE = EtcdMethod("/etcdserverpb.KV/DeleteRange", etcd_pb2.EtcdDeleteReply, repeatable=False)
@@ -170,9 +171,9 @@ class EtcdClient:
         return etcd_types.range_of(reply, reply.header.revision)
 
     async def quick_has(self, key: bytes, range_end: bytes) -> bool:
-        """Whether a serializable `range` finds anything. For short replies, and few tasks at a time."""
+        """Whether a serializable `range` finds anything. For the probes of links: see DirectLink.call."""
         request = etcd_pb2.EtcdRangeRequest(key=key, range_end=range_end, serializable=True)
-        reply = await self._endpoints.call_directly(_RANGE_LOCAL, request, self._options.timeout_s)
+        reply = await self._endpoints.call_directly(_PROBE, request, self._options.timeout_s)
         return bool((reply or await self._endpoints.call(_RANGE_LOCAL, request, None)).kvs)
 
     @property

@@ -28,9 +28,11 @@ _STREAM_MAX = (1 << 31) - 1
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _GOAWAY, _WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 _END_STREAM = _ACK = 1
-_END_HEADERS = 4
+_END_HEADERS, _PADDED = 4, 8
+_PADDING_MAX_BYTES = 256  # with the byte that has its length
 _WINDOW_UPDATE_BYTES = 13
 _RECORD_OVERHEAD_BYTES = 22  # of TLS 1.3
+_RECORD_OVERHEAD_MAX_BYTES = 29  # of TLS 1.2
 _FRAME = struct.Struct("!IBI")  # length in 24 bits and type, flags, stream
 _MESSAGE = struct.Struct("!BI")  # gRPC's prefix: compressed, length
 
@@ -107,8 +109,11 @@ class DirectLink:
         """Whether flow control lets such a request go now."""
         return request_bytes + _MESSAGE.size <= min(self._window_bytes, REQUEST_MAX_BYTES)
 
-    async def call(self, headers: bytes, request: bytes) -> bytes:
-        """Send a request that the link `takes`, and return the reply. Raises DirectCallError."""
+    async def call(self, headers: bytes, request: bytes, *, fills_packet: bool = False) -> bytes:
+        """Send a request that the link `takes`, and return the reply. Raises DirectCallError.
+
+        `fills_packet`: if the request is a little shorter than a TCP segment, pad it to that length.
+        """
         stream = self._stream = self._stream + 2
         if stream > _STREAM_MAX:
             raise DirectCallError("the connection has used all its streams")
@@ -120,10 +125,22 @@ class DirectLink:
         self._owed = b""
         self._window_bytes -= len(body)
         try:
+            if fills_packet and len(frames) == 3 and (size := self._padding_bytes(frames)):
+                padded = bytes([size - 1]) + body + bytes(size - 1)
+                frames[-1] = _frame(_DATA, _END_STREAM | _PADDED, stream, padded)
+                self._window_bytes -= size
             await self._send(memoryview(b"".join(frames)))
             return await self._reply(stream)
         except (OSError, trio.ClosedResourceError) as error:
             raise DirectCallError(f"the connection broke: {error}") from error
+
+    def _padding_bytes(self, frames: list[bytes]) -> int:
+        if self._tcp is None:
+            return 0
+        segment_bytes = self._tcp.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
+        overhead_bytes = 0 if self._sock is self._tcp else _RECORD_OVERHEAD_MAX_BYTES
+        size = segment_bytes - overhead_bytes - sum(map(len, frames))
+        return size if 0 < size <= min(_PADDING_MAX_BYTES, self._window_bytes) else 0
 
     async def _send(self, rest: memoryview) -> None:
         while rest:

@@ -32,8 +32,8 @@ _LATE_FACTOR = 8
 """The large read may take this many times as long as the slowest small one: it may need a new connection."""
 _REFRESH_S = 30.0
 _PACKET_MAX_BYTES = 16 << 10
-_HEADERS_BYTES = (400, 360, 320, 280)
-"""What a packet may have besides a probe's padding: IP, TCP, TLS, HTTP/2 and the keys. Probes take turns."""
+_REQUEST_HEADERS_BYTES, _REPLY_HEADERS_BYTES = 500, 280
+"""The most that a packet has besides a probe's padding: IP, TCP, TLS, HTTP/2 and the keys."""
 _MTU_OPTIONS = {socket.AF_INET: (socket.IPPROTO_IP, 14), socket.AF_INET6: (socket.IPPROTO_IPV6, 24)}
 
 
@@ -46,9 +46,11 @@ class ProbeOutcome(Enum):
 
 
 async def race(
-    large: Callable[[], Awaitable[object]], small: Callable[[], Awaitable[object]]
+    large: Callable[[], Awaitable[object]],
+    small: Callable[[], Awaitable[object]],
+    on_late: Callable[[], None] = lambda: None,
 ) -> ProbeOutcome:
-    """Call `large` once, and `small` again and again while it is late. Both may raise WormError."""
+    """Call `large` once, and `on_late` and `small` again and again while it is late. Both may raise WormError."""
     outcome, began_s = ProbeOutcome.SILENT, trio.current_time()
 
     async def overtake() -> None:
@@ -58,6 +60,7 @@ async def race(
             while count < _SMALL_COUNT or trio.current_time() - began_s < _LATE_FACTOR * slowest_s:
                 sent_s = trio.current_time() + _SMALL_PAUSE_S  # a stall of this process counts too
                 await trio.sleep_until(sent_s)
+                on_late()
                 await small()
                 count, slowest_s = count + 1, max(slowest_s, trio.current_time() - sent_s)
             outcome = ProbeOutcome.LOST
@@ -97,7 +100,6 @@ class LinkProbe:
         self._lacks_key = False
         self.outcome = ProbeOutcome.PASSED
         self.loses_large = False
-        self._passed_count = 0
         self._lost_count = 0  # since the last probe that passed
 
     @property
@@ -105,28 +107,32 @@ class LinkProbe:
         """Whether the last probe has confirmed a loss. A busy machine can cause a single one."""
         return self.outcome is ProbeOutcome.LOST and self._lost_count > 1
 
+    @property
+    def is_calm(self) -> bool:
+        """Whether it is a link to another machine, and has lost nothing lately."""
+        return bool(self._packet_bytes) and self.outcome is ProbeOutcome.PASSED and not self.loses_large
+
     def pause_s(self) -> float:
         """Until the next `probe`."""
         if self._packet_bytes and self.outcome is ProbeOutcome.LOST and not self.keeps_losing:
             return _CONFIRM_PAUSE_S
         return PROBE_S if self._packet_bytes else _REFRESH_S
 
-    async def probe(self) -> None:
-        """Set `outcome` and `loses_large`."""
+    async def probe(self, on_late: Callable[[], None] = lambda: None) -> None:
+        """Set `outcome` and `loses_large`. `on_late`: as for `race`."""
         is_stale = trio.current_time() >= self._refresh_s
         if is_stale:
             with suppress(OSError):  # no route or no name server: the last outcome must not stay for good
                 self._packet_bytes = await packet_bytes(self.endpoint)
         if not self._packet_bytes:
             return
-        self.outcome = await race(self._read_large, self._read_small)
+        self.outcome = await race(self._read_large, self._read_small, on_late)
         now_s = trio.current_time()
         if self.outcome is ProbeOutcome.LOST:
             self._lost_s = now_s
             self._lost_count += 1
         elif self.outcome is ProbeOutcome.PASSED:
             self._lost_count = 0
-            self._passed_count += 1
         self.loses_large |= self.outcome is ProbeOutcome.LOST
         self.loses_large &= now_s < self._lost_s + (
             RECOVERY_S if self.outcome is ProbeOutcome.PASSED else _FORGET_S
@@ -152,14 +158,16 @@ class LinkProbe:
             self._small.close()
 
     @property
-    def _probes(self) -> list[tuple[bytes, bytes]]:
-        """Keys, each with the padding that its request and its value have.
+    def _probes(self) -> list[tuple[bytes, int, int]]:
+        """Keys, each with the padding of its request and the length of its value.
 
-        The first needs more than one packet. The others nearly fill one: with segmentation offload, a virtual
-        switch passes a burst of packets whatever its MTU, and drops only single ones.
+        The first needs more than one packet. The second fills exactly one with its request, and nearly one with
+        its reply: with segmentation offload, a virtual switch passes a burst of packets whatever its MTU, and
+        drops only single ones.
         """
-        sizes = [max(0, self._packet_bytes - each) for each in (0, *_HEADERS_BYTES)]
-        return [(self._prefix + str(size).encode(), bytes(size)) for size in sizes]
+        whole = self._packet_bytes
+        single = max(0, whole - _REQUEST_HEADERS_BYTES), max(0, whole - _REPLY_HEADERS_BYTES)
+        return [(self._prefix + str(sizes[1]).encode(), *sizes) for sizes in ((whole, whole), single)]
 
     async def _prepare(self) -> None:
         """Connect for small reads now, because a TLS handshake has large packets."""
@@ -167,13 +175,11 @@ class LinkProbe:
         self.small.use_tls(self._options().tls)
         await self._read_small()
         if self._lacks_key:
-            await self._large.txn([], [put(key, padding) for key, padding in self._probes])
+            await self._large.txn([], [put(key, bytes(size)) for key, _, size in self._probes])
 
     async def _read_large(self) -> None:
         self._large = self._large or self._connect()
-        burst, *singles = self._probes
-        probes = burst, singles[self._passed_count % len(singles)]
-        found = [await self._large.quick_has(key, key + padding) for key, padding in probes]
+        found = [await self._large.quick_has(key, key + bytes(size)) for key, size, _ in self._probes]
         self._lacks_key = not all(found)
 
     async def _read_small(self) -> None:

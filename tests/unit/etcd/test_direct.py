@@ -1,5 +1,8 @@
 """The short way to etcd, against real members."""
 
+import socket
+from unittest.mock import Mock
+
 import pytest
 import trio
 
@@ -37,6 +40,27 @@ async def test_transactions_outlast_the_first_windows_of_both_sides(single, thro
         refused = await client.quick_txn([compare_absent(b"direct")], [put(b"direct", b"")], [], timeout_s=20)
         assert not refused.succeeded
     assert len(through_grpcio) <= 2
+
+
+async def test_probes_fill_one_segment_whatever_the_connection_owes(single, monkeypatch):  # noqa: F811
+    lengths, connect, send = [], DirectLink.connect, DirectLink._send
+
+    async def over_ethernet(address, tls):
+        link = await connect(address, tls)
+        link._tcp = Mock(getsockopt=lambda *option: {(socket.IPPROTO_TCP, socket.TCP_MAXSEG): 1448}[option])
+        return link
+
+    async def noted(link, frames):
+        lengths.append(len(frames) + 29)  # with the overhead of a TLS record
+        await send(link, frames)
+
+    monkeypatch.setattr(DirectLink, "connect", over_ethernet)
+    monkeypatch.setattr(DirectLink, "_send", noted)
+    async with EtcdClient(options(single)) as client:
+        await client.txn([], [put(b"probe", bytes(1220))])
+        for _ in range(200):  # beyond the first windows
+            assert await client.quick_has(b"probe", b"probe" + bytes(1000))
+    assert lengths == [1448] * 200
 
 
 async def test_long_requests_and_errors_go_through_grpcio(single, through_grpcio):  # noqa: F811

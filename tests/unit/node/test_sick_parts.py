@@ -90,6 +90,29 @@ async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, 
     health.mastership.end.assert_called_once()
 
 
+@pytest.mark.parametrize("fault_s", [10.0, 10.15, 10.3, 10.45, 10.6])
+async def test_links_are_probed_in_turns_and_all_at_once_when_one_is_late(
+    tmp_path, monkeypatch, autojump_clock, fault_s
+):
+    async def read_large(link):
+        probed.append((trio.current_time(), link.endpoint))
+        await trio.sleep(0.002 if trio.current_time() < fault_s else 60)
+
+    probed, ended_s = [], []
+    health = EtcdHealth(settings(tmp_path, free_endpoints(3), 0), MagicMock(), EtcdKeys("test"), None)
+    health.mastership = MagicMock(ended="", end=lambda *_, **__: ended_s.append(trio.current_time()))
+    monkeypatch.setattr(health, "_sample", AsyncMock())
+    monkeypatch.setattr(links, "packet_bytes", AsyncMock(return_value=1500))
+    monkeypatch.setattr(links.LinkProbe, "_prepare", AsyncMock())
+    monkeypatch.setattr(links.LinkProbe, "small", AsyncMock())
+    monkeypatch.setattr(links.LinkProbe, "_read_large", read_large)
+    with trio.move_on_at(15):
+        await health.run()
+    calm = [endpoint for at_s, endpoint in probed if 1 < at_s < 9]
+    assert (len(calm), len(set(calm[::2])), len(set(calm))) == (8 / links.PROBE_S, 1, 2)
+    assert ended_s[0] - fault_s < links.PROBE_S + 1.35  # two races of 0.6 s, and the first sign of lateness
+
+
 @pytest.mark.parametrize("follows", [True, False])
 async def test_a_follower_leaves_the_sampling_of_etcd_s_disks_to_the_master(tmp_path, follows):
     client = MagicMock(syncs=AsyncMock(return_value={}))

@@ -16,7 +16,7 @@ from wormfs.core.errors import WormError
 from wormfs.etcd import notices
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.leader import relief
-from wormfs.etcd.links import LOSES_LARGE, LinkProbe, ProbeOutcome
+from wormfs.etcd.links import LOSES_LARGE, PROBE_S, LinkProbe, ProbeOutcome
 from wormfs.etcd.member.changes import options_of, quorum
 from wormfs.etcd.member.managed import ManagedMember
 from wormfs.etcd.slow_disks import SlowDisks
@@ -70,6 +70,7 @@ class EtcdHealth:
         self._metadata = metadata
         others = [each for each in metadata.endpoints if each != metadata.member]
         self._links = [LinkProbe(each, partial(options_of, metadata), self._keys.probes) for each in others]
+        self._probers: list[NodeWorker] = []
         self._spare_count = len(metadata.endpoints) - quorum(len(metadata.endpoints))
         self._disks = SlowDisks(len(metadata.endpoints))
         self._watching.cancel()
@@ -109,9 +110,9 @@ class EtcdHealth:
                     stack.callback(link.close)
                     purpose = f"probes the link to {link.endpoint}"
                     worker = NodeWorker(f"etcd-link-{number}", purpose, log, level=logging.DEBUG)
-                    nursery.start_soon(
-                        partial(worker.run, partial(self._probe, link), link.pause_s, at_once=True)
-                    )
+                    self._probers.append(worker)
+                    probe, pause_s = partial(self._probe, link), partial(self._probe_pause_s, link)
+                    nursery.start_soon(partial(worker.run, probe, pause_s, at_once=True))
                 if self._spare_count:
                     self._client.on_slow_call(self._be_alert)
                     await self._sampler.run(self._sample, self._sample_pause_s)
@@ -131,8 +132,21 @@ class EtcdHealth:
 
     # --- links --------------------------------------------------------------------------------
 
+    def _probe_pause_s(self, link: LinkProbe) -> float:
+        """While all is well the links take turns, because any of them shows a fault of this server."""
+        if link not in self._links or not all(each.is_calm for each in self._links):
+            return link.pause_s()
+        period_s = PROBE_S * len(self._links)
+        return period_s - (trio.current_time() - PROBE_S * self._links.index(link)) % period_s
+
+    def _probe_others(self) -> None:
+        """A probe is late. Only all links together show whether this server is at fault."""
+        for worker in self._probers:
+            if worker.began_s is None and trio.current_time() > (worker.ended_s or 0.0) + PROBE_S:
+                worker.wake()
+
     async def _probe(self, link: LinkProbe) -> None:
-        await link.probe()
+        await link.probe(self._probe_others)
         self._publish()
         if sum(each.keeps_losing for each in self._links) > self._spare_count:
             async with trio.open_nursery() as nursery:
