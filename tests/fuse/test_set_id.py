@@ -2,6 +2,7 @@
 
 import inspect
 import itertools
+import json
 import os
 import stat
 import subprocess
@@ -9,13 +10,16 @@ import sys
 
 import pytest
 
+from tests.support.clusters.harness import run_well
 from tests.support.files import system_calls
+from tests.support.files.acls import CAPABILITY, NET_RAW
 from wormfs.cli.mount import KERNEL_FLAGS
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(300)]
 OWNER, STRANGER, OWN_GROUP, GROUP = 21001, 21002, 21001, 21500
 USERS = {
     "root": (0, 0, []),
+    "root without CAP_FSETID": (0, GROUP, []),
     "owner outside the group": (OWNER, OWN_GROUP, []),
     "owner in the group": (OWNER, OWN_GROUP, [GROUP]),
     "stranger": (STRANGER, STRANGER, []),
@@ -51,6 +55,16 @@ def shared(module_cluster):
     return module_cluster(nodes=1, disks=3, policy="2+1")
 
 
+@pytest.fixture(scope="module")
+def point(shared):
+    return shared.mount()
+
+
+@pytest.fixture(scope="module")
+def other(shared):
+    return shared.mount("other")
+
+
 def modes_after_changes(top):
     top.chmod(0o755)
     (top / "source").write_bytes(b"source")
@@ -64,6 +78,7 @@ def modes_after_changes(top):
             os.chown(file, OWNER, GROUP)
             file.chmod(int(file.name.partition("-")[2], 8))
         command = [
+            *(["setpriv", "--bounding-set=-fsetid"] if "CAP_FSETID" in user else []),
             sys.executable,
             "-S",
             "-c",
@@ -76,11 +91,51 @@ def modes_after_changes(top):
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can act as another user")
-def test_changes_clear_set_id_bits_as_on_a_local_file_system(shared, tmp_path):
+def test_changes_clear_set_id_bits_as_on_a_local_file_system(point, tmp_path):
     local = modes_after_changes(tmp_path)
     if local["stranger", "write-2666"] != "666":
         pytest.skip("before Linux 6.2 set-gid stays if the group may not execute the file")
-    assert modes_after_changes(shared.mount()) == local
+    assert modes_after_changes(point) == local
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can act as another user")
+@pytest.mark.parametrize("flags", [0, os.O_APPEND, os.O_DIRECT])
+def test_a_writer_removes_bits_that_came_after_its_first_write_although_it_may_not_open_the_file(
+    point, flags
+):
+    file = point / f"passed-{flags}"
+    descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | flags)
+    try:
+        os.write(descriptor, b"root")
+        file.chmod(0o6755)
+        os.write(descriptor, b"root")
+        assert stat.S_IMODE(file.stat().st_mode) == 0o6755
+        subprocess.run(["echo", "stranger"], stdout=descriptor, user=STRANGER, group=STRANGER, check=True)
+    finally:
+        os.close(descriptor)
+    assert (stat.S_IMODE(file.stat().st_mode), file.read_bytes()) == (0o755, b"rootrootstranger\n")
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can set file capabilities")
+@pytest.mark.parametrize("change", [os.write, os.ftruncate])
+@pytest.mark.parametrize("setter", ["the writer's mount", "another mount"])
+def test_a_change_removes_capabilities_that_came_after_the_first_write(point, other, change, setter):
+    name = f"capable-{change.__name__}-{len(setter)}"
+    with (point / name).open("wb", buffering=0) as file:
+        file.write(b"first")
+        os.setxattr((other if setter == "another mount" else point) / name, CAPABILITY, NET_RAW)
+        change(file.fileno(), b"second" if change is os.write else 1)
+    for mount in (point, other):
+        with pytest.raises(OSError, match="No data"):
+            os.getxattr(mount / name, CAPABILITY)
+
+
+def test_the_kernel_does_not_ask_for_capabilities_before_each_write(point):
+    writes = f"dd if=/dev/zero of={point}/counted bs=4k count=100 status=none"
+    profile = json.loads(run_well("profile", str(point), "--json", "--run", writes))
+    counts = {each["operation"]: each["count"] for each in profile["operations"]}
+    assert counts["write"] == 100
+    assert counts.get("getxattr", 0) < 10
 
 
 def test_all_offered_flags_mount(shared):
