@@ -17,7 +17,6 @@ from wormfs.rpc.peer import Peer
 from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection
 from wormfs.system.alarms import Alarm
 
-
 type ChunkCall = tuple[Peer, bytes, memoryview]
 """A node, the message of a request (of a put: without the checksums), and the memory that it sends or fills."""
 type Answered = tuple[bytes, float]

@@ -53,13 +53,15 @@ class ServerParity:
         width = len(stripe.disks)
         if mode == "never" or not stripe.m or width * stripe.chunk_length_bytes > FORWARDED_STRIPE_MAX_BYTES:
             return None
+        if mode == "auto" and not self._is_limited():
+            return None
         if any(peers.likely_down(disk) or peers.owner_of_disk(disk) for disk in stripe.disks):
             return None
         first = stripe.stripe_id % width  # idle servers take turns
         disks = [*stripe.disks[first:], *stripe.disks[:first]]
         if mode == "auto":
             disks = [disk for disk in disks if not peers.peer_of_disk(disk).is_local]
-            if not self._is_limited() or len(disks) <= stripe.k:
+            if len(disks) <= stripe.k:
                 return None
         targets = self._nodes_of(stripe.disks)
         if sum(self._as_target[node].allows() for node in targets) < len(targets):
