@@ -23,9 +23,9 @@ from fuse_client.errno_map import answers_errno
 from fuse_client.file_sizes import FileSizes
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.listings import FIRST_COOKIE, OpenDirectory
-from fuse_client.raw_requests import flags_of_read, flags_of_write, removes_set_id, times_set_to_now
+from fuse_client.raw_requests import flags_of_read, flags_of_write, times_set_to_now
 from fuse_client.reads import FirstPages, Reads
-from fuse_client.set_id import arm_for_write, mode_after_setattr, mode_with_acl, take_set_id
+from fuse_client.set_id import mode_after_setattr, mode_with_acl, take_set_id
 from fuse_client.stale_names import leads_to_submount
 from fuse_client.tables import OpenFile
 from wormfs.client.requests.inline_xattrs import setattr_fields
@@ -252,15 +252,13 @@ class MountOperations(pyfuse3.Operations):
         mode = attr.st_mode & _PERMISSIONS if fields.update_mode else None
         sets_owner = fields.update_uid or fields.update_gid
         sets_times = fields.update_atime or fields.update_mtime or fields.update_ctime
-        is_empty = mode is None and not (sets_owner or sets_times or fields.update_size)
-        as_chown = sets_owner or (ctx.uid == 0 and (is_empty or removes_set_id()))
         if mode is None:
-            may_lose_bits = as_chown or (ctx.uid != 0 and (fields.update_size or not sets_times))
+            may_lose_bits = sets_owner or (ctx.uid != 0 and (fields.update_size or not sets_times))
         else:
             may_lose_bits = bool(mode & stat.S_ISGID) and ctx.uid != 0
         if may_lose_bits:
             found = (await self._filesystem.getattr(inode)).attributes
-            mode = mode_after_setattr(found, ctx, mode, as_chown=as_chown, sets_size=fields.update_size)
+            mode = mode_after_setattr(found, ctx, mode, sets_owner=sets_owner, sets_size=fields.update_size)
         entry = await self._filesystem.setattr(
             inode,
             mode=mode,
@@ -313,7 +311,7 @@ class MountOperations(pyfuse3.Operations):
         """Open an inode; O_TRUNC and O_APPEND are passed on."""
         with self._changing(*((inode,) if flags & os.O_TRUNC else ())):
             if flags & os.O_TRUNC:
-                await take_set_id(self._filesystem, inode, None if ctx.uid == 0 and removes_set_id() else ctx)
+                await take_set_id(self._filesystem, inode, ctx)
             handle = await self._filesystem.open(inode, flags)
         await self.sizes.prepare_open(inode)
         await self._close_unheard(handle)
@@ -360,7 +358,6 @@ class MountOperations(pyfuse3.Operations):
         """Write all of `buf`."""
         flags = flags_of_write()
         opened = self._files.get(fh)
-        arm_for_write(opened)
         if flags and (flags & os.O_DIRECT or opened.is_direct):
             interrupts.note_direct_write()
         inode = opened.handle.inode

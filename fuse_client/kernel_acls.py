@@ -72,7 +72,7 @@ class KernelAcls:
         """An inline attribute for the kernel; empty if there is none. None: the master must be asked."""
         state = filesystem.inodes.states.get(inode)
         if state is not None and name == CAPABILITY:
-            # Asked before writes. An old "none" does no harm: the commit removes capabilities, too.
+            # Asked before each write. An old "none" does no harm: the commit removes capabilities, too.
             has = state.attributes
             if not has.inline_xattrs or name not in inline_values(has):
                 return b""

@@ -15,7 +15,7 @@ from fuse_client.handlers import MountOperations
 from fuse_client.kernel_tables import KernelTables
 from fuse_client.listings import OpenDirectory
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
-from fuse_client.set_id import arm_for_write, mode_after_write
+from fuse_client.set_id import mode_after_write
 from fuse_client.tables import OpenFile
 from wormfs.core.errors import WormError
 from wormfs.core.model.inline_xattrs import CAPABILITY, INLINE_FIELDS
@@ -106,7 +106,6 @@ class QuickAnswers:
         number, offset_bytes = _WRITE_IN.unpack_from(body)
         opened = self._files.get(number)
         flags = flags_of_write()
-        arm_for_write(opened)
         if opened.take_set_id and (known := self._filesystem.known_attributes(inode)):
             opened.take_set_id = mode_after_write(known.attributes) is not None
         if opened.take_set_id or flags is None:
@@ -125,7 +124,7 @@ class QuickAnswers:
 
     @answers_at_once(Opcode.GETXATTR)
     def getxattr(self, inode: int, body: bytes) -> Answer:
-        """Return an ACL or file capabilities: the kernel asks in permission checks, and before writes."""
+        """Return an ACL or file capabilities: the kernel asks in permission checks, and before each write."""
         name = body[_XATTR_SIZE.size : -1]
         value = self._acls.known_value(self._filesystem, inode, name) if name in self._inline_names else None
         if not value:

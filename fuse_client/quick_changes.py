@@ -29,8 +29,7 @@ _NUMBER = struct.Struct("=Q")  # the new directory of a rename, the inode of a l
 _RENAME2_IN = struct.Struct("=QI4x")  # new directory, flags; both names follow
 _SETATTR_IN = struct.Struct("=I28xqq8xII4xI4xII")  # what is set; atime, mtime: s, s, ns, ns; mode, uid, gid
 _MODE, _UID, _GID, _ATIME, _MTIME, _FH, _ATIME_NOW, _MTIME_NOW = 1, 2, 4, 16, 32, 64, 128, 256  # FATTR_*
-_KILL_SUIDGID = 2048  # comes with each chown
-_SETTABLE = _KILL_SUIDGID | _MODE | _UID | _GID | _ATIME | _MTIME | _FH | _ATIME_NOW | _MTIME_NOW
+_SETTABLE = _MODE | _UID | _GID | _ATIME | _MTIME | _FH | _ATIME_NOW | _MTIME_NOW
 _S_NS = 1_000_000_000
 
 

@@ -133,11 +133,6 @@ def times_set_to_now() -> tuple[bool, bool]:
     return (False, False) if native.requests is None else native.requests.times_set_to_now()
 
 
-def removes_set_id() -> bool:
-    """Whether the current open, write or setattr must remove set-id bits. Call it before any await."""
-    return native.requests is not None and native.requests.removes_set_id()
-
-
 def flags_of_write() -> int | None:
     """The open flags that count for the current write. Call this before the handler's first await.
 

@@ -1,9 +1,10 @@
 """Removes set-id bits when a file's content or owner changes. core/auth/permissions.py has the rules.
 
-Since Linux 5.11 the kernel leaves that to a mount with the extension. It flags the writes and truncations of
-callers without CAP_FSETID, and where it would have removed a bit it sends a SETATTR that sets nothing.
-Otherwise it removes the bits by itself, but not at an open with O_TRUNC, and never the set-gid bit of a file
-that its group may not execute. File capabilities need nothing here: the master removes them with each change.
+The kernel's FUSE code removes some of these bits by itself, but not at an open with O_TRUNC, and never the
+set-gid bit of a file that its group may not execute. For that bit it sends a SETATTR that sets nothing.
+
+FUSE_HANDLE_KILLPRIV_V2 would save a request before each write. But with it, a user's truncation through
+overlayfs would look like one of root, and keep the bits.
 """
 
 import stat
@@ -13,8 +14,7 @@ from typing import TYPE_CHECKING
 from pyfuse3 import RequestContext
 
 from fuse_client import threads
-from fuse_client.raw_requests import RawRequest, removes_set_id
-from fuse_client.tables import OpenFile
+from fuse_client.raw_requests import RawRequest
 from wormfs.core.auth import permissions
 from wormfs.core.auth.permissions import Owned, User
 from wormfs.core.errors import AccessDeniedError
@@ -55,26 +55,17 @@ def mode_after_write(found: Owned, caller: Caller | None = None) -> int | None:
     return _changed(found, permissions.mode_after_write(user, found))
 
 
-def arm_for_write(opened: OpenFile) -> None:
-    """Set `take_set_id` if the current write must remove bits that the file got after it was opened."""
-    if opened.handle.state.attributes.mode & SET_ID and removes_set_id():
-        opened.take_set_id = True
-
-
 def mode_after_setattr(
-    found: Owned, caller: Caller, mode: int | None, *, as_chown: bool, sets_size: bool
+    found: Owned, caller: Caller, mode: int | None, *, sets_owner: bool, sets_size: bool
 ) -> int | None:
-    """The permission bits that a SETATTR sets; `mode`: those that the kernel sent. None if they stay.
-
-    `as_chown`: not even root keeps the set-id bits.
-    """
+    """The permission bits that a SETATTR sets; `mode`: those that the kernel sent. None if they stay."""
     if not found.mode & SET_ID:
         return mode
     without_set_uid = stat.S_IMODE(found.mode) & ~stat.S_ISUID if found.mode & stat.S_ISUID else None
     if mode not in (None, without_set_uid):
         return mode  # a chmod, or the kernel has removed set-gid itself
     user = _user(caller, found)
-    if as_chown:
+    if sets_owner:
         return _changed(found, permissions.mode_after_chown(user, found))
     if mode is not None:
         return permissions.mode_after_chmod(user, mode, found.gid)

@@ -26,13 +26,6 @@
 #define MADV_POPULATE_WRITE 23
 #endif
 
-#ifndef FUSE_HANDLE_KILLPRIV_V2 /* Linux before 5.11 */
-#define FUSE_HANDLE_KILLPRIV_V2 (1 << 28)
-#define FUSE_WRITE_KILL_SUIDGID (1 << 2)
-#define FUSE_OPEN_KILL_SUIDGID (1 << 0)
-#define FATTR_KILL_SUIDGID (1 << 11)
-#endif
-
 #define OPCODES 128
 #define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
 #define COPIED_MAX_BYTES (64 << 10) /* handlers get longer data of a write from `data_of_write` */
@@ -434,10 +427,9 @@ int fuse_session_receive_buf(struct fuse_session *session, struct fuse_buf *buff
     return 0;
 }
 
-/* Have libfuse answer INIT, and add that lookups in one directory may run side by side, and that the mount removes
- * set-id bits and file capabilities (set_id.py). Else the kernel would ask for the capabilities before each write.
+/* Have libfuse answer INIT, and add that lookups in one directory may run side by side.
  *
- * libfuse 3.14 cannot pass these flags to the kernel. So its reply goes into a pipe, and is sent from here. No
+ * libfuse 3.14 cannot pass this flag to the kernel. So its reply goes into a pipe, and is sent from here. No
  * other thread uses the device yet. */
 static void process_init(struct fuse_session *session, const struct fuse_buf *request,
                          void (*process)(struct fuse_session *, const struct fuse_buf *))
@@ -458,7 +450,7 @@ static void process_init(struct fuse_session *session, const struct fuse_buf *re
             Py_FatalError("the FUSE device cannot be restored");
         fcntl(device, F_SETFD, flags);
         size = read(ends[0], &reply, sizeof reply) - (ssize_t)sizeof reply.head;
-        reply.body.flags |= offered & (FUSE_PARALLEL_DIROPS | FUSE_HANDLE_KILLPRIV_V2);
+        reply.body.flags |= offered & FUSE_PARALLEL_DIROPS;
         if (size >= 0)
             send_answer(reply.head.unique, -reply.head.error, &reply.body, size);
     }
@@ -675,22 +667,6 @@ static PyObject *times_set_to_now(PyObject *module, PyObject *nothing)
                          change->valid & FATTR_MTIME_NOW ? Py_True : Py_False);
 }
 
-PyDoc_STRVAR(removes_set_id_doc, "removes_set_id()\n\n"
-                                 "Return whether the open, write or setattr that was read last must remove set-id bits.");
-
-static PyObject *removes_set_id(PyObject *module, PyObject *nothing)
-{
-    const struct fuse_write_in *write = (void *)(header + 1);
-    const struct fuse_setattr_in *change = (void *)(header + 1);
-    const uint32_t *open_flags = (const uint32_t *)(header + 1) + 1; /* older headers have no name for them */
-
-    if (header->opcode == FUSE_WRITE)
-        return PyBool_FromLong(write->write_flags & FUSE_WRITE_KILL_SUIDGID);
-    if (header->opcode == FUSE_OPEN)
-        return PyBool_FromLong(*open_flags & FUSE_OPEN_KILL_SUIDGID);
-    return PyBool_FromLong(header->opcode == FUSE_SETATTR && change->valid & FATTR_KILL_SUIDGID);
-}
-
 PyDoc_STRVAR(is_queued_doc, "is_queued()\n\nWhether the kernel has a request that was not read yet.");
 
 static PyObject *is_queued(PyObject *module, PyObject *nothing)
@@ -737,7 +713,6 @@ static PyMethodDef functions[] = {
     {"data_of_write", data_of_write, METH_NOARGS, data_of_write_doc},
     {"expect_write", expect_write, METH_O, expect_write_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
-    {"removes_set_id", removes_set_id, METH_NOARGS, removes_set_id_doc},
     {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
     {"descriptor", get_descriptor, METH_NOARGS, descriptor_doc},
     {"attached", attached, METH_NOARGS, attached_doc},

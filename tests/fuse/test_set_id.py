@@ -2,7 +2,6 @@
 
 import inspect
 import itertools
-import json
 import os
 import stat
 import subprocess
@@ -10,7 +9,6 @@ import sys
 
 import pytest
 
-from tests.support.clusters.harness import run_well
 from tests.support.files import system_calls
 from tests.support.files.acls import CAPABILITY, NET_RAW
 from wormfs.cli.mount import KERNEL_FLAGS
@@ -19,7 +17,6 @@ pytestmark = [pytest.mark.fuse, pytest.mark.timeout(300)]
 OWNER, STRANGER, OWN_GROUP, GROUP = 21001, 21002, 21001, 21500
 USERS = {
     "root": (0, 0, []),
-    "root without CAP_FSETID": (0, GROUP, []),
     "owner outside the group": (OWNER, OWN_GROUP, []),
     "owner in the group": (OWNER, OWN_GROUP, [GROUP]),
     "stranger": (STRANGER, STRANGER, []),
@@ -78,7 +75,6 @@ def modes_after_changes(top):
             os.chown(file, OWNER, GROUP)
             file.chmod(int(file.name.partition("-")[2], 8))
         command = [
-            *(["setpriv", "--bounding-set=-fsetid"] if "CAP_FSETID" in user else []),
             sys.executable,
             "-S",
             "-c",
@@ -130,12 +126,21 @@ def test_a_change_removes_capabilities_that_came_after_the_first_write(point, ot
             os.getxattr(mount / name, CAPABILITY)
 
 
-def test_the_kernel_does_not_ask_for_capabilities_before_each_write(point):
-    writes = f"dd if=/dev/zero of={point}/counted bs=4k count=100 status=none"
-    profile = json.loads(run_well("profile", str(point), "--json", "--run", writes))
-    counts = {each["operation"]: each["count"] for each in profile["operations"]}
-    assert counts["write"] == 100
-    assert counts.get("getxattr", 0) < 10
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can act as another user")
+@pytest.mark.parametrize("change", ["truncate -s 1 file", ": > file", "echo more >> file"])
+def test_a_stranger_s_change_through_an_overlay_removes_the_bits(point, tmp_path, change):
+    """overlayfs passes the change on as root, so only the kernel knows that the bits must go."""
+    top = point / f"overlay-{change[0]}"
+    for folder in (top / "upper", top / "work", tmp_path / "lower", tmp_path / "merged"):
+        folder.mkdir(parents=True)
+    (top / "upper/file").write_bytes(b"content")
+    (top / "upper/file").chmod(0o4777)
+    script = f"""
+        mount -t overlay overlay -o lowerdir=lower,upperdir={top}/upper,workdir={top}/work merged &&
+        cd merged && setpriv --reuid={STRANGER} --regid={STRANGER} --clear-groups sh -c '{change}'
+    """
+    subprocess.run(["unshare", "--mount", "sh", "-c", script], cwd=tmp_path, check=True, timeout=60)
+    assert stat.S_IMODE((top / "upper/file").stat().st_mode) == 0o777
 
 
 def test_all_offered_flags_mount(shared):
