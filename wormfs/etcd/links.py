@@ -50,7 +50,10 @@ async def race(
     small: Callable[[], Awaitable[object]],
     on_late: Callable[[], None] = lambda: None,
 ) -> ProbeOutcome:
-    """Call `large` once, and `on_late` and `small` again and again while it is late. Both may raise WormError."""
+    """Call `large` once. While it is late, call `on_late` and `small` again and again.
+
+    `large` and `small` may raise WormError.
+    """
     outcome, began_s = ProbeOutcome.SILENT, trio.current_time()
 
     async def overtake() -> None:
@@ -161,8 +164,8 @@ class LinkProbe:
     def _probes(self) -> list[tuple[bytes, int, int]]:
         """Keys, each with the padding of its request and the length of its value.
 
-        The first needs more than one packet. The second fills exactly one with its request, and nearly one with
-        its reply: with segmentation offload, a virtual switch passes a burst of packets whatever its MTU, and
+        The first needs more than one packet. The second fills one with its request, and nearly one with its
+        reply: with segmentation offload, a virtual switch passes a burst of packets whatever its MTU, and
         drops only single ones.
         """
         whole = self._packet_bytes

@@ -5,6 +5,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* Puts leave in the order in which they began, because a spinning disk lays chunks out as they arrive. */
+static struct queue unsent;
+static unsigned unsent_generation;
+
 /* Python counts its own tickets from 1. */
 static uint64_t ticket_of(const struct call *call)
 {
@@ -48,6 +52,18 @@ static void send_requests(struct batch *batch)
     }
 }
 
+static void send_prepared(void)
+{
+    while (unsent.count) {
+        struct batch *first = (void *)((char *)unsent.first - offsetof(struct batch, turn));
+
+        if (first->is_preparing)
+            return;
+        queue_pop(&unsent);
+        send_requests(first);
+    }
+}
+
 /* The checksums of a put are the end of its message. */
 static uint8_t *checksums_of(const struct call *call)
 {
@@ -74,8 +90,8 @@ static void prepare_puts(struct job *job)
         else
             block_checksums(chunks[at], size, checksums_of(&calls[at]));
     pool_lock();
-    send_requests(batch);
     batch->is_preparing = false;
+    send_prepared();
     pool_announce();
 }
 
@@ -91,6 +107,10 @@ int batch_begin(struct batch *batch)
     batch->unanswered = batch->count;
     batch->began_ns = now_ns();
     if ((batch->is_preparing = batch->is_put)) {
+        if (unsent_generation != pool_generation())
+            unsent = (struct queue){0};
+        unsent_generation = pool_generation();
+        queue_append(&unsent, &batch->turn);
         batch->job.run = prepare_puts;
         pool_submit(&batch->job);
         pool_wake();
@@ -135,6 +155,14 @@ void call_hand_over(struct call *call)
 
 void batch_end(struct batch *batch)
 {
+    if (batch->is_put && batch->began_ns && batch->calls->request) {
+        FOR_EACH(struct item, each, before, &unsent)
+            if (each == &batch->turn) {
+                queue_remove(&unsent, before, each);
+                break;
+            }
+        send_prepared();
+    }
     if (batch->is_preparing && !pool_withdraw(&batch->job))
         while (batch->is_preparing)
             pool_await();

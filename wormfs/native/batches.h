@@ -25,6 +25,7 @@ struct call {
 
 struct batch {
     struct job job;
+    struct item turn; /* in the queue of puts that are not sent yet */
     bool is_put, is_preparing;
     uint32_t offset_bytes;   /* of gets */
     encode_function *encode; /* of puts: fills all chunks behind the first k. NULL: they are complete */

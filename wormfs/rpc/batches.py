@@ -10,15 +10,17 @@ from typing import Any, Self
 import trio
 
 from wormfs.codec.isal import Encoder
+from wormfs.core.errors import UnavailableError
 from wormfs.native import library
 from wormfs.rpc.frames import HEADER_BYTES, timeout_ms_of
 from wormfs.rpc.methods import Method
+from wormfs.rpc.patience import Patience
 from wormfs.rpc.peer import Peer
 from wormfs.rpc.stream_client import CallReply, Cancel, Done, StreamConnection
 from wormfs.system.alarms import Alarm
 
 type ChunkCall = tuple[Peer, bytes, memoryview]
-"""A node, the message of a request (of a put: without the checksums), and the memory that it sends or fills."""
+"""A node, a request (of a put: without the checksums), and the memory that it sends or fills."""
 type Answered = tuple[bytes, float]
 """The message of a reply, and the seconds until it came. The bytes of a get are checked."""
 
@@ -33,6 +35,7 @@ class CallBatch:
         self._method = method
         self._calls = calls
         self._limits_s = timeout_s, longest_s
+        self._reply_counts = [peer.reply_count for peer, _, _ in calls]
         self._alarm = Alarm()
         self._begun: list[tuple[StreamConnection, int]] = []  # and the id of each request
         self._is_get = False
@@ -82,17 +85,17 @@ class CallBatch:
                 live.cancel_prepared(request_id)
 
     async def wait(self, until_s: float) -> list[Answered | None]:
-        """Return when all calls have succeeded, when one has failed, or at `until_s`. Call it once.
+        """Return when all calls have succeeded, when one has failed, or by `until_s`. Call it once.
 
         None stands for a call that has not succeeded so far: see `take_over`.
         """
-        await self._alarm.wait(until_s)
+        await self._alarm.wait(min(until_s, Patience(self.began_s, *self._limits_s).look_s))
         found = self._native.replies()
         for (live, request_id), (peer, _, chunk), each in zip(self._begun, self._calls, found, strict=True):
             if each is not None:
                 del live.batched[request_id]
                 live.meter.received_bytes += HEADER_BYTES + len(each[0]) + self._is_get * len(chunk)
-                peer.reply_count += 1
+                peer.note_reply(self.began_s + each[1])
         return found
 
     def take_over(self, index: int, done: Done[CallReply[Any]]) -> Cancel:
@@ -100,4 +103,9 @@ class CallBatch:
         (live, request_id), (peer, _, chunk) = self._begun[index], self._calls[index]
         self._native.hand_over(index)
         into = [chunk] if self._is_get else []
-        return peer.adopt(live, self._method, request_id, done, into, self.began_s, *self._limits_s)
+        ended = peer.noting(done, self._limits_s[0], self._reply_counts[index])
+        try:
+            return live.adopt(self._method, request_id, ended, into, self.began_s, *self._limits_s)
+        except UnavailableError:
+            peer.mark_suspect()
+            raise

@@ -89,6 +89,7 @@ class Peer:
         """It has not answered the last echo in time; see `probe`."""
         self._probed_s = inf  # since when echoes are under way
         self.reply_count = 0
+        self.replied_s = -inf
         self._tries = 0  # to connect, in vain
         self._failed: UnavailableError | None = None
         self._direct_pause_s = self._direct_at_s = 0.0
@@ -276,7 +277,7 @@ class Peer:
             return await self.call(
                 method, request, timeout_s=timeout_s, data=data, into=into, longest_s=longest_s
             )
-        self.reply_count += 1
+        self.note_reply(trio.current_time())
         if (
             connection.is_relayed
             and connection is self._connection
@@ -309,7 +310,7 @@ class Peer:
         A task for each call would cost more than the call. So there is one only where `call` must wait for a
         connection, or has more rules to keep. Raises UnavailableError if no task can be started.
         """
-        live, ended = self._connection, self._noting(done, timeout_s)
+        live, ended = self._connection, self.noting(done, timeout_s, self.reply_count)
         if live is not None and not live.is_relayed:
             with suppress(WormError):  # nothing was sent, and `call` finds the same
                 if cancel := live.start(method, request, ended, timeout_s=timeout_s, **more):
@@ -317,36 +318,24 @@ class Peer:
         call = partial(self.call, method, request, timeout_s=timeout_s, repeatable=repeatable, **more)
         return self.start_task(call, done)
 
-    def adopt(
-        self,
-        live: StreamConnection,
-        method: Method[Any, Reply],
-        request_id: int,
-        done: Done[CallReply[Reply]],
-        into: Sequence[memoryview],
-        began_s: float,
-        timeout_s: float,
-        longest_s: float,
-    ) -> Cancel:
-        """As StreamConnection.adopt, on one of this node's connections."""
-        ended = self._noting(done, timeout_s)
-        try:
-            return live.adopt(method, request_id, ended, into, began_s, timeout_s, longest_s)
-        except UnavailableError:
-            self.mark_suspect()
-            raise
-
-    def _noting(self, done: Done[CallReply[Reply]], timeout_s: float) -> Done[CallReply[Reply]]:
-        """As `done`, after noting what the result says about the node."""
-        reply_count = self.reply_count
+    def noting(
+        self, done: Done[CallReply[Reply]], timeout_s: float, reply_count: int
+    ) -> Done[CallReply[Reply]]:
+        """As `done`, after noting what the result says about the node. `reply_count`: at its start."""
 
         def ended(result: CallReply[Reply] | WormError) -> None:
             if isinstance(result, UnavailableError):
                 self._note_unavailable(result, timeout_s, reply_count)
-            self.reply_count += isinstance(result, CallReply)
+            elif isinstance(result, CallReply):
+                self.note_reply(trio.current_time())
             done(result)
 
         return ended
+
+    def note_reply(self, at_s: float) -> None:
+        """The node has answered a call at this time."""
+        self.reply_count += 1
+        self.replied_s = max(self.replied_s, at_s)
 
     def start_task[T](self, call: Callable[[], Awaitable[T]], done: Done[T]) -> Cancel:
         """As `start`, for a `call` that stops using its buffers as soon as it is cancelled."""

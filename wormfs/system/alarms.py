@@ -66,7 +66,7 @@ class _AlarmClock:
             self._swept_count = len(heap)
         alarm.number = next(self._numbers)
         heappush(heap, (until_s, alarm.number, alarm))
-        if until_s < self._scope.deadline:
+        if until_s < self._scope.deadline:  # noqa: PLR1730 - to set it is the costly part
             self._scope.deadline = until_s
 
     async def _run(self) -> NoReturn:

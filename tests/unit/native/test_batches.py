@@ -19,10 +19,11 @@ from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.codec.checksums import block_checksums
 from wormfs.codec.erasure import get_codec
-from wormfs.core.errors import DiskError
+from wormfs.core.errors import DiskError, TooFewChunksError
 from wormfs.native import library
 from wormfs.rpc import methods as m
 from wormfs.rpc import stream_server
+from wormfs.rpc.frames import parse_header
 from wormfs.rpc.link import FrameLink
 from wormfs.rpc.native_link import use_threads
 from wormfs.rpc.registry import Answer, Registry
@@ -64,7 +65,8 @@ class Cluster:
             context.connection.end()
             await trio.sleep_forever()
         try:
-            await (self.gates[disk].wait() if disk in self.gates else trio.lowlevel.checkpoint())
+            if disk in self.gates:
+                await self.gates[disk].wait()
         except trio.Cancelled:
             self.cancelled[disk] += 1
             raise
@@ -97,7 +99,9 @@ class Cluster:
 
     def assert_stored(self):
         stripe = self.stripe
-        disks, chunks, sums = zip(*(self.chunks[stripe.stripe_id, j] for j in range(stripe.k + stripe.m)))
+        disks, chunks, sums = zip(
+            *(self.chunks[stripe.stripe_id, j] for j in range(stripe.k + stripe.m)), strict=True
+        )
         parity = [bytearray(len(chunks[0])) for _ in range(stripe.m)]
         get_codec(stripe.codec, stripe.k, stripe.m).encode(chunks[: stripe.k], parity)
         assert b"".join(chunks[: stripe.k]).rstrip(b"\0") == DATA
@@ -111,7 +115,7 @@ class Cluster:
 @pytest.fixture
 def started(monkeypatch):
     @asynccontextmanager
-    async def start(**options):
+    async def start(disks_of_node=1, **options):
         async def admit(sock, _):
             return sock, ROOT
 
@@ -130,7 +134,7 @@ def started(monkeypatch):
             known = cluster_pb2.ClusterMap(version=1)
             for number in range(1, 9):
                 known.nodes.add(number=number, addresses=addresses, online=True)
-                known.disks.add(number=number, node=number)
+                known.disks.add(number=number, node=1 + (number - 1) // disks_of_node)
             settings = ClientOptions(**{"local_reads": False, "hedge_s": 60, "straggler_s": 60, **options})
             peers = cluster.peers = PeerTable([], nursery, settings)
             peers.learn(known)
@@ -210,6 +214,36 @@ async def test_a_read_hedges_a_chunk_that_is_late(started):
         cluster.gates[2] = trio.Event()
         assert await cluster.read() == DATA
         await until(lambda: cluster.cancelled[2], "the node hears of it")
+
+
+async def test_a_call_keeps_its_deadline_and_a_node_is_not_blamed_for_one_of_its_disks(started):
+    async with started(disks_of_node=2, chunk_read_s=0.5, hedge_s=0.4) as cluster:
+        await cluster.write()
+        cluster.gates = dict.fromkeys((2, 5, 6), trio.Event())
+        with pytest.raises(TooFewChunksError, match="no answer to GetChunk"):
+            await cluster.read()
+        assert [cluster.peers.peer_of_disk(disk).suspect for disk in (2, 3, 5)] == [False, False, True]
+
+
+async def test_puts_leave_in_their_order_although_a_later_one_is_prepared_first():
+    near, node = pair()
+    async with node, running(FrameLink(near), is_server=False) as link:
+        for withdrawn in (None, 0, 1):
+            lengths = [32 * MIB, 32 * MIB, 64]
+            batches = [
+                library.Batch(1, 1, [(link.native, number, b"")], [bytes(length)], None, None)
+                for number, length in enumerate(lengths)
+            ]
+            if withdrawn is not None:
+                batches[withdrawn].close()
+            numbers = []
+            while 2 not in numbers:
+                header = parse_header(await receive_exactly(node, 32), 0)
+                await receive_exactly(node, header.message_bytes + header.data_bytes)
+                numbers.append(header.request_id)
+            assert numbers in ([0, 1, 2], [each for each in range(3) if each != withdrawn])
+            for each in batches:
+                each.close()
 
 
 async def test_a_cancelled_read_leaves_its_buffer_alone(started):

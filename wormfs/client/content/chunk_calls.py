@@ -142,7 +142,7 @@ def batch_of_puts(
     timeout_s: float,
     longest_s: float,
 ) -> CallBatch | None:
-    """As `batch_of_gets`, for all chunks. The threads compute the checksums, and with `encoder` the parity."""
+    """As `batch_of_gets`, for all chunks. The threads add the checksums, and with `encoder` the parity."""
     calls = _for_chunks(peer_of_disk, request, disks, dict(enumerate(chunks)))
     return CallBatch.begin(CHUNKS_PUT_CHUNK, calls, timeout_s=timeout_s, longest_s=longest_s, encoder=encoder)
 

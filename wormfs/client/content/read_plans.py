@@ -128,7 +128,7 @@ class ReadPlans:
                 self._cache.ended(fetch.entry, has_failed=not received_bytes)
                 if received_bytes:
                     fetch.blocks.connection.meter.received_bytes += received_bytes
-                    fetch.peer.reply_count += 1
+                    fetch.peer.note_reply(fetch.deadline_s - self._hedge_s + took_s)
                     self._reader.end(plan.state, fetch.run, [fetch.segment])
             self._ended(unique, plan.length_bytes if is_answered else 0, took_s)
 

@@ -45,9 +45,9 @@ class Stragglers:
         self._stored_s = stored_s
         self._needed = needed
         self._durable = 0
-        self._replies: dict[Peer, int] = {}  # of each node, at the first look
         self._sent: dict[Peer, tuple[int, int]] = {}  # `sent_bytes` at the last look, and after this stripe
         self._began_s = self._moved_s = began_s
+        self._first_look_s = first_look_s(began_s, straggler_s)
         self._until_s = inf
         self._alarm = Alarm()
 
@@ -72,7 +72,7 @@ class Stragglers:
 
     async def wait(self) -> None:
         """Return when all puts have ended, or when those in `waiting` are to be given up."""
-        next_s = first_look_s(self._began_s, self._straggler_s)
+        next_s = self._first_look_s
         while self.waiting and not await self._alarm.wait(next_s) and self.waiting:
             now_s = trio.current_time()
             if now_s >= self._until_s or (left_s := self._left_s()) <= 0:
@@ -88,9 +88,8 @@ class Stragglers:
         for peer in set(peers.values()):
             if self._is_sending(peer):
                 self._moved_s = trio.current_time()
-            self._replies.setdefault(peer, peer.reply_count)
         is_one_server = len(set(peers.values())) == 1
-        is_busy = is_one_server and any(peer.reply_count > self._replies[peer] for peer in peers.values())
+        is_busy = is_one_server and any(peer.replied_s > self._first_look_s for peer in peers.values())
         are_few = 2 * len(peers) <= len(self._stripe.disks) or is_one_server
         # The traffic to a hosted node may be that of its relay.
         is_excused = any(disk in self._needed or peer.owner for disk, peer in peers.items())

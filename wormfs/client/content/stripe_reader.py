@@ -6,7 +6,7 @@ from the same range of any k others. Of copies, and of parity, those in the clie
 
 import logging
 from collections.abc import Iterator
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -43,7 +43,7 @@ from wormfs.core.lru import LruDict
 from wormfs.core.model.encryption import coded_length_bytes
 from wormfs.core.model.stripes import split_range
 from wormfs.core.types import ChunkKey
-from wormfs.rpc.batches import CallBatch
+from wormfs.rpc.batches import Answered, CallBatch
 from wormfs.rpc.native_link import has_threads
 from wormfs.rpc.stream_client import Cancel
 from wormfs.rpc.v1 import types_pb2
@@ -74,6 +74,20 @@ class _Gather:
     is_plain: bool = True  # it fetches only the wanted chunks, and none has failed
     scratch: list[bytearray] = field(default_factory=list)  # for chunks that were not wanted
     changed: Alarm = field(default_factory=Alarm)
+
+    def take_over(
+        self, batch: CallBatch, replies: list[Answered | None], wanted: dict[int, memoryview]
+    ) -> None:
+        for position, (chunk, out) in enumerate(wanted.items()):
+            if (reply := replies[position]) is not None:
+                self.have[chunk], self.last_took_s = out, max(self.last_took_s, reply[1])
+                continue
+            request = get_request(self.inode, self.stripe, chunk, self.start, self.length)
+            done = checking(request, out, partial(self.note_ended, chunk, out))
+            try:
+                self.running[chunk] = batch.take_over(position, done)
+            except WormError as error:
+                self.problems[chunk] = error
 
     def note_ended(self, chunk: int, out: memoryview, result: object) -> None:
         del self.running[chunk]
@@ -176,23 +190,15 @@ class StripeReader:
         self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]
     ) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()
-        began_s = trio.current_time()
-        with self._batch_for(inode, stripe, start, length, wanted) or nullcontext() as batch:
-            replies = await batch.wait(began_s + self._options.hedge_s) if batch else []
-            if replies and None not in replies:
-                return
-            gather = _Gather(inode, stripe, start, length, began_s)
-            for position, (j, out) in enumerate(wanted.items()) if batch else ():
-                if (reply := replies[position]) is not None:
-                    gather.have[j], gather.last_took_s = out, max(gather.last_took_s, reply[1])
-                    continue
-                request = get_request(inode, stripe, j, start, length)
-                done = checking(request, out, partial(gather.note_ended, j, out))
-                try:
-                    gather.running[j] = batch.take_over(position, done)
-                except WormError as error:
-                    gather.problems[j] = error
-            await self._complete(gather, wanted)
+        if (batch := self._batch_for(inode, stripe, start, length, wanted)) is None:
+            await self._complete(_Gather(inode, stripe, start, length, trio.current_time()), wanted)
+            return
+        with batch:
+            replies = await batch.wait(batch.began_s + self._options.hedge_s)
+            if None in replies:
+                gather = _Gather(inode, stripe, start, length, batch.began_s)
+                gather.take_over(batch, replies, wanted)
+                await self._complete(gather, wanted)
 
     def _batch_for(
         self, inode: int, stripe: types_pb2.Stripe, start: int, length: int, wanted: dict[int, memoryview]

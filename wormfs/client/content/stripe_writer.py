@@ -329,12 +329,16 @@ class StripeWriter:
         parity = memoryview(parity_buffer)
         chunks = codec.chunks_in(view, parity)
 
-        failures = _Failures()
+        failures, encode = _Failures(), partial(compute_if_long, data_end, partial(_encode, codec, chunks))
+        in_threads = (
+            has_threads() and not attempt.assemble and (codec.encoder or codec.makes_copies or not codec.m)
+        )
+        checksums = None if in_threads else await encode()  # now, so that a convoy keeps its order
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
             is_long = 2 * stripe.length_bytes > size_bytes
             server = self._server_parity.server_for(stripe) if is_long and attempt.may_go_whole else None
-            if server or attempt.assemble or not await self._put_in_threads(attempt, codec, chunks, failures):
-                checksums = await compute_if_long(data_end, partial(_encode, codec, chunks))
+            if server or checksums or not await self._put_in_threads(attempt, codec, chunks, failures):
+                checksums = checksums or await encode()
                 puts = [self._request(attempt, index, each) for index, each in enumerate(checksums)]
                 if not await self._put_whole(attempt, server, puts, view, failures):
                     await self._put_each(attempt, puts, chunks, failures)
@@ -356,8 +360,6 @@ class StripeWriter:
     ) -> bool:
         """Let the data threads encode the stripe and put its chunks. False: nothing was sent."""
         disks, peers = list(attempt.stripe.disks), self._peers
-        if not has_threads() or (codec.m and not codec.makes_copies and codec.encoder is None):
-            return False
         if not all(map(peers.knows_disk, disks)):
             return False
         request, limit_s = self._request(attempt, 0, b""), self._options.chunk_write_s
