@@ -33,6 +33,8 @@ _PADDING_MAX_BYTES = 256  # with the byte that has its length
 _WINDOW_UPDATE_BYTES = 13
 _RECORD_OVERHEAD_BYTES = 22  # of TLS 1.3
 _RECORD_OVERHEAD_MAX_BYTES = 29  # of TLS 1.2
+_SACK_BYTES = 12
+"""A segment that is sent again may get this TCP option. It must still fit, or two packets would leave."""
 _FRAME = struct.Struct("!IBI")  # length in 24 bits and type, flags, stream
 _MESSAGE = struct.Struct("!BI")  # gRPC's prefix: compressed, length
 
@@ -139,7 +141,7 @@ class DirectLink:
             return 0
         segment_bytes = self._tcp.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
         overhead_bytes = 0 if self._sock is self._tcp else _RECORD_OVERHEAD_MAX_BYTES
-        size = segment_bytes - overhead_bytes - sum(map(len, frames))
+        size = segment_bytes - _SACK_BYTES - overhead_bytes - sum(map(len, frames))
         return size if 0 < size <= min(_PADDING_MAX_BYTES, self._window_bytes) else 0
 
     async def _send(self, rest: memoryview) -> None:

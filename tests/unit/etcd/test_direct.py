@@ -51,7 +51,7 @@ async def test_probes_fill_one_segment_whatever_the_connection_owes(single, monk
         return link
 
     async def noted(link, frames):
-        lengths.append(len(frames) + 29)  # with the overhead of a TLS record
+        lengths.append(len(frames) + 29 + 12)  # with the overhead of a TLS record, and a SACK option
         await send(link, frames)
 
     monkeypatch.setattr(DirectLink, "connect", over_ethernet)
