@@ -155,14 +155,8 @@ void call_hand_over(struct call *call)
 
 void batch_end(struct batch *batch)
 {
-    if (batch->is_put && batch->began_ns && batch->calls->request) {
-        FOR_EACH(struct item, each, before, &unsent)
-            if (each == &batch->turn) {
-                queue_remove(&unsent, before, each);
-                break;
-            }
+    if (queue_discard(&unsent, &batch->turn))
         send_prepared();
-    }
     if (batch->is_preparing && !pool_withdraw(&batch->job))
         while (batch->is_preparing)
             pool_await();

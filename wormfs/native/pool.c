@@ -52,6 +52,16 @@ void queue_remove(struct queue *queue, void *before, void *item)
     queue->count--;
 }
 
+bool queue_discard(struct queue *queue, void *item)
+{
+    FOR_EACH(struct item, each, before, queue)
+        if (each == item) {
+            queue_remove(queue, before, item);
+            return true;
+        }
+    return false;
+}
+
 void *queue_pop(struct queue *queue)
 {
     struct item *first = queue->first;
@@ -120,12 +130,7 @@ void pool_submit(struct job *job)
 
 bool pool_withdraw(struct job *job)
 {
-    FOR_EACH(struct job, each, before, &pool.jobs)
-        if (each == job) {
-            queue_remove(&pool.jobs, before, job);
-            return true;
-        }
-    return false;
+    return queue_discard(&pool.jobs, job);
 }
 
 /* Waits if there is no job. Returns false if nothing has happened for IDLE_MS. */

@@ -21,6 +21,8 @@ void queue_append(struct queue *queue, void *item);
 void *queue_pop(struct queue *queue);
 /* `before`: the item that precedes it, or NULL. */
 void queue_remove(struct queue *queue, void *before, void *item);
+/* Finds the item itself. False: it is not in the queue. */
+bool queue_discard(struct queue *queue, void *item);
 
 #define FOR_EACH(type, each, before, queue)                                                                          \
     for (type *before = NULL, *each = (void *)(queue)->first; each; before = each, each = (void *)((struct item *)before)->next)

@@ -409,11 +409,7 @@ void writer_close(struct writer *writer)
 {
     while (writer->awaited.count)
         give_up(queue_pop(&writer->awaited));
-    FOR_EACH(struct writer, each, before, &writer->server->writers)
-        if (each == writer) {
-            queue_remove(&writer->server->writers, before, writer);
-            break;
-        }
+    queue_discard(&writer->server->writers, writer);
     close(writer->signal);
     writer->signal = -1;
     unreference(writer);

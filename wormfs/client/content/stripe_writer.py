@@ -333,7 +333,7 @@ class StripeWriter:
         in_threads = (
             has_threads() and not attempt.assemble and (codec.encoder or codec.makes_copies or not codec.m)
         )
-        checksums = None if in_threads else await encode()  # now, so that a convoy keeps its order
+        checksums = None if in_threads else await encode()  # before the wait, so stripes leave in order
         async with self._convoy.joined(size_bytes) if stripe.length_bytes == size_bytes else nullcontext():
             is_long = 2 * stripe.length_bytes > size_bytes
             server = self._server_parity.server_for(stripe) if is_long and attempt.may_go_whole else None
