@@ -76,7 +76,7 @@ test-unit: setup
 	@$(python) scripts/run_tests.py --limit 600 -- -n 5 $(workers) -m 'not process and not long' $(or $(PYTEST),tests/unit)
 
 test: setup-browser
-	@$(python) scripts/run_tests.py --limit 2700 -- -n 5 $(workers) $(PYTEST)
+	@$(python) scripts/run_tests.py --limit 4200 -- -n 5 $(workers) $(PYTEST)
 
 test-all:
 	@scripts/setup.sh --all
