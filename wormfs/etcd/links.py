@@ -18,9 +18,10 @@ from wormfs.core.errors import WormError
 from wormfs.core.values.addresses import split_address
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, put
+from wormfs.system.ticks import TICK_S
 
 LOSES_LARGE = "its link loses large packets: check the MTU"
-PROBE_S = 0.4
+PROBE_S = TICK_S
 LIMIT_S = 3.0
 RECOVERY_S = 5.0
 """A link is sound again when it has lost no probe for this long."""

@@ -13,7 +13,7 @@ from wormfs.etcd.channel import CallFailedError, WatchStream
 from wormfs.etcd.endpoints import EtcdEndpoints
 from wormfs.etcd.types import EtcdEvents, event_of
 from wormfs.rpc.v1 import etcd_pb2
-from wormfs.system.ticks import on_tick
+from wormfs.system.ticks import sleep_to_tick
 
 log = logging.getLogger(__name__)
 
@@ -162,7 +162,7 @@ class EtcdWatch:
     async def _end_when_dead(self, stream: WatchStream) -> None:
         """Close a stream whose member, after a time of quiet, does not answer or has no leader."""
         while True:
-            await trio.sleep_until(on_tick(_QUIET_MAX_S))
+            await sleep_to_tick(_QUIET_MAX_S)
             try:
                 reply = await self._endpoints.status(stream.endpoint, _PROBE_TIMEOUT_S)
                 problem = "" if reply.leader else f"etcd at {stream.endpoint.address} knows no leader"

@@ -32,6 +32,8 @@ from wormfs.rpc.v1 import replication_pb2
 from wormfs.system.worker import NodeWorker
 
 ROUND_S = 1.0
+LISTED_S = 10.0
+"""The list of replicas is read before each trim, when other nodes or replicas report, and after this time."""
 COMPACT_S = 30.0
 BATCHES_AT_ONCE = 2_000
 """Keys deleted in one transaction: etcd answers nobody else meanwhile."""
@@ -89,6 +91,7 @@ class LogTrimmer:
         self.limits = limits or TrimLimits()  # may be changed at any time
         self._sizes: dict[int, int] = {}  # of the batches in etcd, by their last sequence
         self._compacted_to = self._compact_to = 0
+        self._listed: tuple[object, ...] = ()  # what the list of replicas was read for
         self._worker = NodeWorker(
             "etcd-trim",
             "deletes log entries that all replicas have",
@@ -114,11 +117,12 @@ class LogTrimmer:
 
         async def work() -> None:
             nonlocal loaded, compact_at_s
-            await self.look()
+            is_listed = await self.look()
             if not loaded:
                 await self.load()
                 loaded = True
-            await self.trim()
+            if is_listed:
+                await self.trim()
             if trio.current_time() >= compact_at_s:
                 compact_at_s = trio.current_time() + COMPACT_S
                 await self._compact()
@@ -135,14 +139,18 @@ class LogTrimmer:
             [compare_value(self._keys.epoch, self._epoch)], [put(self._keys.epoch, self._epoch)]
         )
 
-    async def look(self) -> None:
-        """Read which replicas there are, and note how far the master's own replica is."""
-        found = await self._client.range(self._keys.replicas, prefix_end(self._keys.replicas))
+    async def look(self) -> bool:
+        """Note how far the master's own replica is. True: the list of replicas was due, and has been read."""
         registered = set(self._members())
-        names = {replication_pb2.ReplicaRecord.FromString(kv.value).name for kv in found.kvs}
-        # A replica whose node never joined, or was forgotten, does not count.
-        self._table.set_known((names & registered) | {self._own()[0]})
+        stamp = registered, self._table.reporting(), trio.current_time() // LISTED_S
+        if is_due := stamp != self._listed or self._before_tail(sorted(self._sizes)) > 0:
+            found = await self._client.range(self._keys.replicas, prefix_end(self._keys.replicas))
+            names = {replication_pb2.ReplicaRecord.FromString(kv.value).name for kv in found.kvs}
+            # A replica whose node never joined, or was forgotten, does not count.
+            self._table.set_known((names & registered) | {self._own()[0]})
+            self._listed = stamp
         self._note_own()
+        return is_due
 
     def _note_own(self) -> None:
         own, applied, durable = self._own()
@@ -166,13 +174,13 @@ class LogTrimmer:
     def target(self) -> int:
         """The last entry that may leave etcd; 0 for none. It ends a batch, but never the last one."""
         lasts = sorted(self._sizes)
-        if len(lasts) < 2:
+        if len(lasts) < 2 or not (before_tail := self._before_tail(lasts)):
             return 0
         head = lasts[-1]
         held = min(self._table.held(self._table.needed), self._table.held_on_servers())
         if self.log_bytes > self.limits.patient_bytes:
             held = max(held, self._table.held(self._table.majority))
-        bound = min(self._before_tail(lasts), held, lasts[-2])
+        bound = min(before_tail, held, lasts[-2])
         for applied in self._table.applied():
             missing_bytes = sum(self._sizes[last] for last in lasts if last > applied)
             if missing_bytes <= self.limits.lag_bytes and applied < head:
@@ -181,6 +189,10 @@ class LogTrimmer:
 
     def _before_tail(self, lasts: Sequence[int]) -> int:
         """The end of the newest batch that is not in the tail."""
+        if not lasts or (
+            self.log_bytes <= self.limits.tail_bytes and lasts[-1] - lasts[0] < self.limits.tail_entries
+        ):
+            return 0
         kept_bytes = 0
         for last in reversed(lasts):
             kept_bytes += self._sizes[last]

@@ -241,14 +241,21 @@ def _unless_failing() -> Iterator[None]:
 
 def _etcd_needs(folder: Path, *, is_shared: bool) -> int:
     """The free space that a member needs: for its log, to defragment, and to grow beside the metadata."""
-    member = folder / "data" / "member"
-    used_bytes = _bytes_of(member.glob("*/*"))
+    member = f"{folder}/data/member"
+    used_bytes = _bytes_of([*_files_in(f"{member}/snap"), *_files_in(f"{member}/wal")])
     set_aside_bytes = min(ETCD_FOLDER_BYTES, shutil.disk_usage(folder).total // 2) if is_shared else 0
-    database_bytes = _bytes_of([member / "snap" / "db"])
+    database_bytes = _bytes_of([f"{member}/snap/db"])
     return max(ETCD_LOG_BYTES, set_aside_bytes - used_bytes, ETCD_LOG_BYTES // 2 + database_bytes)
 
 
-def _bytes_of(paths: Iterable[Path]) -> int:
+def _files_in(folder: str) -> list[str]:
+    try:
+        return [f"{folder}/{name}" for name in os.listdir(folder)]
+    except OSError:
+        return []
+
+
+def _bytes_of(paths: Iterable[Path | str]) -> int:
     total = 0
     for path in paths:
         with suppress(FileNotFoundError):

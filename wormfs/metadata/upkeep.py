@@ -43,7 +43,7 @@ COMMIT_INTERVAL_S = 1.0
 """With etcd, a master holds commands back during each commit, until etcd has all pending entries."""
 SYNC_INTERVAL_S = 0.5
 CARE_INTERVAL_S = 1.0
-WARM_INTERVAL_S = 1.0
+WARM_INTERVAL_S = 2.0
 CHECK_INTERVAL_S = 3600.0
 """How often to ask whether the checks of large files are due."""
 CARE_DESCRIPTORS = 16

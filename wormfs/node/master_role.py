@@ -70,6 +70,7 @@ from wormfs.workers.trash import TrashKeeper
 from wormfs.workers.usage import ClusterSavings
 
 SWEEP_S = 0.5
+TRUST_S = 5.0
 _PACED_BY = {
     "compaction": ("fold_after_s", "pack_after_s", "pack_inline_after_s"),
     "dedup": ("dedup_after_s",),
@@ -354,7 +355,7 @@ class MasterRole:
         nursery.start_soon(self._sweep)
         purpose = "records enrolled machines, and retires an old CA"
         trust = Worker("trust", purpose, log, level=logging.DEBUG, errors=(WormError, OSError))
-        nursery.start_soon(partial(trust.run, at_once=True), self._keep_trust, HEARTBEAT_S)
+        nursery.start_soon(partial(trust.run, at_once=True), self._keep_trust, TRUST_S)
 
     async def _check_stripes(self, cluster: Cluster) -> None:
         await cluster.master.wait_kept_entries()  # a stripe that is written anew must not come before them

@@ -39,11 +39,15 @@ from wormfs.node.trust.joining import was_admitted
 from wormfs.node.trust.lost_ca import refuse_lost_identity
 from wormfs.rpc.v1 import replication_pb2
 from wormfs.security.cluster_keys import ClusterKeys
+from wormfs.system.alarms import Alarm
+from wormfs.system.ticks import on_tick
 
 PAUSE_S = 0.3
 _PEERS_S = 2.0
 LEADER_CHECK_S = 2.0
 """The leader's key is read this often, even if the watch reports no change."""
+_WATCH_S = 10.0
+"""Then the watch begins anew, at the member that is the best one by then."""
 log = logging.getLogger(__name__)
 
 
@@ -209,26 +213,44 @@ class ReplicaRole:
             nursery.start_soon(registration.beat)
 
     async def _until_gone(self, leader: replication_pb2.LeaderRecord, revision: int) -> None:
-        silent = False
-        while not self._own.replica.has_lost_its_disk:
-            with trio.move_on_after(LEADER_CHECK_S):
-                try:
-                    with self._own.client.watch(self._own.keys.leader, start_revision=revision + 1) as watch:
-                        await watch.__anext__()
-                except (UnavailableError, StaleError) as error:
-                    log.debug("the leader is not watched now: %s", error.message)
+        silent, changed = False, Alarm()
+        has_news = False
+
+        async def watch() -> None:
+            nonlocal has_news
+            while True:
+                if await self._leader_may_have_changed(revision):
+                    has_news = True
+                    changed.wake()
                     await trio.sleep(PAUSE_S)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            while not self._own.replica.has_lost_its_disk:
+                if not has_news:
+                    await changed.wait(on_tick(LEADER_CHECK_S))
+                has_news = False
+                try:
+                    now, revision = await current_leader(self._own.client, self._own.keys)
+                except UnavailableError as error:  # no other node is elected meanwhile
+                    if not silent:
+                        self._nursery.start_soon(self._tell_silent, logging.INFO, error)
+                    silent = has_news = True
+                    await trio.sleep(PAUSE_S)
+                    continue
+                silent = False
+                if now != leader:
+                    break
+            nursery.cancel_scope.cancel()
+
+    async def _leader_may_have_changed(self, revision: int) -> bool:
+        with trio.move_on_after(_WATCH_S) as quiet:
             try:
-                now, revision = await current_leader(self._own.client, self._own.keys)
-            except UnavailableError as error:  # no other node is elected meanwhile
-                if not silent:
-                    self._nursery.start_soon(self._tell_silent, logging.INFO, error)
-                silent = True
-                await trio.sleep(PAUSE_S)
-                continue
-            silent = False
-            if now != leader:
-                return
+                with self._own.client.watch(self._own.keys.leader, start_revision=revision + 1) as watch:
+                    await watch.__anext__()
+            except (UnavailableError, StaleError) as error:
+                log.debug("the leader is not watched now: %s", error.message)
+        return not quiet.cancelled_caught
 
     async def say_goodbye(self) -> None:
         """Report this node's disks as offline to the master."""

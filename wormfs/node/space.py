@@ -16,7 +16,7 @@ from wormfs.system.worker import NodeWorker
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 0.5
+LOOK_S = 1.0
 
 
 def places_of(config: NodeConfig, fast: FastDisks) -> NodeFolders:

@@ -35,6 +35,7 @@ from wormfs.rpc.grpc_tls import check_version, server_credentials
 from wormfs.rpc.registry import Answer, Registry, RegistryEntry, RequestContext, only_cancelled, reported
 from wormfs.rpc.sockets import AddressError, parse_address
 from wormfs.security.credentials import TlsCredentials
+from wormfs.system.ticks import sleep_to_tick
 
 log = logging.getLogger(__name__)
 
@@ -84,8 +85,8 @@ async def serve_grpc(
         async with _serving(registry, bound, admission, closed, grace_s) as bound:
             task_status.started(bound)
             task_status = trio.TASK_STATUS_IGNORED
-            while admission.closed == closed:  # noqa: ASYNC110 - this changes once in a cluster's life
-                await trio.sleep(_CLOSED_CHECK_S)
+            while admission.closed == closed:  # this changes once in a cluster's life
+                await sleep_to_tick(_CLOSED_CHECK_S)
         log.info("gRPC on %s now %s", bound, "takes plain connections" if closed else "needs TLS")
 
 

@@ -25,7 +25,7 @@ from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.native_puts import NativePuts
 from wormfs.store.turns import Rank, Turns
 from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Deferred, Unflushed
-from wormfs.system.ticks import on_tick
+from wormfs.system.ticks import sleep_to_tick
 
 LARGE_BYTES: Final = 2 << 20
 """Only rounds of this size count."""
@@ -220,6 +220,7 @@ class WriteLane:
         if self._native is None and self._nursery is not None:
             with suppress(OSError):
                 self._native = NativePuts(server, self._disk, self._unflushed, placed, defers=defers)
+                self._nursery.start_soon(self._serve_threads, self._native)
                 self._nursery.start_soon(self._watch_threads, self._native)
 
     def end_threads_puts(self) -> list[int]:
@@ -316,15 +317,22 @@ class WriteLane:
         if self._native and self._native.collect():
             self._synced.wake.set()
 
+    async def _serve_threads(self, native: NativePuts) -> None:
+        while True:
+            await native.wait()
+            self._look_at_threads()
+
     async def _watch_threads(self, native: NativePuts) -> None:
         while True:
             if native.longest_write_s > self._timeout_s:
                 _fail_hanging(self._disk, self._timeout_s)
-            self._collect()
-            if self._deferred.oldest():  # they may wait for puts that the threads have dropped since
-                self._deferred.wake.set()
-            with trio.move_on_at(on_tick(_COLLECT_S)):
-                await native.wait()
+            self._look_at_threads()
+            await sleep_to_tick(_COLLECT_S)
+
+    def _look_at_threads(self) -> None:
+        self._collect()
+        if self._deferred.oldest():  # they may wait for puts that the threads have dropped since
+            self._deferred.wake.set()
 
     async def _place_deferred(self) -> None:
         queue = self._deferred

@@ -2,14 +2,21 @@
 
 import trio
 
+from wormfs.system.alarms import Alarm
+
 TICK_S = 0.5
-_OFTEN_S = 1.0
+_OFTEN_S = 5.0
 
 
 def on_tick(pause_s: float) -> float:
     """The end of a pause between two polls, which may be half a tick early or late.
 
-    Pauses shorter than a tick are not rounded. Nor are long ones, whose few wakeups cost nothing.
+    Very short pauses are not rounded. Nor are long ones, whose few wakeups cost nothing.
     """
-    until_s = trio.current_time() + pause_s
-    return round(until_s / TICK_S) * TICK_S if TICK_S <= pause_s <= _OFTEN_S else until_s
+    until_s, tick_s = trio.current_time() + pause_s, TICK_S if pause_s >= TICK_S else TICK_S / 2
+    return round(until_s / tick_s) * tick_s if TICK_S / 2 <= pause_s <= _OFTEN_S else until_s
+
+
+async def sleep_to_tick(pause_s: float) -> None:
+    """Pause between two polls."""
+    await Alarm().wait(on_tick(pause_s))

@@ -163,6 +163,20 @@ async def test_a_replica_that_lost_its_disks_or_is_silent_counts_no_more(
         assert await trimmer.trim() == 0
 
 
+async def test_a_replica_that_registers_counts_before_the_next_trim(nodes, table, monkeypatch):
+    monkeypatch.setattr(etcd_trim, "LISTED_S", 1e12)
+    node = nodes[0]
+    await name_replicas(node.client, node.keys, NAMES[:1])
+    async with node.leading() as machine:
+        trimmer = trimmer_of(node, machine.epoch, table)
+        assert [await trimmer.look() for _ in range(3)] == [True, True, False]  # the second: its own report
+        await name_replicas(node.client, node.keys)
+        await fill(machine, 5)
+        await sync(node)
+        await trimmer.load()
+        assert (await trimmer.look(), await trimmer.trim(), table.needed) == (True, 0, 3)
+
+
 async def test_a_new_master_asks_anew_before_it_trims(nodes: list[Node], clock: Clock) -> None:
     one, two, *_ = nodes
     await name_replicas(one.client, one.keys)

@@ -108,7 +108,7 @@ async def test_links_are_probed_in_turns_and_all_at_once_when_one_is_late(
     monkeypatch.setattr(links.LinkProbe, "_read_large", read_large)
     with trio.move_on_at(15):
         await health.run()
-    calm = [endpoint for at_s, endpoint in probed if 1 < at_s < 9]
+    calm = [endpoint for at_s, endpoint in probed if 1.1 < at_s < 9.1]
     assert (len(calm), len(set(calm[::2])), len(set(calm))) == (8 / links.PROBE_S, 1, 2)
     assert ended_s[0] - fault_s < links.PROBE_S + 1.35  # two races of 0.6 s, and the first sign of lateness
 

@@ -30,7 +30,7 @@ async def test_workers_that_begin_at_any_time_share_their_wakeups(autojump_clock
     assert {own[8] - own[0] for own in times_s.values()} == {8.0}
 
 
-@pytest.mark.parametrize("pause_s", [0.0, 0.01, 0.9 * TICK_S, 1.5, 600.0, inf])
+@pytest.mark.parametrize("pause_s", [0.0, 0.01, 0.4 * TICK_S, 6.0, 600.0, inf])
 async def test_short_pauses_and_long_ones_stay_exact(mock_clock, pause_s):
     mock_clock.jump(0.1)
     assert on_tick(pause_s) == 0.1 + pause_s

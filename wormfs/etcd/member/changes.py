@@ -108,9 +108,9 @@ async def member_states(metadata: MetadataConfig) -> list[MemberState]:
             members = await client.members()
         except UnavailableError as error:
             raise UnavailableError(await client.explained(error)) from None
-    # A member may report an address that works only on its own server, such as `localhost`.
-    addresses = [*options.endpoints, *(_address(url) for member in members for url in member.client_urls)]
-    async with EtcdClient(replace(options, endpoints=tuple(dict.fromkeys(addresses)))) as client:
+        # A member may report an address that works only on its own server, such as `localhost`.
+        addresses = [*options.endpoints, *(_address(url) for member in members for url in member.client_urls)]
+        client.use_endpoints(tuple(dict.fromkeys(addresses)))
         statuses = {status.endpoint: status for status in await client.status()}
     return sorted((_state_of(member, statuses) for member in members), key=lambda state: state.name)
 

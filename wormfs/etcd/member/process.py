@@ -46,7 +46,7 @@ _OF_MACHINE = re.compile(
     "no space left|quota exceeded|read-only file system|permission denied|not permitted|too many open files"
     "|out of memory|cannot allocate|newosproc|already in use|already locked|downgrade"
 )
-LOOK_S = 0.5
+LOOK_S = 2.0
 log = logging.getLogger(__name__)
 
 

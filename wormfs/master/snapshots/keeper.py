@@ -173,13 +173,12 @@ class SnapshotKeeper:
         sets, now_ns = self._machine.keeper.identity.snapshots.sets, self._machine.now_ns()
         turns_of = cache(lambda schedule: turns(parse_schedule(schedule), now_ns))
         self._idle = {share: each for share, each in self._idle.items() if each[0] is sets.get(share)}
-        shares = iter(
-            [
-                share
-                for share, own in sets.items()
-                if self._idle.get(share, (0, 0))[1] != turns_of(own.schedule)
-            ]
-        )
+        due = [
+            share for share, own in sets.items() if self._idle.get(share, (0, 0))[1] != turns_of(own.schedule)
+        ]
+        if not due:
+            return
+        shares = iter(due)
 
         async def follow_some() -> None:
             for share in shares:

@@ -20,13 +20,15 @@ from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import compare_absent, compare_value, put
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.rpc.v1 import replication_pb2
+from wormfs.system.alarms import Alarm
 from wormfs.system.clocks import boot_time_s
 from wormfs.system.disk_waits import DiskWaitWatch
+from wormfs.system.ticks import TICK_S, on_tick
 from wormfs.system.waits import Latch
 
 LEASE_TTL_S = 2
 """etcd's minimum with its default election timeout of one second."""
-RENEW_S = 0.4
+RENEW_S = TICK_S
 MARGIN_SHARE = 0.1
 """Share of the lease's time that stays unused, because clocks run at different rates."""
 GIVE_UP_S = 1.5
@@ -62,6 +64,8 @@ class Mastership:
         self._clock_s = clock_s
         self._attended_s = clock_s()  # when `keep` began its last renewal
         self._moved = trio.Event()
+        self._pause = Alarm()
+        self._until_late = trio.CancelScope()
 
     def is_sure(self) -> bool:
         """True if no other node can have become master yet."""
@@ -81,6 +85,7 @@ class Mastership:
         if not self.ended:
             self.ended = reason
             log.warning("this node is no longer master (epoch %d): %s", self.epoch, reason)
+        self._pause.wake()
         self._notify()
 
     def _notify(self) -> None:
@@ -96,18 +101,23 @@ class Mastership:
                 problem = await self._renew(LEASE_TTL_S / 2)
                 if problem and self._clock_s() > self._valid_until_s + GIVE_UP_S:
                     self.end(f"its lease in etcd cannot be renewed: {problem}", is_cut_off=True)
-                with trio.move_on_after(RENEW_S):
-                    await self._wait_ended()
+                if not self.ended:
+                    await self._pause.wait(on_tick(RENEW_S))
             nursery.cancel_scope.cancel()
 
     async def _renew_patiently(self) -> None:
         """A renewal waits for the commits under way. If all disks are slow, no member answers a quick try."""
         while True:
-            if (early_s := self._valid_until_s - LEASE_TTL_S / 2 - self._clock_s()) > 0:
-                await trio.sleep(max(early_s, _PAUSE_S))
+            if self._early_s() > 0:
+                with trio.move_on_after(max(self._early_s(), _PAUSE_S)) as self._until_late:
+                    await trio.sleep_forever()
             else:
                 await self._renew(_PATIENT_S)
                 await trio.sleep(_PAUSE_S)
+
+    def _early_s(self) -> float:
+        """The time until the lease is in danger."""
+        return self._valid_until_s - LEASE_TTL_S / 2 - self._clock_s()
 
     async def _renew(self, timeout_s: float) -> str:
         """Returns why etcd has not answered; empty if it has."""
@@ -117,6 +127,7 @@ class Mastership:
             log.debug("the mastership's lease was not renewed: %s", error.message)
             return error.message
         if is_alive:
+            self._until_late.deadline = trio.current_time() + self._early_s()
             self._notify()
         else:
             self.end("its lease in etcd has expired")
@@ -129,10 +140,6 @@ class Mastership:
         if left_s > 0:  # if two threads race here, either time is true
             self._valid_until_s = max(self._valid_until_s, sent_s + left_s * (1 - MARGIN_SHARE))
         return left_s > 0
-
-    async def _wait_ended(self) -> None:
-        while not self.ended:
-            await self._moved.wait()
 
     async def resign(self) -> None:
         """Give the lease back, so that another node need not wait for its end."""

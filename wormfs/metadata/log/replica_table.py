@@ -65,6 +65,10 @@ class ReplicaTable:
         while len(self._past) > 1 and self._past[1][0] <= now_s - LAG_S:
             self._past.popleft()
 
+    def reporting(self) -> set[str]:
+        """The names of all replicas that have reported, whether they are known or not."""
+        return set(self._heard)
+
     def _fresh(self) -> dict[str, _Heard]:
         limit_s = self._clock_s() - FRESH_S
         heard = self._heard

@@ -36,7 +36,7 @@ from wormfs.rpc.v1 import chunk_pb2, rebuild_pb2
 from wormfs.store.buffer_pool import HEADROOM_BYTES, BufferPool, ChunkBuffer
 from wormfs.store.chunk_listing import ChunkInfo
 from wormfs.store.chunk_store import ChunkStore
-from wormfs.system.ticks import on_tick
+from wormfs.system.ticks import sleep_to_tick
 
 WINDOW_S = 1.0
 _REMEMBERED_DELETES = 200_000
@@ -201,7 +201,7 @@ class ChunkService:
                 store.let_threads_write(threads.server, defers=self._is_trusted)
                 self._drain.on_stop = store.end_threads_puts
             threads.collect()
-            await trio.sleep_until(on_tick(WINDOW_S))
+            await sleep_to_tick(WINDOW_S)
 
     def _note_served(self, method: m.Method[Any, Any], count: int, length_bytes: int) -> None:
         if method is m.CHUNKS_GET_CHUNK:

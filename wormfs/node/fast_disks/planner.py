@@ -37,7 +37,7 @@ from wormfs.system.hardware import hardware_of
 from wormfs.system.mount_table import read_mounts
 from wormfs.system.worker import NodeWorker
 
-LOOK_S = 0.5
+LOOK_S = 1.0
 RETRY_MIN_S = 60.0
 RETRY_MAX_S = 3600.0
 """The pause before a fast disk that has failed is tried again doubles between these."""

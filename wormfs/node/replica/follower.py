@@ -22,11 +22,12 @@ from wormfs.rpc import methods as m
 from wormfs.rpc.dialing import open_connection
 from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import replication_pb2 as pb
-from wormfs.system.ticks import on_tick
+from wormfs.system.alarms import Alarm
+from wormfs.system.ticks import on_tick, sleep_to_tick
 
 PAUSE_S = 1.0
 GAP_PAUSE_S = 0.05
-ACKNOWLEDGE_S = 0.5
+ACKNOWLEDGE_S = 1.0
 ACKNOWLEDGE_BYTES = 4 << 20
 """After this much was applied, the next acknowledgement is sent without waiting."""
 CONNECT_S = 2.0
@@ -66,7 +67,7 @@ class Follower:
         self._gap = False
         self._wake = trio.Event()
         self._applied_bytes = 0
-        self._much_applied = trio.Event()
+        self._much_applied = Alarm()
 
     async def run(self) -> NoReturn:
         """Follow until cancelled. Raises DataLossError for an entry that cannot be applied."""
@@ -150,7 +151,7 @@ class Follower:
         await self._replica.apply_in_turns(events.first_sequence, events.entries)
         self._applied_bytes += size_bytes
         if self._applied_bytes > ACKNOWLEDGE_BYTES:
-            self._much_applied.set()
+            self._much_applied.wake()
 
     # --- acknowledging ------------------------------------------------------------------------
 
@@ -160,7 +161,6 @@ class Follower:
         """Report to the master which entries this replica has, until that fails. Raises UnavailableError."""
         while True:
             self._applied_bytes = 0
-            self._much_applied = trio.Event()
             request = pb.AcknowledgeRequest(
                 name=self._name,
                 applied_sequence=applied(),
@@ -178,8 +178,10 @@ class Follower:
                 if self._replica.keeper.needs_peer:  # catching up fetches a checkpoint then
                     self._gap = True
                     self._wake.set()
-            with trio.move_on_at(on_tick(ACKNOWLEDGE_S)):
-                await self._much_applied.wait()
+            if not following:  # `hold` may run beside the stream
+                await sleep_to_tick(ACKNOWLEDGE_S)
+            elif self._applied_bytes <= ACKNOWLEDGE_BYTES:
+                await self._much_applied.wait(on_tick(ACKNOWLEDGE_S))
 
     async def hold(self, sequence: int) -> None:
         """Make the master keep the entries behind `sequence` in etcd, within limits, until cancelled."""
