@@ -204,6 +204,7 @@ class ReplicaRole:
         async with trio.open_nursery() as nursery:
             if self._own.is_named:
                 nursery.start_soon(follower.run)
+            await self._own.health.wait_sound()  # else it would get new stripes, and their writers would wait
             await registration.join(nursery)
             if not self._own.is_named:  # its reports would count as those of its namesake
                 await self._own.name()

@@ -90,6 +90,32 @@ async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, 
     health.mastership.end.assert_called_once()
 
 
+async def test_a_server_that_loses_large_packets_joins_no_master_until_its_link_is_sound(
+    tmp_path, monkeypatch, autojump_clock
+):
+    async def read_large(_):
+        await trio.sleep(60 if 10 < trio.current_time() < 30 else 0.002)
+
+    async def join(_):
+        joined_s.append(trio.current_time())
+
+    role, joined_s = replica_role.ReplicaRole(MagicMock()), []
+    health = EtcdHealth(settings(tmp_path, free_endpoints(3), 0), MagicMock(), EtcdKeys("test"), None)
+    role._own, role._nursery = AsyncMock(health=health), None
+    monkeypatch.setattr(health, "_sample", AsyncMock())
+    monkeypatch.setattr(links, "packet_bytes", AsyncMock(return_value=1500))
+    monkeypatch.setattr(links.LinkProbe, "_prepare", AsyncMock())
+    monkeypatch.setattr(links.LinkProbe, "small", AsyncMock())
+    monkeypatch.setattr(links.LinkProbe, "_read_large", read_large)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(health.run)
+        for at_s in (5, 13, 50):
+            await trio.sleep_until(at_s)
+            await role._belong(AsyncMock(join=join), AsyncMock())
+        nursery.cancel_scope.cancel()
+    assert joined_s == [5, pytest.approx(30 + links.RECOVERY_S, abs=1.5), 50]
+
+
 @pytest.mark.parametrize("fault_s", [10.0, 10.15, 10.3, 10.45, 10.6])
 async def test_links_are_probed_in_turns_and_all_at_once_when_one_is_late(
     tmp_path, monkeypatch, autojump_clock, fault_s

@@ -24,6 +24,7 @@ from wormfs.etcd.types import EtcdStatus, put
 from wormfs.metadata.log.election import Mastership
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.settings.node import MetadataConfig
+from wormfs.system.ticks import sleep_to_tick
 from wormfs.system.worker import NodeWorker
 
 _AGAIN_S = 15.0
@@ -73,6 +74,7 @@ class EtcdHealth:
         self._probers: list[NodeWorker] = []
         self._spare_count = len(metadata.endpoints) - quorum(len(metadata.endpoints))
         self._disks = SlowDisks(len(metadata.endpoints))
+        self._is_at_fault = False  # this server loses large packets
         self._watching.cancel()
 
     @property
@@ -82,6 +84,13 @@ class EtcdHealth:
             sum(link.loses_large or link.outcome is ProbeOutcome.SILENT for link in self._links)
             > self._spare_count
         )
+
+    async def wait_sound(self) -> None:
+        """Wait while this server is known to lose large packets."""
+        if self._is_at_fault:
+            log.warning("this server loses large packets, so it does not join the master yet: check its MTU")
+        while self._is_at_fault:
+            await sleep_to_tick(PROBE_S)
 
     def complaints(self) -> dict[str, str]:
         """What is wrong with each sick member, by its endpoint."""
@@ -148,7 +157,9 @@ class EtcdHealth:
     async def _probe(self, link: LinkProbe) -> None:
         await link.probe(self._probe_others)
         self._publish()
+        self._is_at_fault &= sum(each.loses_large for each in self._links) > self._spare_count
         if sum(each.keeps_losing for each in self._links) > self._spare_count:
+            self._is_at_fault = True
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resign)
                 await self._stop_leader()
