@@ -70,6 +70,7 @@ from wormfs.rpc.registry import (
 )
 from wormfs.rpc.sockets import Listener, address_of, listen
 from wormfs.system import descriptors
+from wormfs.system.alarms import Alarm
 
 __all__ = [
     "Answer",
@@ -94,7 +95,8 @@ _GATHER_S = 0.002
 """While a client streams notices, the reader pauses so long between reads. To wake for each notice would cost
 both sides more than the notice itself."""
 _STREAK_GATHERS, _STREAK_MAX, _STREAK_PER_REQUEST = 16, 32, 4
-"""A notice adds 1 to the streak, and a request takes 4: its client may wait, and a pause would delay it."""
+"""A notice adds 1 to the streak, and a request takes 4: its client may wait, and a pause would delay it.
+A pause that has not gathered several notices was one more wakeup, and ends the streak."""
 _ACCEPT_PAUSE_S = 0.1
 _OF_ONE_CLIENT_MAX = 128
 """Connections with the same identity: a client must not take all descriptors of the node, or its memory."""
@@ -155,6 +157,7 @@ class ServerConnection:
         self._nursery: trio.Nursery | None = None
         self._turn_began = 0.0
         self._streak = 0
+        self._has_paused = False  # since the last notices
 
     def speak_for(self, principal: Principal) -> None:
         """See Connection."""
@@ -281,11 +284,12 @@ class ServerConnection:
         self._registry.timings[entry.method.short_name].add(perf_counter() - began_s)
         if method not in STREAMED:
             return frame
-        self._streak = min(_STREAK_MAX, self._streak + len(messages))
+        was_in_vain, self._has_paused = self._has_paused and len(messages) == 1, False
+        self._streak = 0 if was_in_vain else min(_STREAK_MAX, self._streak + len(messages))
         frame = frame or self._link.poll_socket()  # the client did not wait, so it has often sent more
         if frame is None and self._streak >= _STREAK_GATHERS and self._link.is_idle:
-            await trio.sleep(_GATHER_S)
-            frame = self._link.poll_socket()
+            await Alarm().wait(trio.current_time() + _GATHER_S)
+            frame, self._has_paused = self._link.poll_socket(), True
         return frame
 
     def _too_much(self, data_bytes: int) -> bool:

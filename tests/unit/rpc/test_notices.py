@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from wormfs.core.auth.access import EVERYTHING, Principal
+from wormfs.rpc import stream_server
 from wormfs.rpc.link import FrameLink
 from wormfs.rpc.methods import METADATA_SYNC, METADATA_TELL_OWN
 from wormfs.rpc.stream_client import StreamConnection
@@ -51,6 +52,20 @@ async def test_a_stream_of_notices_is_served_in_batches_and_in_order(autojump_cl
         await client.call(METADATA_SYNC, metadata_pb2.SyncRequest(), timeout_s=1)
     assert [number for batch in batches for number in batch] == list(range(200))
     assert len(batches) < 40
+
+
+async def test_notices_that_come_slowly_are_rarely_awaited_with_a_pause(autojump_clock, monkeypatch):
+    async def wait(alarm, until_s):
+        pauses.append(until_s)
+        await trio.sleep_until(until_s)
+
+    batches, pauses = [], []
+    monkeypatch.setattr(stream_server.Alarm, "wait", wait)
+    async with connected(batches) as client:
+        for number in range(200):
+            notify(client, number)
+            await trio.sleep(0.005)
+    assert (len(batches), len(pauses)) == (200, 200 // 17)
 
 
 async def test_a_client_that_syncs_after_few_notices_never_waits(autojump_clock):
