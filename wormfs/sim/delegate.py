@@ -17,6 +17,7 @@ from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated import operations
 from wormfs.client.master import holders, pack_files
 from wormfs.client.master.delegated_commands import Place
+from wormfs.client.master.command_ranges import SplitRange
 from wormfs.client.master.pack_files import LongFile, PackFile
 from wormfs.core.leases.table import LeaseTable, Recall
 from wormfs.core.limits import DELEGATED_PART_MAX_BYTES, EXCLUSIVE_PAGE_MAX, INLINE_MAX_BYTES
@@ -59,7 +60,7 @@ class DelegateMount(SmallFilesMount):
         send = commands.send
 
         def send_noted(
-            requests: Sequence[metadata_pb2.TellOwnRequest],
+            requests: Sequence[tuple[metadata_pb2.TellOwnRequest, Sequence[SplitRange]]],
             inodes: list[int],
             now_s: float,
             place: Place | None,
@@ -68,7 +69,7 @@ class DelegateMount(SmallFilesMount):
         ) -> bool:
             if not send(requests, inodes, now_s, place, file, long_file):
                 return False
-            request = requests[-1]
+            request, _ = requests[-1]
             self._keys[trio.lowlevel.current_task()] = request.session_id, request.commands[0].operation
             self._moments += [self._history.begin_sync()] * len(requests)
             self.delegated_count += 1

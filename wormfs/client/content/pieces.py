@@ -222,6 +222,8 @@ class DirtyStripe:
 
     def joined(self) -> bytes:
         """All dirty bytes, without their gaps."""
+        if self.buffer is None:
+            return b"".join(map(_DATA, self.pieces))  # a lone piece is not copied
         return b"".join([span for _, span in self.spans()])
 
     def held_ranges(self) -> list[tuple[int, int]]:

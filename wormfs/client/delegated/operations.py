@@ -25,6 +25,7 @@ from wormfs.client.content.shared_packs import PackBatcher
 from wormfs.client.delegated.closed_files import ClosedStripes
 from wormfs.client.delegated.grants import Grants
 from wormfs.client.leases.open_files import OpenFiles
+from wormfs.client.master.command_ranges import SplitRange, split_off_data
 from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.holders import HolderTable
 from wormfs.client.master.pack_files import LongFile, PackFile, PackKind
@@ -45,9 +46,11 @@ from wormfs.core.namespace.renaming import RENAME_WHITEOUT, decide_rename
 from wormfs.core.state import At, Decision, State, Touch
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.rpc.inline_ranges import inline_checksum
-from wormfs.rpc.v1 import metadata_pb2
+from wormfs.rpc.v1 import metadata_pb2, types_pb2
 
 T = TypeVar("T")
+_RANGES = "ranges"
+"""Among the fields of a command for a pack: its inline ranges, which stay outside of the message."""
 
 
 class DelegatedOperations:
@@ -279,15 +282,13 @@ class DelegatedOperations:
     ) -> list[dict[str, Any]]:
         """The commands that commit a file's last range. Several only if a pack may take their bytes."""
         fields = {"inode": state.inode, "size_bytes": state.size_bytes, "mtime_ns": state.local_mtime_ns}
+        if not for_pack:
+            return [{"commit_write": fields | {"extents": self._inline_ranges(state, index, pieces)}}]
         count = DELEGATED_PART_MAX_BYTES // INLINE_MAX_BYTES
-        parts = [pieces[at : at + count] for at in range(0, len(pieces), count)] if for_pack else [pieces]
-        return [
-            {
-                "commit_write": fields | {"extents": self._inline_ranges(state, index, part)},
-                "for_pack": for_pack,
-            }
-            for part in parts
+        parts = [
+            self._split_ranges(state, index, pieces[at : at + count]) for at in range(0, len(pieces), count)
         ]
+        return [{"commit_write": fields, "for_pack": True, _RANGES: part} for part in parts]
 
     def _inline_ranges(self, state: InodeState, index: int, pieces: list[Piece]) -> list[Any]:
         share, base_bytes = state.attributes.share, index * state.stripe_size_bytes
@@ -301,6 +302,12 @@ class DelegatedOperations:
                 for piece in pieces
             ]
         return list(encrypted_ranges(self._keys.newest(share), state, [(index, piece) for piece in pieces]))
+
+    def _split_ranges(self, state: InodeState, index: int, pieces: list[Piece]) -> list[SplitRange]:
+        ranges = self._inline_ranges(state, index, pieces)
+        if not self._keys.is_plain(state.attributes.share):
+            return list(map(split_off_data, ranges))
+        return [SplitRange(data=fields.pop("data"), extent=types_pb2.Extent(**fields)) for fields in ranges]
 
     # --- long files -----------------------------------------------------------------------------
 
@@ -436,8 +443,9 @@ class DelegatedOperations:
                 return False
         requests = []
         for command in commands:
-            requests.append(metadata_pb2.TellOwnRequest())
-            requests[-1].commands.add(time_ns=time_ns, touched=touched, **command)
+            request = metadata_pb2.TellOwnRequest()
+            requests.append((request, command.pop(_RANGES, ())))
+            request.commands.add(time_ns=time_ns, touched=touched, **command)
             if "made" in command:
                 touched.append(command["made"])
         return self._commands.send(requests, touched, now_s, self._held.place(touched[-1]), file, long_file)

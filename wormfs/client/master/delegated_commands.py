@@ -18,6 +18,7 @@ import trio
 
 from wormfs.client.journal.commands import KeptDelegated
 from wormfs.client.journal.records import Journal
+from wormfs.client.master.command_ranges import SplitRange, serialized_with
 from wormfs.client.master.holders import Hold, HolderTable, all_safe
 from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
@@ -219,7 +220,7 @@ class DelegatedCommands:
 
     def send(
         self,
-        requests: Sequence[metadata_pb2.TellOwnRequest],
+        requests: Sequence[tuple[metadata_pb2.TellOwnRequest, Sequence[SplitRange]]],
         inodes: list[int],
         now_s: float,
         place: Place | None,
@@ -228,8 +229,8 @@ class DelegatedCommands:
     ) -> bool:
         """Number and send the commands of one change of `inodes`. False: none will ever be performed.
 
-        Each request has one command; only a long file needs several. `place`: the name for the log, if a
-        command is lost and has no name in it. `file`: the bytes in the commands, for a pack.
+        Each request has one command; only a long file needs several. A command for a pack has its ranges
+        beside it, and `file` has all their bytes. `place`: the name for the log, if a lost command has none.
         `long_file`: the stripes in the first command.
         """
         if self._connection is None:
@@ -238,16 +239,16 @@ class DelegatedCommands:
             self._acknowledged = self._operations.acknowledged
         payloads, notices = {}, []
         hold = None if file is None else self._hold_for(file)
-        for request in requests:
+        for request, ranges in requests:
             request.session_id, request.acknowledged = self._link.session_id, self._acknowledged
             command = request.commands[0]
             operation = command.operation = self._operations.begin()
             self._root.outward_delegated(command)
-            payload = payloads[operation] = request.SerializeToString()
+            payload = payloads[operation] = serialized_with(request, ranges)
             if self._kept is not None:
                 self._kept.add(command, payload, self.seen_sequence, self.grant)
             if hold is not None and command.for_pack:
-                hold.take_bytes(command)
+                hold.take_bytes(command, ranges)
                 payload = request.SerializeToString()
             notices.append(payload)
         try:

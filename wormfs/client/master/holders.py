@@ -15,6 +15,7 @@ from typing import Any
 
 import trio
 
+from wormfs.client.master.command_ranges import SplitRange
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.core.backoff import Backoff
@@ -115,20 +116,17 @@ class Hold:
         """The holder has answered, and the file is not released."""
         self._is_released = False
 
-    def take_bytes(self, command: metadata_pb2.OwnCommand) -> None:
-        """Replace the extents in the file's next command by their names."""
+    def take_bytes(self, command: metadata_pb2.OwnCommand, ranges: Iterable[SplitRange]) -> None:
+        """Name the file's next ranges in a command, which lacks them."""
         held = command.held
         held.node, held.secret, held.number = self.holder.number, self.holder.holders.secret, self.number
         held.offset_bytes = self._taken_bytes
-        for extent in command.commit_write.extents:
-            data = extent.data
-            extent.ClearField("data")
+        for extent, data in ranges:
             held.extents.append(extent)
             held.lengths_bytes.append(len(data))
             self._taken_bytes += len(data)
             if extent.sealed_bytes:
                 self._encrypted.append(data)
-        command.commit_write.ClearField("extents")
 
     @property
     def is_plain(self) -> bool:
