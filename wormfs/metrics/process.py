@@ -13,8 +13,8 @@ import trio
 from wormfs.core.timings import Timing
 from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.v1 import monitoring_pb2 as pb
-from wormfs.system.ticks import TICK_S, on_tick
 
+TICK_S = 0.25
 RECENT_S = 2.0
 
 
@@ -30,8 +30,8 @@ class ProcessFigures:
     async def run(self) -> NoReturn:
         """Measure how late a sleeping task wakes up, until cancelled."""
         while True:
-            due_s = on_tick(TICK_S)
-            await trio.sleep_until(due_s)  # an Alarm would wake it among the polls of that tick
+            due_s = trio.current_time() + TICK_S
+            await trio.sleep_until(due_s)
             lag_s = max(0.0, trio.current_time() - due_s)
             self.lag.add(lag_s)
             self._recent_lags_s.append(lag_s)

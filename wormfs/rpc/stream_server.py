@@ -96,7 +96,7 @@ _GATHER_S = 0.002
 both sides more than the notice itself."""
 _STREAK_GATHERS, _STREAK_MAX, _STREAK_PER_REQUEST = 16, 32, 4
 """A notice adds 1 to the streak, and a request takes 4: its client may wait, and a pause would delay it.
-A pause that has not gathered several notices was one more wakeup, and ends the streak."""
+A pause that gathered only one notice cost an extra wakeup, so it ends the streak."""
 _ACCEPT_PAUSE_S = 0.1
 _OF_ONE_CLIENT_MAX = 128
 """Connections with the same identity: a client must not take all descriptors of the node, or its memory."""

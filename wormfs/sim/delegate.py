@@ -16,8 +16,8 @@ from wormfs.client.content.flush_plan import SmallForm, plan_new_file
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.delegated import operations
 from wormfs.client.master import holders, pack_files
-from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.command_ranges import SplitRange
+from wormfs.client.master.delegated_commands import Place
 from wormfs.client.master.pack_files import LongFile, PackFile
 from wormfs.core.leases.table import LeaseTable, Recall
 from wormfs.core.limits import DELEGATED_PART_MAX_BYTES, EXCLUSIVE_PAGE_MAX, INLINE_MAX_BYTES
