@@ -13,6 +13,7 @@ import trio
 from wormfs.core.timings import Timing
 from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.v1 import monitoring_pb2 as pb
+from wormfs.system.alarms import Alarm
 
 TICK_S = 0.25
 RECENT_S = 2.0
@@ -31,7 +32,7 @@ class ProcessFigures:
         """Measure how late a sleeping task wakes up, until cancelled."""
         while True:
             due_s = trio.current_time() + TICK_S
-            await trio.sleep_until(due_s)
+            await Alarm().wait(due_s)  # not on the ticks, or it would miss the stalls that polls cause
             lag_s = max(0.0, trio.current_time() - due_s)
             self.lag.add(lag_s)
             self._recent_lags_s.append(lag_s)

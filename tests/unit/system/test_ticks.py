@@ -7,6 +7,7 @@ from math import inf
 import pytest
 import trio
 
+from wormfs.metrics.process import ProcessFigures
 from wormfs.system.ticks import TICK_S, on_tick
 from wormfs.system.worker import Worker, seconds_of
 
@@ -47,3 +48,12 @@ async def test_a_worker_with_a_schedule_never_wakes_early(autojump_clock, every_
     times_s, worker = [], Worker("", "", logging.getLogger())
     await worker.run(round_, every_s)
     assert [b - a for a, b in pairwise(times_s)] == pytest.approx([seconds_of(every_s) + 0.003] * 4)
+
+
+async def test_the_lag_of_the_event_loop_shows_a_poll_that_blocks(autojump_clock):
+    figures = ProcessFigures({})
+    with trio.move_on_after(10):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(figures.run)
+            await Worker("", "", logging.getLogger()).run(lambda: autojump_clock.jump(0.45), 1.0)
+    assert figures.activity(0, 0).loop_lag_s >= 0.2

@@ -23,12 +23,12 @@ from wormfs.rpc.v1 import replication_pb2
 from wormfs.system.alarms import Alarm
 from wormfs.system.clocks import boot_time_s
 from wormfs.system.disk_waits import DiskWaitWatch
-from wormfs.system.ticks import TICK_S, on_tick
 from wormfs.system.waits import Latch
 
 LEASE_TTL_S = 2
 """etcd's minimum with its default election timeout of one second."""
-RENEW_S = TICK_S
+RENEW_S = 0.4
+"""Not on the ticks: a poll that blocks would always begin when the lease is oldest."""
 MARGIN_SHARE = 0.1
 """Share of the lease's time that stays unused, because clocks run at different rates."""
 GIVE_UP_S = 1.5
@@ -102,7 +102,7 @@ class Mastership:
                 if problem and self._clock_s() > self._valid_until_s + GIVE_UP_S:
                     self.end(f"its lease in etcd cannot be renewed: {problem}", is_cut_off=True)
                 if not self.ended:
-                    await self._pause.wait(on_tick(RENEW_S))
+                    await self._pause.wait(trio.current_time() + RENEW_S)
             nursery.cancel_scope.cancel()
 
     async def _renew_patiently(self) -> None:
