@@ -30,7 +30,7 @@ _STATUS_IN_WORDS = re.compile(r"rpc error: code = (?P<code>\w+) desc = (?P<detai
 class EtcdWatch:
     """Changes of a key or range, in order and without gaps, from a revision on: an async iterator.
 
-    When a member dies, hangs (noticed within 2.5 s) or has no leader, the watch moves to another one. It
+    When a member dies, hangs (noticed within 3 s) or has no leader, the watch moves to another one. It
     tries for ever: bound the wait with a cancel scope. A cancelled wait loses no change. Raises
     NotPermittedError; UnavailableError when the client is closed; StaleError when the next revision was
     compacted. That can happen while this range does not change: read the range again, and watch from its
@@ -160,7 +160,7 @@ class EtcdWatch:
             log.info("watches work again, at etcd's %s", stream.endpoint.address)
 
     async def _end_when_dead(self, stream: WatchStream) -> None:
-        """Close a stream whose member, after a time of quiet, does not answer or has no leader."""
+        """Close a quiet stream whose member does not answer, has no leader or is avoided."""
         while True:
             await sleep_to_tick(_QUIET_MAX_S)
             try:
@@ -168,6 +168,8 @@ class EtcdWatch:
                 problem = "" if reply.leader else f"etcd at {stream.endpoint.address} knows no leader"
             except (CallFailedError, WormError) as error:
                 problem = str(error)
+            if stream.endpoint.address in self._endpoints.avoided - {self._endpoints.best().address}:
+                problem = problem or f"etcd at {stream.endpoint.address} is asked last"
             if problem:
                 log.debug("a quiet watch is ended: %s", problem)
                 stream.close()

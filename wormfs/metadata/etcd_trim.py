@@ -33,7 +33,8 @@ from wormfs.system.worker import NodeWorker
 
 ROUND_S = 1.0
 LISTED_S = 10.0
-"""The list of replicas is read before each trim, when other nodes or replicas report, and after this time."""
+"""The list of replicas is read after this time, before each trim, and when the set of nodes or of reporting
+replicas has changed."""
 COMPACT_S = 30.0
 BATCHES_AT_ONCE = 2_000
 """Keys deleted in one transaction: etcd answers nobody else meanwhile."""

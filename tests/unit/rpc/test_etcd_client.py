@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from tests.support.clusters.etcd_members import EtcdMembers, make_certificates
+from tests.support.waiting import until
 from wormfs.core.errors import (
     ConfigError,
     DeadlineError,
@@ -363,6 +364,22 @@ async def test_a_watch_survives_the_kill_of_its_member(three: EtcdMembers) -> No
             assert told(await next_events(watch)) == [(PUT, b"killed", b"1")]
             await put_until_done(writer, b"killed", b"2")
             assert told(await next_events(watch)) == [(PUT, b"killed", b"2")]
+
+
+async def test_a_quiet_watch_leaves_a_member_that_is_avoided(three):
+    async with EtcdClient(options(three)) as client:
+        revision, first = await put_one(client, b"avoided", b"0"), client._endpoints.best()
+        with client.watch(b"avoided", start_revision=revision) as watch:
+            await next_events(watch)
+
+            async def change_when_moved():
+                await until(lambda: watch._stream and watch._stream.endpoint is not first, "the watch moves")
+                await put_one(client, b"avoided", b"1")
+
+            client.avoid([first.address])
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(change_when_moved)
+                assert told(await next_events(watch)) == [(PUT, b"avoided", b"1")]
 
 
 async def test_a_watch_leaves_a_member_that_hangs(three: EtcdMembers) -> None:

@@ -66,8 +66,9 @@ class ReplicaTable:
             self._past.popleft()
 
     def reporting(self) -> set[str]:
-        """The names of all replicas that have reported, whether they are known or not."""
-        return set(self._heard)
+        """The names of all replicas that have reported lately, whether they are known or not."""
+        limit_s = self._clock_s() - FRESH_S
+        return {name for name, heard in self._heard.items() if heard.at_s >= limit_s}
 
     def _fresh(self) -> dict[str, _Heard]:
         limit_s = self._clock_s() - FRESH_S
