@@ -47,7 +47,7 @@ _PEERS_S = 2.0
 LEADER_CHECK_S = 2.0
 """The leader's key is read this often, even if the watch reports no change."""
 _WATCH_S = 10.0
-"""Then the watch begins anew, at the member that is the best one by then."""
+"""After this long without a change the watch begins anew, so it returns to this server's own member."""
 log = logging.getLogger(__name__)
 
 
@@ -204,7 +204,7 @@ class ReplicaRole:
         async with trio.open_nursery() as nursery:
             if self._own.is_named:
                 nursery.start_soon(follower.run)
-            await self._own.health.wait_sound()  # else it would get new stripes, and their writers would wait
+            await self._own.health.wait_sound()  # else writers would wait for it right after the failover
             await registration.join(nursery)
             if not self._own.is_named:  # its reports would count as those of its namesake
                 await self._own.name()

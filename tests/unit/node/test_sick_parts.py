@@ -90,11 +90,12 @@ async def test_the_master_resigns_only_after_two_lost_probes_in_a_row(tmp_path, 
     health.mastership.end.assert_called_once()
 
 
-async def test_a_server_that_loses_large_packets_joins_no_master_until_its_link_is_sound(
-    tmp_path, monkeypatch, autojump_clock
+@pytest.mark.parametrize(("sound_s", "joins_s"), [(18, 18 + links.RECOVERY_S), (40, 13 + 15)])
+async def test_a_server_that_loses_large_packets_joins_the_next_master_late(
+    tmp_path, monkeypatch, autojump_clock, sound_s, joins_s
 ):
     async def read_large(_):
-        await trio.sleep(60 if 10 < trio.current_time() < 30 else 0.002)
+        await trio.sleep(60 if 10 < trio.current_time() < sound_s else 0.002)
 
     async def join(_):
         joined_s.append(trio.current_time())
@@ -113,7 +114,7 @@ async def test_a_server_that_loses_large_packets_joins_no_master_until_its_link_
             await trio.sleep_until(at_s)
             await role._belong(AsyncMock(join=join), AsyncMock())
         nursery.cancel_scope.cancel()
-    assert joined_s == [5, pytest.approx(30 + links.RECOVERY_S, abs=1.5), 50]
+    assert joined_s == [5, pytest.approx(joins_s, abs=1.5), 50]
 
 
 @pytest.mark.parametrize("fault_s", [10.0, 10.15, 10.3, 10.45, 10.6])

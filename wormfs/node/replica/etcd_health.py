@@ -30,6 +30,7 @@ from wormfs.system.worker import NodeWorker
 _AGAIN_S = 15.0
 """The least time between two resignations, or two stops of the member: all servers may have the fault."""
 _ELECTION_S = 5.0
+_STAYS_OUT_S = 15.0
 _HANGS_S = 0.9
 _NOTICE_S = 5
 _CALL_S = 0.3
@@ -86,11 +87,15 @@ class EtcdHealth:
         )
 
     async def wait_sound(self) -> None:
-        """Wait while this server is known to lose large packets."""
+        """Wait while this server is known to lose large packets, for a limited time.
+
+        The fault may concern only the network of etcd, and then clients need this node's disks.
+        """
         if self._is_at_fault:
             log.warning("this server loses large packets, so it does not join the master yet: check its MTU")
-        while self._is_at_fault:
-            await sleep_to_tick(PROBE_S)
+        with trio.move_on_after(_STAYS_OUT_S):
+            while self._is_at_fault:
+                await sleep_to_tick(PROBE_S)
 
     def complaints(self) -> dict[str, str]:
         """What is wrong with each sick member, by its endpoint."""
