@@ -15,7 +15,7 @@ help:
 	@echo 'make demo      a six-node cluster on this machine, shown working (3 minutes)'
 	@echo 'make demo-cluster  the same on etcd: its metadata master is killed in the middle of a copy'
 	@echo 'make test-unit  the unit tests that start no process (under 2 minutes)'
-	@echo 'make test      the tests, with one short round of every promise (15 to 30 minutes)'
+	@echo 'make test      the tests, with one short round of every promise (15 to 55 minutes)'
 	@echo 'make test-all  all rounds of all tests (an hour or more)'
 	@echo 'make check     ruff, mypy --strict, import-linter, stale stubs'
 	@echo 'make docs      the manual as a site with search, in build/site'
