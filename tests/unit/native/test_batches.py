@@ -3,6 +3,7 @@
 from collections import Counter
 from contextlib import asynccontextmanager
 from functools import partial
+from math import inf
 from random import Random
 
 import pytest
@@ -143,6 +144,8 @@ def started(monkeypatch):
             cluster.writer = StripeWriter(peers, cluster, BytesPool(0), settings)
             cluster.reader = StripeReader(peers, BytesPool(0), settings)
             yield cluster
+            # A late chunk has its node probed in the background, and that echo is a call, too.
+            await until(lambda: all(peer._probed_s == inf for peer in peers.all()), "the probes end")
             assert not cluster.is_busy()
             nursery.cancel_scope.cancel()
 
