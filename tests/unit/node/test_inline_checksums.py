@@ -2,6 +2,7 @@
 
 import io
 import os
+from copy import copy
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -134,9 +135,11 @@ async def test_a_snapshot_keeps_the_checksum(tmp_path):
 
 
 def flip_messages(messages):
-    for each in messages:
+    """In copies: with a cold cache the master decides a request twice, and would flip the bit back."""
+    copies = list(map(copy, messages))
+    for each in copies:
         each.data = flipped(each.data)
-    return messages
+    return copies
 
 
 async def test_a_reader_refuses_what_has_changed_on_its_way(tmp_path, monkeypatch):
@@ -167,7 +170,9 @@ async def test_nothing_is_copied_that_has_changed_on_its_way(tmp_path, monkeypat
         await world.check()
 
 
-async def test_the_master_refuses_what_has_changed_on_its_way(tmp_path, monkeypatch):
+@pytest.mark.parametrize("is_cold", [False, True])
+async def test_the_master_refuses_what_has_changed_on_its_way(tmp_path, monkeypatch, is_cold):
+    monkeypatch.setattr("wormfs.metadata.machine.machine.is_cold", lambda: is_cold)
     async with space_world(tmp_path) as world:
         handle = await world.one.open(await world.make(DATA), os.O_WRONLY)
         await world.one.sync()
