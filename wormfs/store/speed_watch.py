@@ -8,6 +8,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import sub
 from statistics import median_low
 
 import trio
@@ -50,7 +51,9 @@ class _Samples:
             return
         writes_hang = writes.busy_s > SAMPLE_S / 2 and not writes.done_s
         done_s = max(slow_disks.SEEK_S, 0 if writes_hang else reads.done_s + writes.done_s)
-        self.last = max(1.0, max(reads.busy_s, writes.busy_s) / done_s)
+        # Reads can delay writes only while they run, so the rest of the time is that of the writes alone.
+        of_writes = (writes.busy_s - reads.busy_s) / max(slow_disks.SEEK_S, writes.done_s)
+        self.last = max(1.0, max(reads.busy_s, writes.busy_s) / done_s, of_writes)
         self._values.append(1.0 if is_saturated else self.last)
         self.disk.slowness = median_low(self._values)
 
@@ -61,9 +64,10 @@ class _Samples:
         self._completed, self._taken_s = now, trio.current_time()
         if before is None or now is None or (self.is_written and now.writes == before.writes):
             return False
-        count = now.reads + now.writes - before.reads - before.writes
-        length_bytes = now.length_bytes - before.length_bytes
-        return slow_disks.expected_s(count, length_bytes) >= passed_s / 2
+        new = block_devices.Completed(*map(sub, now, before))
+        # An SSD whose writes are slow may still read quickly, and such reads hold no write up.
+        reads_s = min(slow_disks.expected_s(new.reads, new.read_bytes), new.read_s)
+        return reads_s + slow_disks.expected_s(new.writes, new.length_bytes - new.read_bytes) >= passed_s / 2
 
     @property
     def looks_slow(self) -> bool:

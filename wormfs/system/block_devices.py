@@ -16,16 +16,19 @@ class Completed(NamedTuple):
     reads: int
     writes: int
     length_bytes: int
+    read_bytes: int = 0  # a part of `length_bytes`
+    read_s: float = 0.0  # the sum of the times of all reads
 
 
 def completed(device: int) -> Completed | None:
     """`device`: st_dev. None if that is no block device, as with btrfs and ZFS. Never waits for the disk."""
     try:
         with open(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat", "rb", buffering=0) as file:
-            reads, _, read_sectors, _, writes, _, written_sectors, *_ = map(int, file.read().split())
+            reads, _, read_sectors, read_ms, writes, _, written_sectors, *_ = map(int, file.read().split())
     except OSError, ValueError:
         return None
-    return Completed(reads, writes, (read_sectors + written_sectors) * _SECTOR_BYTES)
+    read_bytes = read_sectors * _SECTOR_BYTES
+    return Completed(reads, writes, read_bytes + written_sectors * _SECTOR_BYTES, read_bytes, read_ms / 1000)
 
 
 class Drive(NamedTuple):

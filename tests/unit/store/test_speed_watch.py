@@ -92,6 +92,21 @@ async def test_no_disk_is_blamed(server: Server, autojump_clock: Clock, calls_s:
     assert not await server.slow_during(15)
 
 
+@pytest.mark.parametrize(("read_s", "pause_s", "slow"), [(0.005, 0.01, {2}), (0.025, 0.0, set())])
+async def test_reads_excuse_slow_writes_only_while_they_use_the_disk(
+    server, autojump_clock, nursery, read_s, pause_s, slow
+):
+    async def read():
+        while True:
+            with server.disks[1].reads.timing(expected_s(1)):
+                await trio.sleep(read_s)
+            await trio.sleep(pause_s)
+
+    server.calls_s[1] = 0.5
+    nursery.start_soon(read)
+    assert await server.slow_during(4) == slow
+
+
 async def test_a_disk_with_a_long_queue_is_not_slow(
     server: Server, autojump_clock: Clock, nursery: trio.Nursery
 ) -> None:
@@ -110,6 +125,17 @@ async def test_a_disk_that_other_programs_keep_busy_is_not_slow(
 ):
     def completed(_):
         return Completed(0, int(requests_s * trio.current_time()), int(bytes_s * trio.current_time()))
+
+    monkeypatch.setattr(block_devices, "completed", completed)
+    server.calls_s[1] = 0.5
+    assert bool(await server.slow_during(8)) == is_slow
+
+
+@pytest.mark.parametrize(("read_s", "is_slow"), [(0.0002, True), (0.01, False)])
+async def test_quick_reads_do_not_keep_a_device_busy(server, autojump_clock, monkeypatch, read_s, is_slow):
+    def completed(_):
+        count = int(100 * trio.current_time())
+        return Completed(count, count // 20, count << 20, count << 20, count * read_s)
 
     monkeypatch.setattr(block_devices, "completed", completed)
     server.calls_s[1] = 0.5
