@@ -48,7 +48,7 @@ class EtcdMethod[Reply: Message]:
     """A call of etcd's API. `repeatable`: doing it twice does no harm.
 
     `needs_leader`: a member that knows no leader refuses the call at once, and ends its streams.
-    `fills_packet`: see DirectLink.call.
+    `is_polled`: it is called often, and its reply is short. `fills_packet`: see DirectLink.call.
     """
 
     path: str
@@ -56,9 +56,12 @@ class EtcdMethod[Reply: Message]:
     repeatable: bool = True
     needs_leader: bool = True
     fills_packet: bool = False
+    is_polled: bool = False
 
 
-STATUS = EtcdMethod("/etcdserverpb.Maintenance/Status", etcd_pb2.EtcdStatusReply, needs_leader=False)
+STATUS = EtcdMethod(
+    "/etcdserverpb.Maintenance/Status", etcd_pb2.EtcdStatusReply, needs_leader=False, is_polled=True
+)
 WATCH = EtcdMethod("/etcdserverpb.Watch/Watch", etcd_pb2.EtcdWatchReply)
 
 _NEVER_SENT = ("failed to connect to all addresses", "DNS resolution failed")
@@ -171,6 +174,7 @@ class EtcdEndpoint:
         self._channel = self._open()
         self._direct: dict[DirectLink, bool] = {}  # and whether a call uses it
         self._direct_from_s = float("-inf")
+        self._answered_in: dict[str, trio.lowlevel.TrioToken] = {}  # the event loop, by a poll's path
 
     def _open(self) -> grpc.Channel:
         """The channel for the present TLS files. Older ones stay: calls may still run there."""
@@ -215,6 +219,20 @@ class EtcdEndpoint:
 
         After a cancellation, etcd may have done the request or not.
         """
+        if not method.is_polled:
+            return await self._call_by_grpcio(method, request, timeout_s, token)
+        # Only while polls succeed: grpcio knows sooner that a member is gone, and why it refuses.
+        loop, until_s, reply = trio.lowlevel.current_trio_token(), trio.current_time() + timeout_s, None
+        if self._answered_in.pop(method.path, None) is loop:
+            reply = await self.call_directly(method, request, timeout_s=timeout_s, token=token)
+        if reply is None:
+            reply = await self._call_by_grpcio(method, request, until_s - trio.current_time(), token)
+        self._answered_in[method.path] = loop
+        return reply
+
+    async def _call_by_grpcio(
+        self, method: EtcdMethod[Reply], request: Any, timeout_s: float, token: str
+    ) -> Reply:
         try:
             return await self._call_once(method, request, timeout_s, token)
         except CallFailedError as failure:
@@ -270,7 +288,9 @@ class EtcdEndpoint:
                 if not link.takes(len(raw)):
                     reply = b""
                     return None
-                headers = header_block(self.address, method.path, token, secure=bool(self.tls))
+                headers = header_block(
+                    self.address, method.path, token, secure=bool(self.tls), needs_leader=method.needs_leader
+                )
                 reply = await link.call(headers, raw, fills_packet=method.fills_packet)
                 return method.reply.FromString(reply)
             except DirectCallError, DecodeError:

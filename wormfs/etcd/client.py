@@ -54,9 +54,11 @@ _DISARM, _NO_SPACE = 2, 1  # see EtcdAlarmRequest
 # If a retry makes a second lease, nobody uses the first one, and it ends by itself.
 _LEASE_GRANT = EtcdMethod("/etcdserverpb.Lease/LeaseGrant", etcd_pb2.EtcdLeaseGrantReply)
 _LEASE_REVOKE = EtcdMethod("/etcdserverpb.Lease/LeaseRevoke", etcd_pb2.EtcdLeaseRevokeReply)
-_LEASE_RENEW = EtcdMethod("/etcdserverpb.Lease/LeaseKeepAlive", etcd_pb2.EtcdLeaseKeepAliveReply)
+_LEASE_RENEW = EtcdMethod(
+    "/etcdserverpb.Lease/LeaseKeepAlive", etcd_pb2.EtcdLeaseKeepAliveReply, is_polled=True
+)
 _MEMBER_LIST = EtcdMethod(
-    "/etcdserverpb.Cluster/MemberList", etcd_pb2.EtcdMemberListReply, needs_leader=False
+    "/etcdserverpb.Cluster/MemberList", etcd_pb2.EtcdMemberListReply, needs_leader=False, is_polled=True
 )
 _MEMBER_ADD = EtcdMethod("/etcdserverpb.Cluster/MemberAdd", etcd_pb2.EtcdMemberAddReply, repeatable=False)
 _MEMBER_REMOVE = EtcdMethod("/etcdserverpb.Cluster/MemberRemove", etcd_pb2.EtcdMemberRemoveReply)

@@ -1,4 +1,4 @@
-"""Short gRPC calls to one etcd member from the event loop, one at a time on a link: for the log's appends.
+"""Short gRPC calls to one etcd member from the event loop, one at a time on a link: for appends and polls.
 
 grpcio starts a thread for each call, and wakes the loop from there. That takes several times the processor
 time of this module. It speaks only the HTTP/2 (RFC 9113) that a successful call needs, and decodes no
@@ -58,8 +58,8 @@ def _text(value: str) -> bytes:
     return bytes(length) + raw
 
 
-@lru_cache(maxsize=16)
-def header_block(address: str, path: str, token: str, *, secure: bool) -> bytes:
+@lru_cache(maxsize=64)
+def header_block(address: str, path: str, token: str, *, secure: bool, needs_leader: bool = True) -> bytes:
     """The headers of a call, as literals that no table keeps."""
     headers = {
         ":method": "POST",
@@ -68,7 +68,7 @@ def header_block(address: str, path: str, token: str, *, secure: bool) -> bytes:
         ":authority": address,
         "content-type": "application/grpc",
         "te": "trailers",
-        "hasleader": "true",
+        **({"hasleader": "true"} if needs_leader else {}),
         **({"token": token} if token else {}),
     }
     return b"".join([b"\0" + _text(name) + _text(value) for name, value in headers.items()])

@@ -18,6 +18,7 @@ from wormfs.core.errors import WormError
 from wormfs.core.values.addresses import split_address
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, put
+from wormfs.system.alarms import Alarm
 from wormfs.system.ticks import TICK_S
 
 LOSES_LARGE = "its link loses large packets: check the MTU"
@@ -55,7 +56,7 @@ async def race(
 
     `large` and `small` may raise WormError.
     """
-    outcome, began_s = ProbeOutcome.SILENT, trio.current_time()
+    outcome, began_s, pause = ProbeOutcome.SILENT, trio.current_time(), Alarm()
 
     async def overtake() -> None:
         nonlocal outcome
@@ -63,7 +64,8 @@ async def race(
         with suppress(WormError):
             while count < _SMALL_COUNT or trio.current_time() - began_s < _LATE_FACTOR * slowest_s:
                 sent_s = trio.current_time() + _SMALL_PAUSE_S  # a stall of this process counts too
-                await trio.sleep_until(sent_s)
+                if await pause.wait(sent_s):
+                    return
                 on_late()
                 await small()
                 count, slowest_s = count + 1, max(slowest_s, trio.current_time() - sent_s)
@@ -75,7 +77,10 @@ async def race(
         with trio.move_on_after(LIMIT_S), suppress(WormError):
             await large()
             outcome = ProbeOutcome.PASSED
-        nursery.cancel_scope.cancel()
+        if pause.number:  # as nearly always; a cancellation would cost as much as the probe
+            pause.wake()
+        else:
+            nursery.cancel_scope.cancel()
     return outcome
 
 

@@ -124,3 +124,24 @@ async def test_with_tls_a_lone_window_update_wakes_no_call(tmp_path, through_grp
             assert WINDOW_UPDATE_BYTES not in [of_call[0] for of_call in reads]
             with pytest.raises(Exception, match="key is not provided"):
                 await client.quick_txn([], [put(b"", b"x")], [], timeout_s=20)
+
+
+async def test_polls_avoid_grpcio_while_they_succeed(tmp_path, monkeypatch):
+    paths, call = [], EtcdEndpoint._call_once
+
+    async def noted(endpoint, method, *arguments):
+        paths.append(method.path.rpartition("/")[2])
+        return await call(endpoint, method, *arguments)
+
+    with EtcdMembers(tmp_path) as members:
+        client = EtcdClient(options(members))
+        lease = await client.grant_lease(60, timeout_s=20)
+        monkeypatch.setattr(EtcdEndpoint, "_call_once", noted)
+        for _ in range(5):
+            assert await client.renew_lease(lease.id, timeout_s=20) == 60
+            assert not (await client.status(timeout_s=20))[0].problem
+        assert await client.renew_lease(lease.id + 1, timeout_s=20) == 0
+        assert paths == ["LeaseKeepAlive", "Status"]
+    async with client:
+        assert (await client.status(timeout_s=20))[0].problem
+    assert paths[2:] == ["Status"]
