@@ -23,7 +23,8 @@ FOR_BOUND_MACHINES = {
     # Four are about the caller's own session only: CloseSession, RecallDone, Sync, and GetShareKeys, which
     # leaves out other shares. For the rest master/share_gate.py checks all inodes that are named.
     "Metadata": "AcquireLock AcquireWriteLease AllocateStripes ChangeLocks CloseFiles CloseSession "
-    "AppendSlices CommitWrite FindLock GetAttr GetFileMap GetShareKeys GetXattr Link ListXattrs Lookup "
+    "AppendSlices CommitSyncs CommitWrite FindLock GetAttr GetFileMap GetShareKeys GetXattr Link "
+    "ListXattrs Lookup "
     "MakeNode OpenFile OpenSession PunchHole ReadDir ReadLink ReadTree RecallDone RemoveDir "
     "RemoveXattr Rename RenewSession SetAttr SetXattr ShareRange StatFs Sync TellReads "
     "ReadChanges TakeCredit TellUnsaved TellUsed Unlink RemoveDirIf RenameIf UnlinkIf Publish "

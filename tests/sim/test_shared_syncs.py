@@ -8,8 +8,10 @@ import trio
 
 from tests.sim.test_hard_mounts import dirty, read, simulate
 from wormfs.client.master.kept_entries import KeptEntries
+from wormfs.client.master.shared_syncs import AT_ONCE
 from wormfs.core.limits import ROOT_INODE
 from wormfs.metadata.log.etcd import CROWD
+from wormfs.metadata.state.checks import digest
 from wormfs.rpc.stream_server import ServerConnection
 from wormfs.rpc.v1.event_pb2 import LogEntry
 from wormfs.sim.etcd import NAME as ETCD
@@ -24,6 +26,14 @@ def master_of(site):
 
 def log_of(site):
     return master_of(site).replica.keeper.source
+
+
+def written_since(site, sequence):
+    """The inode of each commit in the log."""
+    events = [
+        each for record in log_of(site).read(sequence) for each in LogEntry.FromString(record.payload).events
+    ]
+    return [each.file_written.inode for each in events if each.HasField("file_written")]
 
 
 def block(writer, turn):
@@ -83,11 +93,15 @@ def test_writers_share_transactions_and_need_no_tasks_and_no_kept_entries(mount_
         with counted() as counts:
             async with trio.open_nursery() as nursery:
                 start_writers(site, nursery, files, Counter())
-        assert log.last_sequence - entries == WRITERS * ROUNDS
+        assert len(written_since(site, entries)) == WRITERS * ROUNDS
+        assert (log.last_sequence - entries) * (CROWD if mount_count == 1 else 1) <= WRITERS * ROUNDS
         assert (log.batch_count - transactions) * CROWD <= WRITERS * ROUNDS
         assert counts["tasks"] < WRITERS  # of the nodes' own requests
         assert counts["kept"] == 0
         await check_contents(site)
+        await trio.sleep(3)
+        states = [node.replica.keeper.state for node in site.nodes]
+        assert len({(each.head.applied, digest(each)) for each in states}) == 1
 
     simulate(story, seed)
 
@@ -104,11 +118,16 @@ def test_waiting_syncs_are_done_once_after_a_fault(fault, etcd_has_them):
         async with trio.open_nursery() as nursery:
             start_writers(site, nursery, files, synced, rounds=1)
             await trio.sleep(0.5)
-            assert (len(log.waiters), synced) == (WRITERS, Counter())
+            requests = 2 * (AT_ONCE + 1)
+            assert (len(written_since(site, before)), len(log.waiters), synced) == (
+                WRITERS,
+                requests,
+                Counter(),
+            )
             if fault == "connection":
                 fs.session.link.give_up_connection()
                 await trio.sleep(0.1)
-                assert len(log.waiters) == WRITERS // 2
+                assert len(log.waiters) == requests // 2
             elif fault == "deposed":
                 await trio.sleep(10)
                 assert len(log.waiters) == 0
@@ -116,16 +135,40 @@ def test_waiting_syncs_are_done_once_after_a_fault(fault, etcd_has_them):
                 master.crash(power=fault == "power")
                 await master.start()
             site.network.mend(*link)
-        written = [
-            event.file_written.inode
-            for record in log_of(site).read(before)
-            for event in LogEntry.FromString(record.payload).events
-            if event.HasField("file_written")
-        ]
-        assert sorted(written) == sorted(handle.inode for _, handle in files)
+        assert sorted(written_since(site, before)) == sorted(handle.inode for _, handle in files)
         site.crash()
         await site.start()
         await check_contents(site, rounds=1)
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("place", [0, 1], ids=["the sender's", "another one"])
+@pytest.mark.parametrize("after_s", [0.005, 0.2], ids=["before the request", "after it"])
+def test_an_interrupted_sync_is_not_done_later_and_the_others_are_done_once(place, after_s):
+    async def story(site, fs):
+        files = await open_files(site, [fs])
+        before, (_, interrupted) = log_of(site).last_sequence, files.pop(AT_ONCE + place)
+
+        async def sync(handle, limit_s):
+            with trio.move_on_after(limit_s):
+                await fs.fsync(handle)
+
+        async with trio.open_nursery() as nursery, log_of(site).settled():  # the master decides nothing
+            for number, (_, handle) in enumerate(files):
+                if number == AT_ONCE + place:
+                    await fs.write(interrupted, 0, b"old")
+                    nursery.start_soon(sync, interrupted, after_s)
+                    await trio.sleep(0.0001)
+                await fs.write(handle, 0, b"new")
+                nursery.start_soon(sync, handle, 60)
+                await trio.sleep(0.0001)
+            await trio.sleep(0.4)
+        assert sorted(written_since(site, before)) == sorted(handle.inode for _, handle in files)
+        await fs.write(interrupted, 0, b"new")
+        await fs.fsync(interrupted)
+        found = await site.contents(*[b"%d" % writer for writer in range(WRITERS)])
+        assert found == [b"new" + block(writer, 0)[3:] for writer in range(WRITERS)]
 
     simulate(story)
 

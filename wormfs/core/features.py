@@ -94,6 +94,7 @@ class Feature(StrEnum):
     PRIVATE_TRANSFERS = "private-transfers", (0, 7), Needs.FINALIZE, "hidden working files of mirrors"
     DENSE_OVERLAYS = "dense-overlays", (0, 7), Needs.FINALIZE, "rewriting sparse ranges without their holes"
     HELD_FILES = "held-files", (0, 7), Needs.FINALIZE, "closed files that bypass the master"
+    SHARED_SYNCS = "shared-syncs", (0, 7), Needs.FINALIZE, "syncs that share a log entry"
 
 
 ALL_FEATURES = frozenset(Feature)

@@ -101,3 +101,5 @@ TRASH_FREE_PERCENT = 12
 """The default and the limit of `trash_free_percent`. With more free space the collector would keep the chunks
 of dropped entries for a backup."""
 TRASH_LIST_MAX = 10_000
+SHARED_SYNCS_MAX = 64
+"""So many commits can share one request and one log entry."""

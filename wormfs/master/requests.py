@@ -21,7 +21,7 @@ A request that meets no lease of another session does 1 to 4 without waiting, wh
 from collections.abc import Iterable, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 import trio
 
@@ -45,12 +45,12 @@ from wormfs.master.speculative_replies import SpeculativeReplies
 from wormfs.master.unpaid import UnpaidShares
 from wormfs.metadata.machine.machine import Outcome
 from wormfs.metadata.operations import names
-from wormfs.metadata.operations.content import ACQUIRE_WRITE_LEASE
+from wormfs.metadata.operations.content import ACQUIRE_WRITE_LEASE, COMMIT_WRITE
 from wormfs.metadata.operations.record import Operation
 from wormfs.metadata.state.convert import attributes_message
 from wormfs.metadata.state.sqlite_state import SqliteState
 from wormfs.rpc.registry import Connection, DataBuffer, RequestContext
-from wormfs.rpc.v1 import metadata_pb2, types_pb2
+from wormfs.rpc.v1 import filesystem_pb2, metadata_pb2, types_pb2
 
 
 class Requests:
@@ -131,15 +131,7 @@ class Requests:
         self, operation: Operation[Any, Any], session: int, request: Any, exclusive: int
     ) -> tuple[Any, Iterable[int]]:
         """Step 3, without a task switch. Returns the reply, and the recalls that it must wait for."""
-        # A holder asks for its lease again when its kernel writes mapped pages back for a recall.
-        renews = operation is ACQUIRE_WRITE_LEASE and self._leases.writers.get(request.inode) == session
-        self._unpaid.check(operation, request, is_answered=renews)
-        for_user = self._mirrors.is_used and self._mirrors.check(
-            operation, request, session, is_answered=renews
-        )
-        if operation.needs_write_lease:
-            self._check_lease(session, request)
-        self._formats.widen_mode(session, request)
+        for_user = self._check(operation, session, request)
         try:
             outcome: Outcome = self._machine.execute(request, for_user=for_user)
         except NotFoundError:
@@ -149,6 +141,51 @@ class Requests:
         except UnavailableError:
             self._recalls.recall_readers(session, request.caller.operation, self._machine.take_unapplied())
             raise
+        return outcome.reply, self._finish(operation, session, request, exclusive, outcome)
+
+    def perform_commits(
+        self, session: int, commits: Iterable[metadata_pb2.CommitWriteRequest]
+    ) -> tuple[list[filesystem_pb2.AttrReply], set[int]]:
+        """Step 3 for several commits, in one log entry. Returns their replies, and the recalls to wait for.
+
+        A commit that would fail, or hold the others up, is left out.
+        """
+        ready: dict[int, metadata_pb2.CommitWriteRequest] = {}
+        for each in () if self._mirrors.holding else commits:
+            inode = each.inode
+            if self._leases.writers.get(inode) != session or self._meets_leases(session, each, inode):
+                continue
+            with suppress(WormError):
+                if not self._recall_exclusive(session, each):
+                    self._check(COMMIT_WRITE, session, each)
+                    ready.setdefault(inode, each)
+        try:
+            outcomes = self._machine.execute_commits([*ready.values()])
+        except UnavailableError:
+            self._recalls.recall_readers(session, 0, self._machine.take_unapplied())
+            raise
+        owed: set[int] = set()
+        for inode, outcome in outcomes.items():
+            owed.update(self._finish(COMMIT_WRITE, session, ready[inode], 0, outcome))
+        return cast("list[filesystem_pb2.AttrReply]", [each.reply for each in outcomes.values()]), owed
+
+    def _check(self, operation: Operation[Any, Any], session: int, request: Any) -> bool:
+        """The checks before a request is executed. Returns whether it is a user's: see MirrorGate.check."""
+        # A holder asks for its lease again when its kernel writes mapped pages back for a recall.
+        renews = operation is ACQUIRE_WRITE_LEASE and self._leases.writers.get(request.inode) == session
+        self._unpaid.check(operation, request, is_answered=renews)
+        for_user = self._mirrors.is_used and self._mirrors.check(
+            operation, request, session, is_answered=renews
+        )
+        if operation.needs_write_lease:
+            self._check_lease(session, request)
+        self._formats.widen_mode(session, request)
+        return for_user
+
+    def _finish(
+        self, operation: Operation[Any, Any], session: int, request: Any, exclusive: int, outcome: Outcome
+    ) -> Iterable[int]:
+        """Complete the reply, note its leases, and push recalls. Returns those that it must wait for."""
         reply: Any = outcome.reply
         self._formats.check_reply(session, reply)
         if operation.leave_out is not None and (
@@ -179,13 +216,13 @@ class Requests:
                 show=self._shown_in_recall,
             )
         if not self._leases.recalls:
-            return reply, ()
+            return ()
         told = {*operation.describes(request, reply), *(touch.inode for touch in touched)}
         # A retry executes nothing, but must wait for the recalls of the first try.
         number = request.caller.operation
         repeated = self._leases.owed_for((session, number)) if number else set()
         ends_reads = operation.ends_reads and self._leases.is_recalled(session, request.inode)
-        return reply, self._leases.untold_to(session, told, ends_reads=ends_reads) | repeated
+        return self._leases.untold_to(session, told, ends_reads=ends_reads) | repeated
 
     def _shown_in_recall(self, session: int, directory: int) -> types_pb2.Attributes | None:
         """A directory's attributes, if a GetAttr of the session would get them now, and without a wait."""

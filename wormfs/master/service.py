@@ -19,7 +19,7 @@ from wormfs.core.errors import (
     WormError,
 )
 from wormfs.core.features import Feature
-from wormfs.core.limits import ROOT_INODE
+from wormfs.core.limits import ROOT_INODE, SHARED_SYNCS_MAX
 from wormfs.core.placement.policies import policy_for
 from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Touch
@@ -45,7 +45,7 @@ from wormfs.master.quotas import Quotas
 from wormfs.master.recalls import Recalls
 from wormfs.master.requests import Requests
 from wormfs.master.sessions import SessionService
-from wormfs.master.share_gate import ShareGate
+from wormfs.master.share_gate import ROWS_MAX, ShareGate
 from wormfs.master.share_keys import ShareKeyService
 from wormfs.master.speculative_replies import SpeculativeReplies, SpeculativeReply, confirming
 from wormfs.master.unpaid import UnpaidShares
@@ -145,6 +145,7 @@ class MasterService:
             sessions.SYNC: self._sync,
             content.OPEN_FILE: self._open_file,
             content.COMMIT_WRITE: self._commit,
+            content.COMMIT_SYNCS: self._commit_syncs,
             content.CLOSE_FILES: self._close_files,
             content.ALLOCATE_STRIPES: self._allocator.allocate,
             content.GET_SHARE_KEYS: self.share_keys.get,
@@ -345,6 +346,28 @@ class MasterService:
             except WormError:  # the commit is done; the client's Sync gets the error
                 reply.synced = False
         return reply
+
+    async def _commit_syncs(
+        self, context: RequestContext, request: metadata_pb2.CommitSyncsRequest, _: DataBuffer | None
+    ) -> metadata_pb2.CommitSyncsReply | DeferredReply[metadata_pb2.CommitSyncsReply]:
+        commits, session = request.commits[:], request.caller.session_id
+        if len(commits) > SHARED_SYNCS_MAX or sum([len(each.extents) for each in commits]) > ROWS_MAX:
+            raise InvalidError(f"up to {SHARED_SYNCS_MAX} commits with {ROWS_MAX} ranges can share a request")
+        for each in commits:
+            if not each.inode:
+                raise StaleError("a commit is for a file that does not exist")
+            each.caller.session_id, each.caller.acknowledged = session, request.caller.acknowledged
+            if self._machine.may_block():
+                await self._machine.prepare(each)
+        await self._admission.admit_session(session, context.connection)
+        unsure = {each.inode for each in self.delegated_queues.unflushed.not_durable()}
+        replies, owed = self._requests.perform_commits(
+            session, [each for each in commits if each.inode not in unsure]
+        )
+        if owed:
+            await self.recalls.wait_answered(owed)
+            self.leases.read_again(session, [each.attributes.inode for each in replies])
+        return await self._once_durable(context, metadata_pb2.CommitSyncsReply(replies=replies))
 
     async def _once_durable(self, context: RequestContext, reply: Reply) -> Reply | DeferredReply[Reply]:
         """Let the reply leave when all entries so far are durable. Raises as EventLog.wait_durable."""

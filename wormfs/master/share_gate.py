@@ -284,9 +284,13 @@ def _name_nothing(request: Message, field: str, missing: set[int]) -> None:
 
     A mount may have got such a number ahead, and make the inode outside the share while the request waits.
     """
+    field, _, inner = field.partition(".")
     value = getattr(request, field)
     if isinstance(value, int):
-        setattr(request, field, 0)
+        setattr(request, field, 0 if value in missing else value)
+    elif inner:
+        for each in value:
+            _name_nothing(each, inner, missing)
     else:
         value[:] = [0 if inode in missing else inode for inode in value]
 

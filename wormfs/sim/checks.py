@@ -89,10 +89,14 @@ class LogWatcher:
             self.overlay_count += sum(bool(event.file_written.patches) for event in entry.events)
             self.adopted_count += entry.HasField("origin")
             if entry.HasField("operation"):
-                key = entry.operation.session_id, entry.operation.operation
-                if key in done:
-                    self.problems.append(f"operation {key} was done by entries {done[key]} and {number}")
-                done[key] = number
+                for operation in (
+                    entry.operation.operation,
+                    *[each.operation for each in entry.operation.further],
+                ):
+                    key = entry.operation.session_id, operation
+                    if key in done:
+                        self.problems.append(f"operation {key} was done by entries {done[key]} and {number}")
+                    done[key] = number
 
 
 def _epoch(store: EtcdStore) -> int:

@@ -20,6 +20,7 @@ from wormfs.client.master.operations import Operations
 from wormfs.client.master.owner import SessionOwner
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.master.share_root import ShareRoot
+from wormfs.client.master.shared_syncs import SharedSyncs
 from wormfs.client.options import ClientOptions
 from wormfs.core.errors import (
     CallerGoneError,
@@ -76,6 +77,7 @@ class ClientSession:
         self.link = SessionLink(
             peers, label, options, root, self._operations, Questions(self, nursery).arrived
         )
+        self._syncs = SharedSyncs(self.link, peers)
         self.lease = self.link.lease
         self.lease_left_s = self.lease.left_s
         self.recalls = self.link.recalls
@@ -267,7 +269,8 @@ class ClientSession:
                 elif method is METADATA_SYNC:  # the session may be a new one
                     request.session_id = link.session_id  # type: ignore[attr-defined]
                 remembered = asked_before and caller is not None and caller.operation > 0
-                return await link.ask(current, method, request, deadline_s, remembered=remembered)
+                ask = self._syncs.ask if method is METADATA_COMMIT_WRITE else link.ask
+                return await ask(current, method, request, deadline_s, remembered=remembered)
             except (UnavailableError, NotMasterError) as error:
                 first, asked_before = not asked_before, True
                 slow = isinstance(error, DeadlineError) and not isinstance(error, NotMasterError)

@@ -16,11 +16,12 @@ from google.protobuf.message import Message
 from wormfs.core import events as ev
 from wormfs.core.content.writing import AllocatedPlacement, decide_allocate
 from wormfs.core.errors import InvalidError, NoSpaceError, SessionExpiredError, UnavailableError, WormError
+from wormfs.core.features import Feature
 from wormfs.core.limits import NUMBER_MAX
 from wormfs.core.model.jobs import Job
 from wormfs.core.model.records import Counts, Stripe
 from wormfs.core.objects.file_changes import with_true_records
-from wormfs.core.state import At, Decision, Touch
+from wormfs.core.state import At, ContentChange, Decision, Touch
 from wormfs.metadata.database import connect
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.disk_guard import DiskGuard
@@ -30,12 +31,15 @@ from wormfs.metadata.machine.cluster import ClusterRegistry
 from wormfs.metadata.machine.content import ClusterStripes, GarbageQueue
 from wormfs.metadata.machine.sequencer import Sequencer
 from wormfs.metadata.machine.sessions import Handover, SessionRegistry
+from wormfs.metadata.operations.content import COMMIT_WRITE, commit_inline
 from wormfs.metadata.operations.index import BY_REQUEST
 from wormfs.metadata.operations.record import Operation
+from wormfs.metadata.operations.replies import changed_attributes
 from wormfs.metadata.space import NO_PLACES, NodeFolders
 from wormfs.metadata.state import checks
 from wormfs.metadata.state.checks import WRONG_TOTALS
 from wormfs.metadata.state.convert import fill_attributes, stripe_message
+from wormfs.metadata.state.entries import Done
 from wormfs.metadata.state.files import state_path
 from wormfs.metadata.state.guarded import PageFetcher
 from wormfs.metadata.state.mirror_view import users_view
@@ -290,6 +294,48 @@ class Machine:
             self._sequencer.append(decision, at, caller, reply)
             self._unapplied = ()
         return Outcome(reply, self.keeper.state.head.applied, decision.touched)
+
+    def execute_commits(self, commits: Sequence[metadata_pb2.CommitWriteRequest]) -> dict[int, Outcome]:
+        """Perform one session's commits of inline data in one log entry. Returns the outcomes by inode.
+
+        It leaves out those that fail or were done before, and all but one of a file. Raises as `execute`.
+        """
+        self.request_count += len(commits)
+        return self.read(lambda state: self._execute_commits(state, commits))
+
+    def _execute_commits(
+        self, state: SqliteState, commits: Sequence[metadata_pb2.CommitWriteRequest]
+    ) -> dict[int, Outcome]:
+        if self.keeper.short_of_space or not state.features.has(Feature.SHARED_SYNCS):
+            return {}
+        at, outcomes, changes = self._sequencer.next_place(), dict[int, Outcome](), dict[int, ContentChange]()
+        events, touched, replies = list[ev.Event](), list[Touch](), dict[int, bytes]()
+        for commit in commits:
+            inode, number = commit.inode, commit.caller.operation
+            if inode in outcomes or number in replies or not number:
+                continue
+            try:
+                if self._remembered(commit.caller, COMMIT_WRITE) is not None:
+                    continue
+                decision = with_true_records(state, at, commit_inline(state, at, commit))
+            except WormError, OverflowError:
+                continue
+            assert decision.change is not None
+            reply = changed_attributes(state, decision, at.sequence)
+            outcomes[inode], changes[inode] = Outcome(reply, at.sequence, decision.touched), decision.change
+            replies[number] = reply.SerializeToString()
+            events += decision.events
+            touched += decision.touched
+        if events:
+            caller, whole = commits[0].caller, Decision(tuple(events), touched=tuple(touched))
+            if state.quotas.all:
+                self.check_decision(state, commits[0], whole)
+            (number, stored), *further = replies.items()
+            done = Done(caller.session_id, number, caller.acknowledged, stored, tuple(further))
+            self._unapplied = whole.touched
+            self._sequencer.append_events(whole.events, at, done, changes, is_request=True)
+            self._unapplied = ()
+        return outcomes
 
     def take_unapplied(self) -> tuple[Touch, ...]:
         """What other sessions must invalidate although the command failed: the log has the command."""

@@ -5,7 +5,7 @@ answered, and the state can always be rebuilt from it.
 """
 
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 from google.protobuf.message import Message
@@ -22,7 +22,7 @@ from wormfs.core.events import Event, FileWritten
 from wormfs.core.leases.ordering import is_independent, is_maintenance
 from wormfs.core.model.mirrors import is_following
 from wormfs.core.shares.membership import share_with
-from wormfs.core.state import At, Decision
+from wormfs.core.state import At, ContentChange, Decision
 from wormfs.metadata.keeper import StateKeeper
 from wormfs.metadata.log.port import MAINTENANCE, EventLog
 from wormfs.metadata.state.entries import (
@@ -97,28 +97,40 @@ class Sequencer:
         self, decision: Decision, at: At, caller: types_pb2.Caller | None, reply: Message | None
     ) -> None:
         """Log and apply a decision; `reply` is remembered for the caller's next try."""
-        if not self._first_served and not is_independent(decision.events) and self.awaits_kept_entries():
-            raise GracePeriodError("the new master waits for its clients: try again in a few seconds")
         done = None
         if caller is not None and reply is not None and caller.session_id and caller.operation:
             done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())
-        entry = LogEntry(at.sequence, self._epoch, at.time_ns, decision.events, done)
+        self.append_events(decision.events, at, done, decision.change, is_request=caller is not None)
+
+    def append_events(
+        self,
+        events: tuple[Event, ...],
+        at: At,
+        done: Done | None,
+        change: ContentChange | Mapping[int, ContentChange] | None,
+        *,
+        is_request: bool,
+    ) -> None:
+        """Log and apply one entry. `change`: as for apply_entry."""
+        if not self._first_served and not is_independent(events) and self.awaits_kept_entries():
+            raise GracePeriodError("the new master waits for its clients: try again in a few seconds")
+        entry = LogEntry(at.sequence, self._epoch, at.time_ns, events, done)
         if done is None:
-            session = MAINTENANCE if is_maintenance(decision.events) else 0
+            session = MAINTENANCE if is_maintenance(events) else 0
         else:
-            session = done.session_id if can_replay(decision.events) else 0
+            session = done.session_id if can_replay(events) else 0
         if not session:
             for gate in self.gates:
-                gate(decision.events)
+                gate(events)
         state = self._keeper.state
-        self._count_written(decision.events)  # these read the state, which may fail: not after the append
+        self._count_written(events)  # these read the state, which may fail: not after the append
         for watcher in self.watchers:
-            watcher(state, decision.events)
+            watcher(state, events)
         self._log.append(entry.sequence, pack_entry(entry), 0 if session in self.unreplayed else session)
-        if not self._first_served and (caller is not None or not is_independent(decision.events)):
+        if not self._first_served and (is_request or not is_independent(events)):
             self._first_served = entry.sequence
         try:
-            apply_entry(state, entry, decision.change)
+            apply_entry(state, entry, change)
         except (sqlite3.Error, DataLossError) as error:
             # The entry is in the log: the state is rebuilt with it.
             self._keeper.rebuild_state(error)

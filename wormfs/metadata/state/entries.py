@@ -11,7 +11,7 @@ for ever.
 """
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -69,6 +69,8 @@ class Done(NamedTuple):
     """The client never repeats commands up to this number: their replies may be forgotten."""
     reply: bytes
     """The serialized reply, for a client that repeats the command."""
+    further: tuple[tuple[int, bytes], ...] = ()
+    """The number and the reply of each of the session's other commands that share the entry."""
 
 
 class LogEntry(NamedTuple):
@@ -99,7 +101,9 @@ def pack_entry(entry: LogEntry) -> bytes:
         fill_event(message.events.add(), event)
     if entry.done is not None:
         done = message.operation
-        done.session_id, done.operation, done.acknowledged, done.reply = entry.done
+        done.session_id, done.operation, done.acknowledged, done.reply, further = entry.done
+        for operation, reply in further:
+            done.further.add(operation=operation, reply=reply)
     if entry.origin is not None:
         message.origin.epoch, message.origin.sequence = entry.origin
     return message.SerializeToString()
@@ -113,22 +117,26 @@ def read_entry(payload: bytes) -> LogEntry:
     """
     message = event_pb2.LogEntry.FromString(payload)
     done = message.operation
+    further = tuple([(each.operation, each.reply) for each in done.further[:]])
     return LogEntry(
         message.sequence,
         message.epoch,
         message.time_ns,
         tuple(map(event_record, message.events[:])),  # without the slice, iteration ends by a slow IndexError
-        Done(done.session_id, done.operation, done.acknowledged, done.reply)
+        Done(done.session_id, done.operation, done.acknowledged, done.reply, further)
         if message.HasField("operation")
         else None,
         EntryOrigin(message.origin.epoch, message.origin.sequence) if message.HasField("origin") else None,
     )
 
 
-def apply_entry(state: SqliteState, entry: LogEntry, change: ContentChange | None = None) -> None:
+def apply_entry(
+    state: SqliteState, entry: LogEntry, change: ContentChange | Mapping[int, ContentChange] | None = None
+) -> None:
     """Change the state by a whole entry.
 
-    `change`: what the entry does to a file's content, if the caller has computed it for this very state.
+    `change`: what the entry does to a file's content, or to each written file's by its inode, if the caller
+    has computed it for this very state.
     Raises DataLossError when the entry cannot follow this state.
     """
     sequence, epoch, time_ns, events, done, origin = entry
@@ -142,13 +150,19 @@ def apply_entry(state: SqliteState, entry: LogEntry, change: ContentChange | Non
     for event in events:
         if state.trash.shares:
             keep_removed(state, event, at)
-        apply(state, event, at, change if change and isinstance(event, ev.ContentEvent) else None)
+        if change is None or isinstance(change, ContentChange):
+            known = change if isinstance(event, ev.ContentEvent) else None
+        else:
+            known = change[event.inode] if isinstance(event, ev.FileWritten) else None
+        apply(state, event, at, known)
         if state.trash.shares:
             follow_size(state, event)
         if state.retention.is_used:
             follow(state, event, at)
     if done is not None:
-        state.sessions.put_reply(*done)
+        state.sessions.put_reply(done.session_id, done.operation, done.acknowledged, done.reply)
+        for operation, reply in done.further:
+            state.sessions.put_reply(done.session_id, operation, done.acknowledged, reply)
     head.set_applied(sequence, epoch, next_tail(head.tail, place, events))
     if len(state.inodes.replaced) >= UNSETTLED_MAX:
         state.totals.settle()

@@ -39,16 +39,26 @@ class Origin(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class OperationDone(_message.Message):
-    __slots__ = ("session_id", "operation", "acknowledged", "reply")
+    __slots__ = ("session_id", "operation", "acknowledged", "reply", "further")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     OPERATION_FIELD_NUMBER: _ClassVar[int]
     ACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
     REPLY_FIELD_NUMBER: _ClassVar[int]
+    FURTHER_FIELD_NUMBER: _ClassVar[int]
     session_id: int
     operation: int
     acknowledged: int
     reply: bytes
-    def __init__(self, session_id: _Optional[int] = ..., operation: _Optional[int] = ..., acknowledged: _Optional[int] = ..., reply: _Optional[bytes] = ...) -> None: ...
+    further: _containers.RepeatedCompositeFieldContainer[FurtherOperation]
+    def __init__(self, session_id: _Optional[int] = ..., operation: _Optional[int] = ..., acknowledged: _Optional[int] = ..., reply: _Optional[bytes] = ..., further: _Optional[_Iterable[_Union[FurtherOperation, _Mapping]]] = ...) -> None: ...
+
+class FurtherOperation(_message.Message):
+    __slots__ = ("operation", "reply")
+    OPERATION_FIELD_NUMBER: _ClassVar[int]
+    REPLY_FIELD_NUMBER: _ClassVar[int]
+    operation: int
+    reply: bytes
+    def __init__(self, operation: _Optional[int] = ..., reply: _Optional[bytes] = ...) -> None: ...
 
 class Event(_message.Message):
     __slots__ = ("cluster_formed", "policy_set", "node_registered", "disk_registered", "session_opened", "session_closed", "inode_made", "entry_linked", "entry_removed", "entry_renamed", "attributes_set", "xattr_set", "xattr_removed", "stripes_allocated", "stripes_abandoned", "file_written", "file_truncated", "orphan_freed", "chunks_collected", "master_elected", "stripe_replaced", "disk_forgotten", "numbers_skipped", "hole_punched", "unnamed_made", "flags_set", "access_times_set", "newer_program_needed", "policy_made", "policy_given", "settings_given", "job_set", "job_removed", "copies_begun", "chunks_moved", "range_copied", "access_enforced", "rights_set", "snapshot_taken", "snapshot_deleted", "snapshot_purged", "schedule_set", "retention_rule_set", "file_sealed", "file_unsealed", "governance_bypassed", "snapshot_lock_set", "retention_clock_set", "files_watched", "directory_scanned", "file_unwatched", "share_made", "inodes_marked", "share_removed", "token_set", "token_removed", "certificate_issued", "authorities_set", "capability_key_made", "share_key_set", "account_set", "account_removed", "api_key_set", "api_key_removed", "login_begun", "logins_ended", "files_packed", "long_file_inlined", "features_enabled", "session_relabelled", "keys_inherited", "object_changed", "webhook_advanced", "config_set", "config_removed", "node_maintenance_set", "inline_checksums_added", "inline_xattrs_used", "stripe_hashed", "stripes_merged", "slices_appended", "proofs_counted", "node_labelled", "disk_labelled", "drive_found", "node_identified", "host_pardoned", "quota_set", "new_format_used", "patches_folded", "payer_set", "hour_begun", "hour_settled", "payment_booked", "inline_moved", "packs_merged", "trash_set", "trash_dropped", "trash_restore_begun", "trash_moved", "trash_restored", "stripes_unchecked", "stripes_checked", "snapshot_limit_set", "share_renamed", "mirror_set", "mirror_removed", "mirror_settings_set", "peer_set", "peer_removed")

@@ -595,6 +595,20 @@ class CommitWriteRequest(_message.Message):
     replaces_ranges: bool
     def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., sync: _Optional[bool] = ..., inode: _Optional[int] = ..., stripes: _Optional[_Iterable[_Union[_types_pb2.Stripe, _Mapping]]] = ..., extents: _Optional[_Iterable[_Union[_types_pb2.Extent, _Mapping]]] = ..., patches: _Optional[_Iterable[_Union[_types_pb2.RangePatches, _Mapping]]] = ..., size_bytes: _Optional[int] = ..., mtime_ns: _Optional[int] = ..., times: _Optional[_Union[FileTimes, _Mapping]] = ..., replaces_ranges: _Optional[bool] = ...) -> None: ...
 
+class CommitSyncsRequest(_message.Message):
+    __slots__ = ("caller", "commits")
+    CALLER_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_FIELD_NUMBER: _ClassVar[int]
+    caller: _types_pb2.Caller
+    commits: _containers.RepeatedCompositeFieldContainer[CommitWriteRequest]
+    def __init__(self, caller: _Optional[_Union[_types_pb2.Caller, _Mapping]] = ..., commits: _Optional[_Iterable[_Union[CommitWriteRequest, _Mapping]]] = ...) -> None: ...
+
+class CommitSyncsReply(_message.Message):
+    __slots__ = ("replies",)
+    REPLIES_FIELD_NUMBER: _ClassVar[int]
+    replies: _containers.RepeatedCompositeFieldContainer[_filesystem_pb2.AttrReply]
+    def __init__(self, replies: _Optional[_Iterable[_Union[_filesystem_pb2.AttrReply, _Mapping]]] = ...) -> None: ...
+
 class FileTimes(_message.Message):
     __slots__ = ("atime_ns", "mtime_ns")
     ATIME_NS_FIELD_NUMBER: _ClassVar[int]

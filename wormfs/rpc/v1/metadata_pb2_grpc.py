@@ -230,6 +230,11 @@ class MetadataStub:
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.CommitWriteRequest.SerializeToString,
                 response_deserializer=wormfs_dot_v1_dot_filesystem__pb2.AttrReply.FromString,
                 _registered_method=True)
+        self.CommitSyncs = channel.unary_unary(
+                '/wormfs.v1.Metadata/CommitSyncs',
+                request_serializer=wormfs_dot_v1_dot_metadata__pb2.CommitSyncsRequest.SerializeToString,
+                response_deserializer=wormfs_dot_v1_dot_metadata__pb2.CommitSyncsReply.FromString,
+                _registered_method=True)
         self.PunchHole = channel.unary_unary(
                 '/wormfs.v1.Metadata/PunchHole',
                 request_serializer=wormfs_dot_v1_dot_metadata__pb2.PunchHoleRequest.SerializeToString,
@@ -573,6 +578,13 @@ class MetadataServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CommitSyncs(self, request, context):
+        """several synced commits in one log entry
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def PunchHole(self, request, context):
         """ESTALE without the write lease; EOPNOTSUPP while
         """
@@ -866,6 +878,11 @@ def add_MetadataServicer_to_server(servicer, server):
                     servicer.CommitWrite,
                     request_deserializer=wormfs_dot_v1_dot_metadata__pb2.CommitWriteRequest.FromString,
                     response_serializer=wormfs_dot_v1_dot_filesystem__pb2.AttrReply.SerializeToString,
+            ),
+            'CommitSyncs': grpc.unary_unary_rpc_method_handler(
+                    servicer.CommitSyncs,
+                    request_deserializer=wormfs_dot_v1_dot_metadata__pb2.CommitSyncsRequest.FromString,
+                    response_serializer=wormfs_dot_v1_dot_metadata__pb2.CommitSyncsReply.SerializeToString,
             ),
             'PunchHole': grpc.unary_unary_rpc_method_handler(
                     servicer.PunchHole,
@@ -1966,6 +1983,33 @@ class Metadata:
             '/wormfs.v1.Metadata/CommitWrite',
             wormfs_dot_v1_dot_metadata__pb2.CommitWriteRequest.SerializeToString,
             wormfs_dot_v1_dot_filesystem__pb2.AttrReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CommitSyncs(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/wormfs.v1.Metadata/CommitSyncs',
+            wormfs_dot_v1_dot_metadata__pb2.CommitSyncsRequest.SerializeToString,
+            wormfs_dot_v1_dot_metadata__pb2.CommitSyncsReply.FromString,
             options,
             channel_credentials,
             insecure,

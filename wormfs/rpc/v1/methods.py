@@ -210,6 +210,7 @@ METADATA_GET_FILE_MAP = Method("wormfs.v1.Metadata/GetFileMap", metadata_pb2.Get
 METADATA_ACQUIRE_WRITE_LEASE = Method("wormfs.v1.Metadata/AcquireWriteLease", metadata_pb2.AcquireWriteLeaseRequest, metadata_pb2.FileMapReply)
 METADATA_ALLOCATE_STRIPES = Method("wormfs.v1.Metadata/AllocateStripes", metadata_pb2.AllocateStripesRequest, metadata_pb2.AllocateStripesReply)
 METADATA_COMMIT_WRITE = Method("wormfs.v1.Metadata/CommitWrite", metadata_pb2.CommitWriteRequest, filesystem_pb2.AttrReply)
+METADATA_COMMIT_SYNCS = Method("wormfs.v1.Metadata/CommitSyncs", metadata_pb2.CommitSyncsRequest, metadata_pb2.CommitSyncsReply)
 METADATA_PUNCH_HOLE = Method("wormfs.v1.Metadata/PunchHole", metadata_pb2.PunchHoleRequest, filesystem_pb2.AttrReply)
 METADATA_SHARE_RANGE = Method("wormfs.v1.Metadata/ShareRange", metadata_pb2.ShareRangeRequest, metadata_pb2.ShareRangeReply)
 METADATA_APPEND_SLICES = Method("wormfs.v1.Metadata/AppendSlices", slices_pb2.AppendSlicesRequest, slices_pb2.AppendSlicesReply)
