@@ -58,7 +58,7 @@ _LEASE_RENEW = EtcdMethod(
     "/etcdserverpb.Lease/LeaseKeepAlive", etcd_pb2.EtcdLeaseKeepAliveReply, is_polled=True
 )
 _MEMBER_LIST = EtcdMethod(
-    "/etcdserverpb.Cluster/MemberList", etcd_pb2.EtcdMemberListReply, needs_leader=False, is_polled=True
+    "/etcdserverpb.Cluster/MemberList", etcd_pb2.EtcdMemberListReply, needs_leader=False
 )
 _MEMBER_ADD = EtcdMethod("/etcdserverpb.Cluster/MemberAdd", etcd_pb2.EtcdMemberAddReply, repeatable=False)
 _MEMBER_REMOVE = EtcdMethod("/etcdserverpb.Cluster/MemberRemove", etcd_pb2.EtcdMemberRemoveReply)

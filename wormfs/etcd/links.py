@@ -18,7 +18,6 @@ from wormfs.core.errors import WormError
 from wormfs.core.values.addresses import split_address
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.types import EtcdOptions, put
-from wormfs.system.alarms import Alarm
 from wormfs.system.ticks import TICK_S
 
 LOSES_LARGE = "its link loses large packets: check the MTU"
@@ -56,7 +55,7 @@ async def race(
 
     `large` and `small` may raise WormError.
     """
-    outcome, began_s, pause = ProbeOutcome.SILENT, trio.current_time(), Alarm()
+    outcome, began_s = ProbeOutcome.SILENT, trio.current_time()
 
     async def overtake() -> None:
         nonlocal outcome
@@ -64,8 +63,7 @@ async def race(
         with suppress(WormError):
             while count < _SMALL_COUNT or trio.current_time() - began_s < _LATE_FACTOR * slowest_s:
                 sent_s = trio.current_time() + _SMALL_PAUSE_S  # a stall of this process counts too
-                if await pause.wait(sent_s):
-                    return
+                await trio.sleep_until(sent_s)
                 on_late()
                 await small()
                 count, slowest_s = count + 1, max(slowest_s, trio.current_time() - sent_s)
@@ -77,10 +75,7 @@ async def race(
         with trio.move_on_after(LIMIT_S), suppress(WormError):
             await large()
             outcome = ProbeOutcome.PASSED
-        if pause.number:  # as nearly always; a cancellation would cost as much as the probe
-            pause.wake()
-        else:
-            nursery.cancel_scope.cancel()
+        nursery.cancel_scope.cancel()
     return outcome
 
 
