@@ -1,6 +1,6 @@
 """Writing and deleting chunks. Synchronous: one call is one thread hop for many chunks.
 
-A round on one disk (only one runs at a time):
+A round on one disk:
   1. write each new chunk to a temp file (long ones with O_DIRECT, where it works),
   2. send the data of all chunks to the disk, and wait for it,
   3. rename each new chunk to its place, making folders,
@@ -121,7 +121,7 @@ class Removal:
 
 
 class ChunkWriter:
-    """Writes on one disk. One thread may call `place_unflushed` while another calls `write_round`."""
+    """Writes on one disk. One thread may call `place_unflushed` while others call `write_round`."""
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
@@ -129,6 +129,8 @@ class ChunkWriter:
         self._deferred_s = -inf  # of the last deferred put
         self._heads = LruDict[int, list[str]](FILES_MAX)  # by file: the paths of its first deferred chunks
         self._placing = threading.Lock()  # held to add a name below `chunks`, and for `_parents`
+        self._syncing = threading.Lock()  # held to sync folders, before `_placing`
+        self._failed_syncs = 0  # of folders
         self._parents: dict[str, None] = {}  # folders with new folders in them that are not durable yet
 
     def place_unflushed(self, arriving: Iterable[Put]) -> None:
@@ -155,7 +157,7 @@ class ChunkWriter:
         self, arriving: Iterable[Put], placed: Sequence[Put] = (), removals: Sequence[Removal] = ()
     ) -> None:
         """Make new puts, deferred ones and deletes durable. Each `error` has the result."""
-        new = []
+        new, failed_syncs = [], self._failed_syncs
         for put in arriving:
             new.append(put)
             self._attempt(put, self._write, "writing a chunk", put.length_bytes)
@@ -167,6 +169,8 @@ class ChunkWriter:
             with self.disk.writes.timing(expected_s(2 + len(new), cached_bytes)):
                 self._commit(puts, [folder for removal in removals for folder in removal.folders])
             self.disk.require_online()
+            if self._failed_syncs != failed_syncs:  # the kernel may report a folder's error to only one round
+                raise UnavailableError(f"{self.disk.path}: a sync has failed beside this one")
         except OSError as failed:
             self.disk.lapses += 1
             error = self.disk.failure(failed, "syncing chunks")
@@ -187,7 +191,12 @@ class ChunkWriter:
                 self._attempt(put, self._place, "placing a chunk")
         puts = [put for put in puts if put.error is None]
         if puts or folders:
-            self._sync_folders([*(os.path.dirname(put.path) for put in puts), *folders])
+            with self._syncing:
+                try:
+                    self._sync_folders([*(os.path.dirname(put.path) for put in puts), *folders])
+                except OSError:
+                    self._failed_syncs += 1
+                    raise
         for put in puts:
             if not put.has_replaced:
                 self._sync(put)

@@ -6,7 +6,7 @@ have a series of their own.
 """
 
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final
@@ -35,6 +35,7 @@ class Deferred:
     ticket: int
     since_s: float
     rank: Rank | None = None
+    is_in_round: bool = False
     done: trio.Event = field(default_factory=trio.Event)
 
 
@@ -124,7 +125,7 @@ class Unflushed:
 
     def ask_overdue(self, now_s: float) -> float:
         """Ask for the chunks that are too old or too many. Returns when the next one is too old."""
-        unasked = [each for each in self._chunks.values() if each.rank is None]
+        unasked = [each for each in self._chunks.values() if each.rank is None and not each.is_in_round]
         is_crowded = self._fill(unasked) >= 0.5
         for each in sorted(unasked, key=lambda each: each.since_s):
             if not is_crowded and now_s < each.since_s + AGE_MAX_S:
@@ -133,23 +134,28 @@ class Unflushed:
         return inf
 
     def waiting(self) -> list[tuple[Rank, float]]:
-        """Rank and time of all that was asked for."""
-        return [(each.rank, each.since_s) for each in self._chunks.values() if each.rank is not None]
+        """Rank and time of all that was asked for, and is in no round yet."""
+        chunks = self._chunks.values()
+        return [
+            (each.rank, each.since_s) for each in chunks if each.rank is not None and not each.is_in_round
+        ]
 
-    def choose(self, rank: Rank, limit_bytes: int) -> list[Deferred]:
-        """The chunks for a round of this rank, in the order in which they are to lie on the disk.
+    def choose(self, ranks: Container[Rank], limit_bytes: int) -> list[Deferred]:
+        """Take the chunks for a round of these ranks, in the order in which they are to lie on the disk.
 
         A round for streams also takes chunks that nobody has asked for.
         """
-        chunks = [each for each in self._chunks.values() if each.rank is not None and each.rank <= rank]
-        if rank is Rank.STREAM:
-            chunks += [each for each in self._chunks.values() if each.rank is None]
+        free = [each for each in self._chunks.values() if not each.is_in_round]
+        chunks = [each for each in free if each.rank is not None and each.rank in ranks]
+        if Rank.STREAM in ranks:
+            chunks += [each for each in free if each.rank is None]
         places = {file: at for at, file in enumerate(dict.fromkeys(each.put.header.file for each in chunks))}
         chunks.sort(key=lambda each: (places[each.put.header.file], each.put.header.stripe_id))
         for count, each in enumerate(chunks):
             if limit_bytes <= 0:
                 return chunks[:count]
             limit_bytes -= each.put.length_bytes
+            each.is_in_round = True
         return chunks
 
     def settle(self, chunks: Sequence[Deferred]) -> None:

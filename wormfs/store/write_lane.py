@@ -1,8 +1,8 @@
 """The writes of one disk: which of them share a round, and which round is next.
 
-Two threads do the work (chunk_writer.py). One runs rounds, which make chunks and deletes durable. The other
-hands deferred puts to the file system, so that they do not wait for a round. The data threads do the latter,
-too (native_puts.py).
+Threads do the work (chunk_writer.py). A round makes chunks and deletes durable. A spinning disk has one round
+at a time; on any other, small requests have their rounds beside the long ones. Another thread hands deferred
+puts to the file system, so that they do not wait for a round. The data threads do that, too (native_puts.py).
 """
 
 import threading
@@ -95,18 +95,23 @@ class _QueuedRemoval:
     done: trio.Event = field(default_factory=trio.Event)
 
 
-class _PutQueue:
-    """Puts that wait for one thread. The thread also takes those that arrive while it writes."""
+@dataclass(slots=True, eq=False)
+class _Batch:
+    taken: list[_QueuedPut] = field(default_factory=list)
+    is_given_up: bool = False
 
-    def __init__(self, disk: Disk, timeout_s: float) -> None:
+
+class _PutQueue:
+    """Puts that wait for a thread. A thread also takes those that arrive while it writes."""
+
+    def __init__(self, disk: Disk, timeout_s: float, thread_count: int) -> None:
         self.waiting: dict[Rank, deque[_QueuedPut]] = {rank: deque() for rank in Rank}
         self.wake = trio.Event()
         self._disk = disk
         self._timeout_s = timeout_s
         self._lock = threading.Lock()  # held to take from `waiting`
-        self._batch: list[_QueuedPut] | None = None  # the puts of the only call that may take more
-        self._writing: Sequence[_QueuedPut] = ()  # those that the thread has, even if they were given up
-        self._thread = DiskThreads(1)
+        self._writing: set[_Batch] = set()  # those that threads have, even if they were given up
+        self._threads = DiskThreads(thread_count)
 
     async def wait_for(self, queued: _QueuedPut) -> None:
         waiting = self.waiting[queued.put.rank]
@@ -138,7 +143,7 @@ class _PutQueue:
 
     def unfinished(self) -> set[ChunkKey]:
         with self._lock:
-            queues = [*map(list, self.waiting.values()), self._writing]
+            queues = [*map(list, self.waiting.values()), *(each.taken for each in self._writing)]
             return {each.put.header.key for queue in queues for each in queue}
 
     def fail_waiting(self, error: WormError) -> None:
@@ -152,23 +157,25 @@ class _PutQueue:
     async def write(
         self, work: Callable[[Iterable[Put]], None], ranks: Sequence[Rank], limit_bytes: int
     ) -> tuple[list[_QueuedPut], DiskError | None]:
-        """Call `work` in the thread. Returns the puts that it took, and an error if the disk hangs."""
-        taken: list[_QueuedPut] = []
-        self._batch = taken
+        """Call `work` in a thread. Returns the puts that it took, and an error if the disk hangs."""
+        batch = _Batch()
+        taken = batch.taken
 
         def call() -> None:
-            self._writing = taken
+            with self._lock:
+                self._writing.add(batch)
             try:
-                work(self._take(taken, ranks, limit_bytes))
+                work(self._take(batch, ranks, limit_bytes))
             finally:
-                self._writing = ()
+                with self._lock:
+                    self._writing.remove(batch)
 
         # A call that has begun is finished even when the node stops, but with a time limit.
         with trio.move_on_after(self._timeout_s, shield=True):
-            await self._thread.run(call)
+            await self._threads.run(call)
             return taken, None
         with self._lock:  # from now on the thread takes no put, even if the disk comes back
-            self._batch = None
+            batch.is_given_up = True
             _fail_hanging(self._disk, self._timeout_s)
         error = _offline(self._disk)
         for each in taken:
@@ -176,13 +183,13 @@ class _PutQueue:
             each.put.error = error
         return taken, error
 
-    def _take(self, taken: list[_QueuedPut], ranks: Sequence[Rank], limit_bytes: int) -> Iterator[Put]:
-        size_bytes, small_part = 0, 0.0
+    def _take(self, batch: _Batch, ranks: Sequence[Rank], limit_bytes: int) -> Iterator[Put]:
+        taken, size_bytes, small_part = batch.taken, 0, 0.0
         while len(taken) < _BATCH_CHUNKS_MAX and size_bytes < limit_bytes:
             order = ranks if small_part < 0.5 else (*ranks[1:], ranks[0])  # else small puts fill every batch
             with self._lock:
                 waiting = next((self.waiting[rank] for rank in order if self.waiting[rank]), None)
-                if waiting is None or not self._disk.online or taken is not self._batch:
+                if waiting is None or not self._disk.online or batch.is_given_up:
                     return
                 if size_bytes >= _SHORT_BATCH_BYTES and any(self.waiting[r] for r in Rank if r < ranks[0]):
                     return
@@ -201,14 +208,15 @@ class WriteLane:
         self.burst = WriteBurst()
         self._disk = disk
         self._writer = ChunkWriter(disk)
-        self._synced = _PutQueue(disk, timeout_s)
-        self._deferred = _PutQueue(disk, timeout_s)
+        self._synced = _PutQueue(disk, timeout_s, 2)
+        self._deferred = _PutQueue(disk, timeout_s, 1)
         self._unflushed = Unflushed(disk)
         self._removals: list[_QueuedRemoval] = []
         self._closer = DiskThreads(1)
         self._turns = Turns()
         self._shared_until_s = self._streams_until_s = -inf
         self._has_stopped = False
+        self._has_round_beside = False
         self._timeout_s = timeout_s
         self._nursery: trio.Nursery | None = None
         self._native: NativePuts | None = None
@@ -277,7 +285,7 @@ class WriteLane:
         try:
             async with trio.open_nursery() as self._nursery:
                 self._nursery.start_soon(self._place_deferred)
-                self._nursery.start_soon(self._run_rounds)
+                self._nursery.start_soon(self._run_rounds, self._nursery)
         finally:
             self._has_stopped, self._nursery = True, None
             if self._native:
@@ -300,7 +308,7 @@ class WriteLane:
             each.done.set()
 
     async def _give_up_unflushed(self) -> None:
-        chunks = self._unflushed.ask((), trio.current_time())
+        chunks = [each for each in self._unflushed.ask((), trio.current_time()) if not each.is_in_round]
         for each in chunks:
             each.put.error = _offline(self._disk)
         self._settle(chunks)
@@ -353,7 +361,7 @@ class WriteLane:
                 each.done.set()
             self._synced.wake.set()
 
-    async def _run_rounds(self) -> None:
+    async def _run_rounds(self, nursery: trio.Nursery) -> None:
         while True:
             self._collect()
             if not self._disk.online:
@@ -368,12 +376,26 @@ class WriteLane:
             ]
             if self._removals and not self._awaits_flush(self._removals[0].since_s):
                 waiting.append((Rank.BACKGROUND, self._removals[0].since_s))
+            if self._has_round_beside:
+                waiting = [each for each in waiting if each[0] is Rank.SMALL]
             if not waiting:
                 is_between_files = now_s < self._streams_until_s
                 await self._synced.sleep(min(next_s, self._streams_until_s) if is_between_files else next_s)
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()
-            await self._round(self._turns.choose(dict(sorted(waiting, reverse=True)), now_s))
+            rank = self._turns.choose(dict(sorted(waiting, reverse=True)), now_s)
+            if rank is Rank.SMALL or self._disk.spins:
+                await self._round(rank)
+            else:
+                self._has_round_beside = True
+                nursery.start_soon(self._round_beside, rank)
+
+    async def _round_beside(self, rank: Rank) -> None:
+        try:
+            await self._round(rank)
+        finally:
+            self._has_round_beside = False
+            self._synced.wake.set()
 
     def _awaits_flush(self, since_s: float) -> bool:
         """Whether work that nobody waits for should share the flush that is about to come."""
@@ -395,14 +417,16 @@ class WriteLane:
         flushed, removals = [], []
         if rank is Rank.SMALL and self._disk.spins and self._is_bulk():
             rank, is_shared = Rank.STREAM, True
+        # Only where a flush costs a seek do small requests share it with streams.
+        ranks = _RANKS_IN_ROUND[rank] if self._disk.spins or self._has_stopped else (rank,)
         if rank is not Rank.BACKGROUND:
-            flushed = self._unflushed.choose(rank, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES)
+            flushed = self._unflushed.choose(ranks, _SHARED_ROUND_BYTES if is_shared else MAX_BYTES)
         if rank is not Rank.SMALL:
             removals, self._removals = self._removals, []
         placed, removed = [each.put for each in flushed], [each.removal for each in removals]
         taken, hang = await self._synced.write(
             lambda arriving: self._writer.write_round(arriving, placed, removed),
-            tuple(Rank) if rank is Rank.STREAM and self._catalog_shares() else _RANKS_IN_ROUND[rank],
+            tuple(Rank) if rank is Rank.STREAM and self._catalog_shares() else ranks,
             _SHARED_ROUND_BYTES if is_shared else _ROUND_MAX_BYTES,
         )
         for put in placed:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -16,7 +17,7 @@ from tests.support.clusters.live_files import chunks_under
 from tests.support.waiting import until
 from tests.unit.store.samples import CLUSTER, content_of, get, header_of, open_disk, put, put_as
 from wormfs.core.content.packs import PACK_INDEX
-from wormfs.core.errors import ExistsError, NoSpaceError, StaleError
+from wormfs.core.errors import DiskError, ExistsError, NoSpaceError, StaleError, UnavailableError
 from wormfs.core.types import ChunkKey
 from wormfs.sim.disk import SimDisk, faked_disks
 from wormfs.store import chunk_writer, unflushed, write_lane
@@ -265,8 +266,10 @@ async def test_a_round_for_streams_is_not_filled_by_small_puts(
         data = content_of(key := ChunkKey(1, stripe, 0), length)
         await put_as(store, replace(header_of(key, data), stripe_index=index), data)
 
+    store.served_disks()[0].spins = True
     monkeypatch.setitem(PATIENCE_S, Rank.STREAM, 0)
     monkeypatch.setattr(write_lane, "_BATCH_CHUNKS_MAX", 8)
+    monkeypatch.setattr(write_lane, "_SHARED_ROUND_BYTES", 4 << 20)
     monkeypatch.setattr(write_lane, "_ROUND_MAX_BYTES", 4 << 20)
     async with trio.open_nursery() as nursery:
         await syncs.hold(store, nursery)
@@ -343,3 +346,66 @@ async def test_a_delete_shares_the_next_flush(
         await store.flush(1, [ticket])
     assert syncs.calls[:3] == [("data", 35), ("folder", 0), ("chunk", 35)]
     store.close()
+
+
+@pytest.fixture
+def held_stream(monkeypatch):
+    """The sync of a long chunk waits for `allowed`."""
+    held, sync = SimpleNamespace(began=threading.Event(), allowed=threading.Event()), os.fdatasync
+
+    def wait(descriptor):
+        if os.fstat(descriptor).st_size > LONG:
+            held.began.set()
+            held.allowed.wait(30)
+        sync(descriptor)
+
+    monkeypatch.setattr(os, "fdatasync", wait)
+    yield held
+    held.allowed.set()
+
+
+async def test_on_a_fast_disk_small_requests_pass_the_round_of_a_stream(store, held_stream):
+    store.served_disks()[0].spins = False
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(store.flush, 1, [await defer(store, 1, LONG)])
+        await until(held_stream.began.is_set, "the stream's round syncs")
+        with trio.fail_after(20):
+            await put(store, KEY, 64)
+            await store.flush(1, [await defer(store, 2)])
+        assert len(nursery.child_tasks) == 1
+        held_stream.allowed.set()
+
+
+async def test_a_failed_sync_of_a_folder_fails_the_round_beside_it(store, held_stream, monkeypatch):
+    def refuse(_):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))  # this leaves the disk online
+
+    async def put_long():
+        with pytest.raises(UnavailableError, match="a sync has failed beside"):
+            await put(store, ChunkKey(KEY.file, 1, 0), LONG)
+
+    store.served_disks()[0].spins = False
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(put_long)
+        await until(held_stream.began.is_set, "the stream's round syncs")
+        monkeypatch.setattr(chunk_writer, "fsync_folder", refuse)
+        with pytest.raises(NoSpaceError):
+            await put(store, KEY, 64)
+        held_stream.allowed.set()
+
+
+async def test_a_disk_that_fails_during_a_round_ends_each_flush_once(store, held_stream):
+    async def flush(ticket):
+        with pytest.raises(StaleError):
+            await store.flush(1, [ticket])
+
+    (disk := store.served_disks()[0]).spins = False
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(flush, await defer(store, 1, LONG))
+        await until(held_stream.began.is_set, "the stream's round syncs")
+        nursery.start_soon(flush, await defer(store, 2, LONG))
+        await trio.testing.wait_all_tasks_blocked()
+        disk.fail("a test")
+        with pytest.raises(DiskError):
+            await put(store, KEY, 64)
+        held_stream.allowed.set()
