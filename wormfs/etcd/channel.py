@@ -48,7 +48,7 @@ class EtcdMethod[Reply: Message]:
     """A call of etcd's API. `repeatable`: doing it twice does no harm.
 
     `needs_leader`: a member that knows no leader refuses the call at once, and ends its streams.
-    `is_polled`: it is called often, and its reply is short. `fills_packet`: see DirectLink.call.
+    `is_polled`: it is called often, and its reply is mostly short. `fills_packet`: see DirectLink.call.
     """
 
     path: str

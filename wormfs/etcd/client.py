@@ -42,6 +42,7 @@ from wormfs.rpc.v1 import etcd_pb2
 T = TypeVar("T")
 _RANGE = EtcdMethod("/etcdserverpb.KV/Range", etcd_pb2.EtcdRangeReply)
 _RANGE_LOCAL = replace(_RANGE, needs_leader=False)
+_ONE_KEY = replace(_RANGE, is_polled=True)
 _PROBE = replace(_RANGE_LOCAL, fills_packet=True)
 _TXN = EtcdMethod("/etcdserverpb.KV/Txn", etcd_pb2.EtcdTxnReply, repeatable=False)
 _COMPACT = EtcdMethod("/etcdserverpb.KV/Compact", etcd_pb2.EtcdCompactReply)
@@ -169,7 +170,8 @@ class EtcdClient:
             keys_only=keys_only,
             serializable=serializable,
         )
-        reply = await self._endpoints.call(_RANGE_LOCAL if serializable else _RANGE, request, timeout_s)
+        method = _RANGE_LOCAL if serializable else _RANGE if range_end else _ONE_KEY
+        reply = await self._endpoints.call(method, request, timeout_s)
         return etcd_types.range_of(reply, reply.header.revision)
 
     async def quick_has(self, key: bytes, range_end: bytes) -> bool:

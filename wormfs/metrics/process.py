@@ -14,6 +14,7 @@ from wormfs.core.timings import Timing
 from wormfs.rpc.link_meter import LinkMeter
 from wormfs.rpc.v1 import monitoring_pb2 as pb
 from wormfs.system.alarms import Alarm
+from wormfs.system.ticks import on_tick
 
 TICK_S = 0.25
 RECENT_S = 2.0
@@ -31,8 +32,8 @@ class ProcessFigures:
     async def run(self) -> NoReturn:
         """Measure how late a sleeping task wakes up, until cancelled."""
         while True:
-            due_s = trio.current_time() + TICK_S
-            await Alarm().wait(due_s)  # not on the ticks, or it would miss the stalls that polls cause
+            await Alarm().wait(due_s := on_tick(TICK_S))
+            await trio.lowlevel.checkpoint()  # the polls of this tick go first, so that their stalls count
             lag_s = max(0.0, trio.current_time() - due_s)
             self.lag.add(lag_s)
             self._recent_lags_s.append(lag_s)

@@ -55,5 +55,5 @@ async def test_the_lag_of_the_event_loop_shows_a_poll_that_blocks(autojump_clock
     with trio.move_on_after(10):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(figures.run)
-            await Worker("", "", logging.getLogger()).run(lambda: autojump_clock.jump(0.45), 1.0)
-    assert figures.activity(0, 0).loop_lag_s >= 0.2
+            await Worker("", "", logging.getLogger()).run(lambda: autojump_clock.jump(0.1), 1.0)
+    assert figures.lag.total_s == pytest.approx(0.9, abs=0.11)
