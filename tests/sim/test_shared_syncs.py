@@ -2,6 +2,7 @@
 
 from collections import Counter
 from contextlib import contextmanager
+from random import Random
 
 import pytest
 import trio
@@ -11,6 +12,7 @@ from wormfs.client.master.kept_entries import KeptEntries
 from wormfs.client.master.shared_syncs import AT_ONCE
 from wormfs.core.limits import ROOT_INODE
 from wormfs.metadata.log.etcd import CROWD
+from wormfs.metadata.machine.machine import Machine
 from wormfs.metadata.state.checks import digest
 from wormfs.rpc.stream_server import ServerConnection
 from wormfs.rpc.v1.event_pb2 import LogEntry
@@ -138,6 +140,43 @@ def test_waiting_syncs_are_done_once_after_a_fault(fault, etcd_has_them):
         assert sorted(written_since(site, before)) == sorted(handle.inode for _, handle in files)
         site.crash()
         await site.start()
+        await check_contents(site, rounds=1)
+
+    simulate(story)
+
+
+@pytest.mark.parametrize("seed", range(1, 4))
+def test_faults_at_random_times_lose_and_repeat_no_sync(seed):
+    async def story(site, fs):
+        files, synced, random = await open_files(site, [fs, await site.mount()]), Counter(), Random(seed)
+        async with trio.open_nursery() as nursery:
+            start_writers(site, nursery, files, synced, rounds=12)
+            for count in sorted(random.sample(range(10 * WRITERS), 3)):
+                while synced.total() < count or not any(node.epoch for node in site.nodes):  # noqa: ASYNC110
+                    await trio.sleep(random.uniform(0, 0.002))
+                if random.random() < 0.3:
+                    fs.session.link.give_up_connection()
+                else:
+                    (master := master_of(site)).crash(power=random.random() < 0.5)
+                    await master.start()
+        written = written_since(site, 0)
+        assert [written.count(handle.inode) for _, handle in files] == [13] * WRITERS
+        await check_contents(site, rounds=12)
+
+    simulate(story, seed)
+
+
+def test_syncs_that_the_master_leaves_out_come_again_without_waiting_for_the_log():
+    async def story(site, fs):
+        files, link = await open_files(site, [fs]), (master_of(site).name, ETCD)
+        before = log_of(site).last_sequence
+        site.network.cut(*link)
+        with replaced(Machine, "execute_commits", lambda *_: {}):
+            async with trio.open_nursery() as nursery:
+                start_writers(site, nursery, files, Counter(), rounds=1)
+                await trio.sleep(0.5)
+                assert len(written_since(site, before)) == WRITERS
+                site.network.mend(*link)
         await check_contents(site, rounds=1)
 
     simulate(story)

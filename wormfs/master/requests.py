@@ -148,7 +148,7 @@ class Requests:
     ) -> tuple[list[filesystem_pb2.AttrReply], set[int]]:
         """Step 3 for several commits, in one log entry. Returns their replies, and the recalls to wait for.
 
-        A commit that would fail, or hold the others up, is left out.
+        A commit that would hold the others up is left out. See also Machine.execute_commits.
         """
         ready: dict[int, metadata_pb2.CommitWriteRequest] = {}
         for each in () if self._mirrors.holding else commits:

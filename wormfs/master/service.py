@@ -175,6 +175,8 @@ class MasterService:
     def _speculative_reply(self, operation: Operation[Any, Any]) -> SpeculativeReply | None:
         if operation is content.ALLOCATE_STRIPES:
             return self._allocates_speculatively
+        if operation is content.COMMIT_SYNCS:  # an empty reply shows no state
+            return lambda _context, _request, reply: reply is not None and not reply.replies
         return self._speculative.answers if operation.speculative else None
 
     def _allocates_speculatively(
@@ -367,7 +369,8 @@ class MasterService:
         if owed:
             await self.recalls.wait_answered(owed)
             self.leases.read_again(session, [each.attributes.inode for each in replies])
-        return await self._once_durable(context, metadata_pb2.CommitSyncsReply(replies=replies))
+        reply = metadata_pb2.CommitSyncsReply(replies=replies)
+        return await self._once_durable(context, reply) if replies else reply
 
     async def _once_durable(self, context: RequestContext, reply: Reply) -> Reply | DeferredReply[Reply]:
         """Let the reply leave when all entries so far are durable. Raises as EventLog.wait_durable."""

@@ -129,7 +129,7 @@ class ChunkWriter:
         self._deferred_s = -inf  # of the last deferred put
         self._heads = LruDict[int, list[str]](FILES_MAX)  # by file: the paths of its first deferred chunks
         self._placing = threading.Lock()  # held to add a name below `chunks`, and for `_parents`
-        self._syncing = threading.Lock()  # held to sync folders, before `_placing`
+        self._syncing = threading.Lock()  # held to sync folders; take it before `_placing`
         self._failed_syncs = 0  # of folders
         self._parents: dict[str, None] = {}  # folders with new folders in them that are not durable yet
 

@@ -143,12 +143,14 @@ class Unflushed:
     def choose(self, ranks: Container[Rank], limit_bytes: int) -> list[Deferred]:
         """Take the chunks for a round of these ranks, in the order in which they are to lie on the disk.
 
-        A round for streams also takes chunks that nobody has asked for.
+        A round for streams also takes such chunks that nobody has asked for.
         """
         free = [each for each in self._chunks.values() if not each.is_in_round]
         chunks = [each for each in free if each.rank is not None and each.rank in ranks]
         if Rank.STREAM in ranks:
-            chunks += [each for each in free if each.rank is None]
+            chunks += [
+                each for each in free if each.rank is None and min(each.put.rank, Rank.STREAM) in ranks
+            ]
         places = {file: at for at, file in enumerate(dict.fromkeys(each.put.header.file for each in chunks))}
         chunks.sort(key=lambda each: (places[each.put.header.file], each.put.header.stripe_id))
         for count, each in enumerate(chunks):

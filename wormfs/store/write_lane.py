@@ -424,11 +424,15 @@ class WriteLane:
         if rank is not Rank.SMALL:
             removals, self._removals = self._removals, []
         placed, removed = [each.put for each in flushed], [each.removal for each in removals]
-        taken, hang = await self._synced.write(
-            lambda arriving: self._writer.write_round(arriving, placed, removed),
-            tuple(Rank) if rank is Rank.STREAM and self._catalog_shares() else ranks,
-            _SHARED_ROUND_BYTES if is_shared else _ROUND_MAX_BYTES,
-        )
+        try:
+            taken, hang = await self._synced.write(
+                lambda arriving: self._writer.write_round(arriving, placed, removed),
+                tuple(Rank) if rank is Rank.STREAM and self._catalog_shares() else ranks,
+                _SHARED_ROUND_BYTES if is_shared else _ROUND_MAX_BYTES,
+            )
+        finally:  # after an unexpected error, the last rounds of `run` must find the chunks
+            for each in flushed:
+                each.is_in_round = False
         for put in placed:
             put.error = put.error or hang
         for removal in removed:

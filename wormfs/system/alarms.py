@@ -72,18 +72,18 @@ class _AlarmClock:
     async def _run(self) -> NoReturn:
         heap, task = self._heap, trio.lowlevel.current_task()
 
-        def ring(_: object) -> trio.lowlevel.Abort:
-            """The scope has expired. To wake the tasks here saves an exception, and a pass of the loop."""
+        def resume(_: object) -> trio.lowlevel.Abort:
+            trio.lowlevel.reschedule(task)  # without the cost of an exception
+            return trio.lowlevel.Abort.FAILED
+
+        while True:
+            with self._scope:
+                await trio.lowlevel.wait_task_rescheduled(resume)
+            await trio.lowlevel.checkpoint_if_cancelled()
+            # The tasks run in the next pass of the loop: after those whose replies came during a stall.
             now_s = trio.current_time()
             while heap and (heap[0][0] <= now_s or heap[0][1] != heap[0][2].number):
                 _, number, alarm = heappop(heap)
                 if number == alarm.number:
                     alarm.wake(False)
-            trio.lowlevel.reschedule(task)
-            return trio.lowlevel.Abort.FAILED
-
-        while True:
-            with self._scope:
-                await trio.lowlevel.wait_task_rescheduled(ring)
-            await trio.lowlevel.checkpoint_if_cancelled()
             self._scope = trio.CancelScope(deadline=heap[0][0] if heap else inf)

@@ -366,12 +366,13 @@ def held_stream(monkeypatch):
 
 async def test_on_a_fast_disk_small_requests_pass_the_round_of_a_stream(store, held_stream):
     store.served_disks()[0].spins = False
+    early = await defer(store, 3)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(store.flush, 1, [await defer(store, 1, LONG)])
         await until(held_stream.began.is_set, "the stream's round syncs")
         with trio.fail_after(20):
             await put(store, KEY, 64)
-            await store.flush(1, [await defer(store, 2)])
+            await store.flush(1, [early, await defer(store, 2)])
         assert len(nursery.child_tasks) == 1
         held_stream.allowed.set()
 
@@ -409,3 +410,26 @@ async def test_a_disk_that_fails_during_a_round_ends_each_flush_once(store, held
         with pytest.raises(DiskError):
             await put(store, KEY, 64)
         held_stream.allowed.set()
+
+
+async def test_a_round_that_raises_ends_the_store_after_a_last_flush(tmp_path, syncs, monkeypatch):
+    rounds, write = [], chunk_writer.ChunkWriter.write_round
+
+    def fail_once(*arguments):
+        rounds.append(arguments)
+        assert len(rounds) < 9
+        if len(rounds) == 1:
+            raise MemoryError
+        write(*arguments)
+
+    async def flush():
+        async with trio.open_nursery() as nursery:
+            await nursery.start(store.run)
+            await store.flush(1, [await defer(store, 1, LONG)])
+
+    monkeypatch.setattr(chunk_writer.ChunkWriter, "write_round", fail_once)
+    store = ChunkStore([open_disk(tmp_path / "d")], cluster_id=CLUSTER, options=QUIET)
+    with pytest.RaisesGroup(MemoryError, flatten_subgroups=True):
+        await flush()
+    store.close()
+    assert syncs.of("chunk") == [1]

@@ -1,10 +1,12 @@
 """Waits that share one cancel scope end as if each had its own."""
 
+import socket
 from math import inf
 from random import Random
 
 import pytest
 import trio
+import trio.testing
 
 from wormfs.system import alarms
 from wormfs.system.alarms import Alarm
@@ -46,3 +48,25 @@ async def test_the_deadlines_of_waits_that_have_ended_do_not_pile_up():
         trio.lowlevel.current_trio_token().run_sync_soon(alarm.wake)
         assert await alarm.wait(trio.current_time() + 3600)
     assert len(alarms._clock.get()._heap) < 100
+
+
+async def test_what_has_arrived_during_a_stall_is_read_before_an_alarm_rings(mock_clock):
+    async def read():
+        await trio.lowlevel.wait_readable(ours)
+        order.append(ours.recv(9))
+
+    async def wait():
+        await Alarm().wait(trio.current_time() + 1)
+        order.append("late")
+
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        for _ in range(20):
+            order = []
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(read)
+                nursery.start_soon(wait)
+                await trio.testing.wait_all_tasks_blocked()
+                theirs.send(b"reply")
+                mock_clock.jump(2)
+            assert order == [b"reply", "late"]

@@ -23,7 +23,7 @@ from wormfs.system.alarms import Alarm
 AT_ONCE = 3
 """Syncs gather while so many are under way. They would only wait at the master, for its transactions."""
 WAIT_MAX_S = 0.02
-"""Those under way may be waiting for a recall."""
+"""They gather for at most so long, because those under way may be waiting for a recall."""
 GROUP_MAX_BYTES = 512 << 10
 """Well below the limit of a log entry."""
 

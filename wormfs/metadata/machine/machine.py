@@ -298,7 +298,8 @@ class Machine:
     def execute_commits(self, commits: Sequence[metadata_pb2.CommitWriteRequest]) -> dict[int, Outcome]:
         """Perform one session's commits of inline data in one log entry. Returns the outcomes by inode.
 
-        It leaves out those that fail or were done before, and all but one of a file. Raises as `execute`.
+        It leaves out those that fail or were done before, and all but one of a file.
+        Raises as `execute`: QuotaError if they do not fit together.
         """
         self.request_count += len(commits)
         return self.read(lambda state: self._execute_commits(state, commits))
