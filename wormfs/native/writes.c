@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
+#include <sys/param.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -371,6 +372,8 @@ struct queue writer_take_placed(struct writer *writer)
         eventfd_read(writer->signal, &count);
     writer->is_signalled = false;
     writer->held_bytes -= writer->placed_bytes;
+    /* They count until Python has listed them, and renews the allowance. */
+    writer->allowance.size -= MIN(writer->placed_bytes, writer->allowance.size);
     writer->placed_bytes = 0;
     writer->placed = (struct queue){0};
     return placed;

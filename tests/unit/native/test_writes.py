@@ -1,6 +1,7 @@
 """The data threads store chunks exactly as Python does, and leave everything else to it."""
 
 import errno
+import gc
 import os
 import random
 import stat
@@ -47,6 +48,7 @@ from wormfs.rpc.v1 import chunk_pb2
 from wormfs.store import unflushed, write_lane
 from wormfs.store.chunk_store import StoreOptions
 from wormfs.store.layout import FolderLayout
+from wormfs.store.native_puts import NativePuts
 
 USER = replace(ROOT, permissions=EVERYTHING & ~Permission.SERVE)
 WRITER = replace(BOUND, permissions=BOUND.permissions | Permission.WRITE)
@@ -368,6 +370,23 @@ async def test_a_late_put_of_a_deleted_chunk_is_refused(serving, defer):
             await send(node, stripe(5), defer=defer)
         await send(node, stripe(6), defer=defer)
         assert (node.store.chunk_path(1, stripe(5)).exists(), node.in_python) == (False, 1)
+
+
+async def test_the_threads_get_no_new_allowance_while_python_lists_their_chunks(serving, syncs):
+    async with serving() as node:
+        await prepare(node)
+        (native,) = [
+            each for each in gc.get_objects() if isinstance(each, NativePuts) and each._disk is node.disk
+        ]
+        native.collect = bool  # it is still listing
+        writer, series = native._writer, native._unflushed.series_for_threads()
+        writer.allow(1, 1, series, False, True)
+        await send(node, stripe(1), b"x", defer=True)
+        (placed,) = writer.take()
+        os.close(placed[2])
+        assert node.in_python == 0
+        await send(node, stripe(2), b"x", defer=True)
+        assert node.in_python == 1
 
 
 async def test_unflushed_chunks_are_bounded_and_then_all_are_stored(serving, syncs):
