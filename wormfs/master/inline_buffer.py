@@ -182,7 +182,7 @@ class InlineBuffer:
 
         if operation.has_delegated_commands:
             return of_mount
-        return ordinary if operation.grows else handler
+        return ordinary if operation.grows or operation is content.COMMIT_SYNCS else handler
 
     async def _hold(self, session: int) -> None:
         began_s = now_s = trio.current_time()

@@ -20,6 +20,7 @@ from wormfs.core.errors import (
 )
 from wormfs.core.features import Feature
 from wormfs.core.limits import ROOT_INODE, SHARED_SYNCS_MAX
+from wormfs.core.model.snapshot_inodes import check_real
 from wormfs.core.placement.policies import policy_for
 from wormfs.core.shares.membership import share_with
 from wormfs.core.state import Touch
@@ -358,6 +359,7 @@ class MasterService:
         for each in commits:
             if not each.inode:
                 raise StaleError("a commit is for a file that does not exist")
+            check_real(each.inode)
             each.caller.session_id, each.caller.acknowledged = session, request.caller.acknowledged
             if self._machine.may_block():
                 await self._machine.prepare(each)

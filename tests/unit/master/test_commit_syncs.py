@@ -8,6 +8,7 @@ from wormfs.core.errors import InvalidError, QuotaError
 from wormfs.core.features import Feature
 from wormfs.core.limits import SHARED_SYNCS_MAX
 from wormfs.core.objects.records import RECORD_XATTR, ObjectRecord, pack_record, unpack_record
+from wormfs.master import inline_buffer
 from wormfs.metadata.machine import cluster
 from wormfs.rpc import methods as m
 from wormfs.rpc.v1 import filesystem_pb2 as fs
@@ -55,7 +56,7 @@ async def test_each_commit_keeps_its_reply_also_after_a_restart(tmp_path):
 async def test_commits_that_fail_or_clash_are_left_out(tmp_path):
     async with serving(tmp_path) as served, served.mount() as mount, served.mount() as other:
         inodes, foreign = await new_files(mount, 6), (await other.create(b"other")).attributes.inode
-        commits = [commit(mount, each) for each in (*inodes, foreign, 1 << 63)]
+        commits = [commit(mount, each) for each in (*inodes, foreign, 1 << 40)]
         commits[1].size_bytes = 1  # less than its data
         commits[2].stripes.add(stripe_id=1)
         commits[3].caller.operation = commits[0].caller.operation
@@ -75,6 +76,17 @@ async def test_no_entry_is_shared_before_the_upgrade_is_finalized(tmp_path, monk
         inodes = await new_files(mount, 2)
         assert await together(mount, *[commit(mount, each) for each in inodes]) == {}
         assert contents(served, inodes) == [b"", b""]
+
+
+async def test_a_full_write_buffer_holds_the_reply_back(tmp_path, monkeypatch):
+    monkeypatch.setattr(inline_buffer, "HOLD_MAX_S", 0.05)
+    async with serving(tmp_path) as served, served.mount() as mount:
+        buffer, inodes = served.master.inline, await new_files(mount, 2)
+        served.machine.keeper.state.content.on_inline = buffer.note
+        buffer.bound_bytes = 1000
+        buffer.note_drain(works=True)
+        assert len(await together(mount, *[commit(mount, each, bytes(1000)) for each in inodes])) == 2
+        assert buffer.held_s > 0
 
 
 async def test_each_file_loses_its_s3_version(tmp_path):

@@ -22,7 +22,6 @@ from wormfs.core.layout.slices import Slice
 from wormfs.core.limits import FILE_MAP_PAGE_DEFAULT, INLINE_MAX_BYTES, NUMBER_MAX
 from wormfs.core.model.inode_flags import check_not_sealed, check_writable
 from wormfs.core.model.patches import OVERLAY_FIRST_INDEX, PACK_NUMBER, PATCH_BYTES, newest
-from wormfs.core.model.snapshot_inodes import check_real
 from wormfs.core.namespace.changes import check_content, existing_inode, then_set_times
 from wormfs.core.placement.moving import Move, decide_adopt_chunks, decide_move_chunks
 from wormfs.core.state import At, Decision
@@ -202,12 +201,11 @@ def commit_inline(state: SqliteState, at: At, request: md.CommitWriteRequest) ->
     """Decide a commit that may share its log entry. No commit of another file can change this decision."""
     if request.stripes or request.patches:  # files may share stripes
         raise InvalidError.at(request.inode, "a commit with stripes needs a log entry of its own")
-    check_real(request.inode)
     return _commit_write(state, at, request)
 
 
 COMMIT_SYNCS = Operation(
-    m.METADATA_COMMIT_SYNCS, Permission.WRITE, inodes=("commits.inode",), grows=True, of_one_session=True
+    m.METADATA_COMMIT_SYNCS, Permission.WRITE, inodes=("commits.inode",), of_one_session=True
 )
 """Each commit is checked by the record of CommitWrite."""
 
