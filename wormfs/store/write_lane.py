@@ -98,7 +98,7 @@ class _QueuedRemoval:
 @dataclass(slots=True, eq=False)
 class _Batch:
     taken: list[_QueuedPut] = field(default_factory=list)
-    is_given_up: bool = False
+    has_timed_out: bool = False
 
 
 class _PutQueue:
@@ -110,7 +110,7 @@ class _PutQueue:
         self._disk = disk
         self._timeout_s = timeout_s
         self._lock = threading.Lock()  # held to take from `waiting`
-        self._writing: set[_Batch] = set()  # those that threads have, even if they were given up
+        self._writing: set[_Batch] = set()  # those that threads have, even after a timeout
         self._threads = DiskThreads(thread_count)
 
     async def wait_for(self, queued: _QueuedPut) -> None:
@@ -175,7 +175,7 @@ class _PutQueue:
             await self._threads.run(call)
             return taken, None
         with self._lock:  # from now on the thread takes no put, even if the disk comes back
-            batch.is_given_up = True
+            batch.has_timed_out = True
             _fail_hanging(self._disk, self._timeout_s)
         error = _offline(self._disk)
         for each in taken:
@@ -189,7 +189,7 @@ class _PutQueue:
             order = ranks if small_part < 0.5 else (*ranks[1:], ranks[0])  # else small puts fill every batch
             with self._lock:
                 waiting = next((self.waiting[rank] for rank in order if self.waiting[rank]), None)
-                if waiting is None or not self._disk.online or batch.is_given_up:
+                if waiting is None or not self._disk.online or batch.has_timed_out:
                     return
                 if size_bytes >= _SHORT_BATCH_BYTES and any(self.waiting[r] for r in Rank if r < ranks[0]):
                     return

@@ -121,7 +121,7 @@ class SharedSyncs:
         first = request.commits[0].caller
         request.caller.session_id, request.caller.acknowledged = first.session_id, first.acknowledged
         # After this kind of error each commit is repeated on the same connection.
-        group.error = DeadlineError("a request with several syncs was refused, or given up")
+        group.error = DeadlineError("a request with several syncs was refused or cancelled")
         self._under_way += len(request.commits)
         try:
             reply = await self._link.ask(group.link, METADATA_COMMIT_SYNCS, request, deadline_s)
