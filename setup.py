@@ -42,7 +42,7 @@ if can_compile():
     extensions.append(Extension("wormfs.native.library", sources, extra_compile_args=hidden))
     extensions.append(Extension("wormfs.metadata.native_pages", ["wormfs/metadata/native_pages.c"]))
 if can_compile() and (flags := fuse_flags()) is not None:
-    sources = [f"fuse_client/native/{name}.c" for name in ("requests", "replies", "journal")]
+    sources = [f"fuse_client/native/{name}.c" for name in ("requests", "receiver", "replies", "journal")]
     extensions.append(Extension("fuse_client.native.requests", sources, extra_compile_args=flags))
     requirements += settings["project"]["optional-dependencies"]["mount"]
 else:

@@ -75,7 +75,7 @@ class PageCopies:
     def _is_idle(self) -> bool:
         if self.notifier is None:
             return True
-        is_queued = turns.has_more() or turns.is_readable(self.notifier.fileno())
+        is_queued = turns.is_queued(self.notifier.fileno())
         return not is_queued and self._transfers.total() < self.max_background
 
     def _is_stalled(self, inodes: Collection[int]) -> bool:

@@ -17,8 +17,10 @@ from fuse_client.listings import OpenDirectory
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.set_id import mode_after_write
 from fuse_client.tables import OpenFile
+from wormfs.client.content.read_plans import COPIED_IN_LOOP_MAX_BYTES
 from wormfs.core.errors import WormError
 from wormfs.core.model.inline_xattrs import CAPABILITY, INLINE_FIELDS
+from wormfs.rpc.native_link import has_threads
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import FileSystem
@@ -60,6 +62,7 @@ class QuickAnswers:
         self._acls = tables.acls
         self._inline_names = INLINE_FIELDS if operations.enable_acl else (CAPABILITY,)
         self._barriers = tables.stale_names.barriers
+        filesystem.next_write.stop_filling = native.requests.stop_thread
 
     @answers_at_once(Opcode.LOOKUP)
     def lookup(self, inode: int, body: bytes) -> Answer:
@@ -115,7 +118,8 @@ class QuickAnswers:
         if not self._filesystem.known_write(opened.handle, offset_bytes, data, flags):
             return None
         if is_long:
-            native.requests.expect_write(self._filesystem.next_write.target)
+            uses_thread = len(data) > COPIED_IN_LOOP_MAX_BYTES and has_threads()
+            native.requests.expect_write(self._filesystem.next_write.target, uses_thread)
         self._changed((inode,))
         if not flags:
             self._write_backs[inode] += 1

@@ -19,7 +19,7 @@ from pathlib import Path
 import pyfuse3
 import trio
 
-from fuse_client import device, interrupts, native, raw_requests
+from fuse_client import device, interrupts, native, raw_requests, turns
 from fuse_client.device import SyncHandlers
 from fuse_client.file_sizes import FileSizes
 from fuse_client.handlers import MountOperations
@@ -275,6 +275,7 @@ async def _serve(
         if supervised is not None:
             supervised.channel.send(Message(Word.ENDING))
         kernel.attach(None)
+        turns.stop_reading()
         pyfuse3.close(unmount=False)  # requests without a reply get an error now
 
 

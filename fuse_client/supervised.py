@@ -272,6 +272,7 @@ class Supervised:
 
     def _exit(self, filesystem: FileSystem) -> NoReturn:
         filesystem.plans.stop()
+        turns.stop_reading()
         self.channel.send(Message(Word.LEFT))
         os._exit(0)
 

@@ -13,6 +13,7 @@ the mount's processor time. So pyfuse3 gets the lock and the wait of this module
 import select
 from collections import deque
 from collections.abc import Callable
+from functools import cache
 from time import perf_counter
 from types import TracebackType
 from typing import Any
@@ -73,6 +74,17 @@ def is_readable(descriptor: int) -> bool:
     return bool(poll.poll(0))
 
 
+def is_queued(descriptor: int) -> bool:
+    """Whether the kernel has sent a request that no handler has seen yet."""
+    return has_more() or is_readable(descriptor) or bool(native.requests and native.requests.is_queued())
+
+
+def stop_reading() -> None:
+    """Call this before the device is closed, or another process reads it: a thread may be waiting there."""
+    if native.requests is not None:
+        native.requests.stop_thread()
+
+
 def others_wait() -> bool:
     """Whether the mount has other requests than the one that it answers at once. Needs the extension."""
     return interrupts.is_any_running() or native.requests.is_queued()
@@ -93,14 +105,13 @@ class _QuickRequests:
     """Lets the extension answer requests. It waits for more while the mount has nothing else to do."""
 
     def __init__(self) -> None:
-        self._device: WaitInPlace | None = None
+        self._wait_for = cache(WaitInPlace)
 
     def serve(self, descriptor: int) -> bool:
         """True: there is a request for pyfuse3. False: the event loop must go on."""
-        device = self._device = self._device or WaitInPlace(descriptor)
         is_busy = interrupts.is_any_running()
         while not (is_there := native.requests.read(descriptor, 0 if is_busy else _WAIT_US)):
-            if is_busy or has_more() or not device.wait():
+            if is_busy or has_more() or not self._wait_for(native.requests.descriptor()).wait():
                 break
         for each in before_tasks:
             each()
@@ -108,14 +119,25 @@ class _QuickRequests:
 
 
 class _Lowlevel:
-    """trio.lowlevel with another wait_readable. `is_there(descriptor)`: whether pyfuse3 has a request."""
+    """trio.lowlevel with another wait_readable. `is_there(descriptor)`: whether pyfuse3 has a request.
 
-    def __init__(self, is_there: Callable[[int], bool]) -> None:
+    `signal()`: a descriptor to wait for instead of the device, or -1.
+    """
+
+    def __init__(self, is_there: Callable[[int], bool], signal: Callable[[], int] = lambda: -1) -> None:
         self._is_there = is_there
+        self._signal = signal
         self._turn_began = 0.0
 
     def __getattr__(self, name: str) -> Any:
         return getattr(trio.lowlevel, name)
+
+    def _awaited(self, descriptor: int) -> int:
+        return signal if (signal := self._signal()) >= 0 else descriptor
+
+    def notify_closing(self, descriptor: int) -> None:
+        """pyfuse3 ends its workers in this way."""
+        trio.lowlevel.notify_closing(self._awaited(descriptor))
 
     async def wait_readable(self, descriptor: int) -> None:
         """Raises as trio's."""
@@ -124,7 +146,7 @@ class _Lowlevel:
         while True:
             if not has_more():
                 try:
-                    await trio.lowlevel.wait_readable(descriptor)
+                    await trio.lowlevel.wait_readable(self._awaited(descriptor))
                 except trio.ClosedResourceError:
                     if not has_more():  # else `serve_again` has woken this task
                         raise
@@ -137,4 +159,6 @@ class _Lowlevel:
 
 def lowlevel() -> object:
     """What pyfuse3 gets in the place of trio.lowlevel (libfuse.py)."""
-    return _Lowlevel(is_readable if native.requests is None else _QuickRequests().serve)
+    if native.requests is None:
+        return _Lowlevel(is_readable)
+    return _Lowlevel(_QuickRequests().serve, native.requests.descriptor)

@@ -4,7 +4,7 @@
  * pyfuse3 calls the fuse_* functions below instead of those of libfuse. pyfuse3 does so from one thread
  * only, and holds Python's global lock.
  */
-#include "journal.h"
+#include "receiver.h"
 
 #define FUSE_USE_VERSION 35
 #include <fuse_lowlevel.h>
@@ -17,14 +17,9 @@
 #include <poll.h>
 #include <sched.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <sys/uio.h>
 #include <time.h>
 #include <unistd.h>
-
-#ifndef MADV_POPULATE_WRITE /* glibc before 2.35 */
-#define MADV_POPULATE_WRITE 23
-#endif
 
 #define OPCODES 128
 #define RESENT (1ULL << 63) /* FUSE_UNIQUE_RESEND */
@@ -41,26 +36,24 @@ static PyObject *count_answer[OPCODES]; /* called with the seconds that `at_once
 static int device = -1;
 /* The request read last. It is copied out of here before the next one is read. */
 static char own_input[INPUT_BYTES] __attribute__((aligned(4096)));
-static char *input = own_input; /* or the buffer of the journal */
-static ssize_t input_size; /* 0: no request; negative: the device failed with this errno */
+static struct reception last = {own_input}; /* or the buffer of the journal, or one from the thread */
 static struct fuse_in_header handled; /* the request that pyfuse3 got last, until `caller` returns it */
 static int is_bulk;                   /* the last request was a long write, or is not answered yet: no other follows soon */
 static int is_attached; /* pyfuse3 has made its session through this library */
 static int is_passive;  /* libfuse reads the requests itself */
 static int is_prompt; /* the last wait ended with a request: a program sends one after the other */
 
-static int is_unanswered; /* the request in `input` has no reply yet, as far as this file knows */
+static int is_unanswered; /* the request in `last` has no reply yet, as far as this file knows */
 static int is_repeated;   /* an earlier process has read it */
 static int is_offered;    /* Python's handlers are looking at it */
 static PyObject *repeated, *on_repeated; /* see `repeat` */
 static PyObject *failed;                 /* see `serve_again` */
-static int has_failed;                   /* the request in `input` is one of these */
+static int has_failed;                   /* the request in `last` is one of these */
 static PyObject *next_target;            /* see `expect_write` */
-static PyObject *placed;                 /* the target that has the current write's data; NULL: `input` has them */
-static int expected_within;
+static int uses_thread;
+static int since_write, between_writes; /* other requests since the last long write, and before it */
 
-static const struct fuse_in_header *header = (void *)own_input;
-#define WRITE_HEAD_BYTES (Py_ssize_t)(sizeof *header + sizeof(struct fuse_write_in))
+#define header ((const struct fuse_in_header *)last.input)
 
 /* A function of the libfuse that pyfuse3 has loaded. Its soname is 3 up to libfuse 3.16, and 4 since 3.17. */
 static void *libfuse(const char *name)
@@ -91,63 +84,53 @@ static long long now_ns(void)
 
 static int is_long_write(void)
 {
-    return header->opcode == FUSE_WRITE && input_size - WRITE_HEAD_BYTES > COPIED_MAX_BYTES;
+    return header->opcode == FUSE_WRITE && last.size - WRITE_HEAD_BYTES > COPIED_MAX_BYTES;
 }
 
-static Py_ssize_t placed_max_bytes(void)
+/* Python's memory for the data of the next write, if it has any. */
+static PyObject *expected_target(void)
 {
-    return Py_MIN(PyMemoryView_GET_BUFFER(placed)->len, WRITE_MAX);
-}
+    PyObject *target = PyObject_CallNoArgs(next_target);
 
-/* Bring the bytes that were read into the target to `input`. */
-static void complete_input(void)
-{
-    Py_ssize_t size = input_size - WRITE_HEAD_BYTES;
-
-    if (placed && size > 0)
-        memcpy(input + WRITE_HEAD_BYTES, PyMemoryView_GET_BUFFER(placed)->buf, Py_MIN(size, placed_max_bytes()));
-    Py_CLEAR(placed);
-}
-
-/* As read(2) into `input`. What follows the head of a write goes to Python's target, if there is one. */
-static ssize_t read_request(void)
-{
-    Py_CLEAR(placed);
-    if (next_target && !poll(&(struct pollfd){.fd = device, .events = POLLIN}, 1, 0)) { /* cheaper than a target */
-        errno = EAGAIN;
-        return -1;
-    }
-    if (next_target && !(placed = PyObject_CallNoArgs(next_target)))
+    if (!target)
         PyErr_WriteUnraisable(NULL);
-    if (!placed || !PyMemoryView_Check(placed)) {
-        Py_CLEAR(placed);
-        Py_CLEAR(next_target);
-        return read(device, input, INPUT_BYTES);
-    }
-    const Py_buffer *target = PyMemoryView_GET_BUFFER(placed);
-    size_t size = placed_max_bytes(), end = WRITE_HEAD_BYTES + size;
-    struct iovec parts[] = {{input, WRITE_HEAD_BYTES}, {target->buf, size}, {input + end, INPUT_BYTES - end}};
-    size_t before = (uintptr_t)target->buf % getpagesize();
+    else if (!PyMemoryView_Check(target))
+        Py_CLEAR(target);
+    return target;
+}
 
-    /* The kernel fails a request if it must fault a page of the buffer in, and the reader was just killed. */
-    madvise((char *)target->buf - before, before + size, MADV_POPULATE_WRITE);
-    return readv(device, parts, 3);
+/* Read a request, or let the thread do so if a long write is due. */
+static void receive_next(void)
+{
+    int is_for_thread = uses_thread && next_target && since_write == between_writes;
+
+    if (next_target) {
+        if (!is_for_thread && !poll(&(struct pollfd){.fd = device, .events = POLLIN}, 1, 0)) /* cheaper than a target */
+            return;
+        last.target = expected_target();
+    }
+    if (!is_for_thread || !receiver_begin(device, &last))
+        receive(device, &last);
 }
 
 static void read_device(void)
 {
-    do
-        input_size = read_request();
-    while (input_size < 0 && (errno == ENOENT || errno == EINTR)); /* ENOENT: the request was interrupted */
-    if (input_size < 0)
-        input_size = errno == EAGAIN ? 0 : -errno;
-    else if (input_size < (ssize_t)sizeof *header)
-        input_size = -EIO;
-    if (input_size && next_target && !is_long_write() && !--expected_within)
+    Py_CLEAR(last.target);
+    last.size = 0;
+    if (receiver_signal() >= 0)
+        receiver_take(&last);
+    if (!last.size && receiver_signal() < 0) {
+        Py_CLEAR(last.target);
+        receive_next();
+    }
+    if (is_long_write()) {
+        between_writes = since_write % EXPECTED_WITHIN;
+        since_write = 0;
+    } else if (last.size && next_target && ++since_write == EXPECTED_WITHIN)
         Py_CLEAR(next_target);
-    if (placed && (!is_long_write() || header->unique & RESENT || taken[FUSE_WRITE] ||
-                   input_size - WRITE_HEAD_BYTES > placed_max_bytes()))
-        complete_input();
+    if (last.target && (!is_long_write() || header->unique & RESENT || taken[FUSE_WRITE] ||
+                        last.size - WRITE_HEAD_BYTES > target_bytes(&last)))
+        leave_target(&last);
 }
 
 /* Returns 0, or the errno with which the kernel refused the reply. ENOENT: the request was interrupted. */
@@ -161,7 +144,7 @@ static int send_answer(uint64_t unique, int error, const void *body, size_t size
     return writev(device, parts, size ? 2 : 1) < 0 ? errno : 0;
 }
 
-/* Let Python look at a request that an earlier process has read. Returns whether `input` has one to serve. */
+/* Let Python look at a request that an earlier process has read. Returns whether `last` has one to serve. */
 static int is_served_again(PyObject *request)
 {
     uint64_t unique = ((const struct fuse_in_header *)PyBytes_AS_STRING(request))->unique;
@@ -170,16 +153,16 @@ static int is_served_again(PyObject *request)
     Py_ssize_t size = 0;
     int error = EIO;
 
-    input_size = 0;
+    last.size = 0;
     if (returned && PyBytes_Check(returned) && PyBytes_GET_SIZE(returned) <= INPUT_BYTES)
-        memcpy(input, PyBytes_AS_STRING(returned), input_size = PyBytes_GET_SIZE(returned));
+        memcpy(last.input, PyBytes_AS_STRING(returned), last.size = PyBytes_GET_SIZE(returned));
     else {
         if (!returned || !PyArg_ParseTuple(returned, "iy#", &error, &body, &size))
             PyErr_WriteUnraisable(NULL);
         send_answer(unique, error, body, size);
     }
     Py_XDECREF(returned);
-    return input_size > 0;
+    return last.size > 0;
 }
 
 static void read_input(void)
@@ -191,7 +174,7 @@ static void read_input(void)
         journal_keep_request(device, header);
     if ((has_failed = PyList_GET_SIZE(failed) > 0)) {
         request = PyList_GET_ITEM(failed, 0);
-        memcpy(input, PyBytes_AS_STRING(request), input_size = PyBytes_GET_SIZE(request));
+        memcpy(last.input, PyBytes_AS_STRING(request), last.size = PyBytes_GET_SIZE(request));
         PySequence_DelItem(failed, 0);
         is_unanswered = 0; /* the journal has it */
         /* An interrupt that came meanwhile found no handler. This has the kernel repeat it (see journal.c). */
@@ -203,16 +186,16 @@ static void read_input(void)
             request = PyObject_CallMethod(repeated, "pop", "i", 0);
         else {
             read_device();
-            if (input_size <= 0 || !(header->unique & RESENT) || header->opcode == FUSE_INTERRUPT || !on_repeated)
+            if (last.size <= 0 || !(header->unique & RESENT) || header->opcode == FUSE_INTERRUPT || !on_repeated)
                 break;
-            request = PyBytes_FromStringAndSize(input, input_size);
+            request = PyBytes_FromStringAndSize(last.input, last.size);
         }
         if (!request)
             Py_FatalError("no memory for a request");
         is_there = is_served_again(request);
         Py_DECREF(request);
     } while (!is_there);
-    is_unanswered = input_size > 0;
+    is_unanswered = last.size > 0;
 }
 
 /* Send the reply that Python returned: a body or an errno. Python returns True if the request needs no reply,
@@ -241,8 +224,8 @@ static int is_answered(PyObject *returned)
 /* Offer the request to Python's handlers. Returns whether one of them answers it, now or later. */
 static int is_taken(void)
 {
-    const char *body = input + sizeof *header;
-    Py_ssize_t size = input_size - sizeof *header;
+    const char *body = last.input + sizeof *header;
+    Py_ssize_t size = last.size - sizeof *header;
     PyObject *returned, *arguments[2];
     long long began_ns;
     double took_s;
@@ -325,25 +308,25 @@ static PyObject *read_requests(PyObject *module, PyObject *const *arguments, Py_
     }
     for (left = AT_A_STRETCH; left; left--) {
         read_input();
-        if (!input_size && wait_ns && !is_bulk) {
+        if (!last.size && wait_ns && !is_bulk && receiver_signal() < 0) {
             Py_BEGIN_ALLOW_THREADS
             ready = wait_for_request(wait_ns);
             Py_END_ALLOW_THREADS
             if (ready)
                 read_input();
         }
-        if (!input_size)
+        if (!last.size)
             Py_RETURN_FALSE;
         is_offered = 1;
         is_bulk = is_long_write();
-        ready = input_size < 0 || !is_taken();
+        ready = last.size < 0 || !is_taken();
         is_offered = 0;
         if (ready) {
-            complete_input();
+            leave_target(&last);
             Py_RETURN_TRUE;
         }
-        Py_CLEAR(placed);
-        input_size = 0;
+        Py_CLEAR(last.target);
+        last.size = 0;
         if (header->opcode == FUSE_READ && left > READ_WEIGHT)
             left -= READ_WEIGHT - 1;
     }
@@ -374,10 +357,12 @@ static void init(void *userdata, struct fuse_conn_info *connection)
 static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
 {
     is_attached = 1;
-    input = journal_input() ? journal_input() : own_input;
-    header = (void *)input;
+    receiver_stop();
+    receiver_take(&last); /* a request of the last session */
+    if (journal_input())
+        last.input = journal_input();
     device = -1;
-    input_size = 0;
+    last.size = 0;
     Py_CLEAR(next_target);
     PyList_SetSlice(failed, 0, PY_SSIZE_T_MAX, NULL);
     if (size > sizeof operations)
@@ -408,7 +393,7 @@ struct fuse_session *fuse_session_new_versioned(struct fuse_args *arguments, con
     return next(arguments, &operations, begin_session(given, size), version, userdata);
 }
 
-/* Gives pyfuse3 the size of the request that `read` left in `input`. -EINTR makes pyfuse3 wait again. */
+/* Gives pyfuse3 the size of the request that `read` left in `last`. -EINTR makes pyfuse3 wait again. */
 int fuse_session_receive_buf(struct fuse_session *session, struct fuse_buf *buffer)
 {
     static void (*exit_session)(struct fuse_session *);
@@ -418,12 +403,12 @@ int fuse_session_receive_buf(struct fuse_session *session, struct fuse_buf *buff
 
         return next(session, buffer);
     }
-    if (input_size != -ENODEV)
-        return input_size ? (int)input_size : -EINTR;
+    if (last.size != -ENODEV)
+        return last.size ? (int)last.size : -EINTR;
     if (!exit_session)
         exit_session = libfuse("fuse_session_exit");
     exit_session(session); /* it was unmounted */
-    input_size = 0;
+    last.size = 0;
     return 0;
 }
 
@@ -462,7 +447,7 @@ static void process_init(struct fuse_session *session, const struct fuse_buf *re
 void fuse_session_process_buf(struct fuse_session *session, const struct fuse_buf *buffer)
 {
     static void (*next)(struct fuse_session *, const struct fuse_buf *);
-    struct fuse_buf ours = {.mem = input, .size = input_size};
+    struct fuse_buf ours = {.mem = last.input, .size = last.size};
 
     if (!next)
         next = libfuse("fuse_session_process_buf");
@@ -470,7 +455,7 @@ void fuse_session_process_buf(struct fuse_session *session, const struct fuse_bu
         next(session, buffer);
         return;
     }
-    input_size = 0;
+    last.size = 0;
     handled = *header;
     if (header->opcode == FUSE_INIT)
         journal_keep_init(header);
@@ -576,7 +561,7 @@ PyDoc_STRVAR(current_doc, "current()\n\nReturn `unique` and all bytes of the req
 
 static PyObject *current(PyObject *module, PyObject *nothing)
 {
-    return Py_BuildValue("(Ky#)", (unsigned long long)header->unique, input, is_offered ? input_size : 0);
+    return Py_BuildValue("(Ky#)", (unsigned long long)header->unique, last.input, is_offered ? last.size : 0);
 }
 
 PyDoc_STRVAR(serve_again_doc, "serve_again(request)\n\n"
@@ -638,20 +623,33 @@ PyDoc_STRVAR(data_of_write_doc, "data_of_write()\n\n"
 
 static PyObject *data_of_write(PyObject *module, PyObject *nothing)
 {
-    char *data = placed ? PyMemoryView_GET_BUFFER(placed)->buf : input + WRITE_HEAD_BYTES;
+    char *data = last.target ? PyMemoryView_GET_BUFFER(last.target)->buf : last.input + WRITE_HEAD_BYTES;
 
-    return PyMemoryView_FromMemory(data, is_offered && is_long_write() ? input_size - WRITE_HEAD_BYTES : 0, PyBUF_READ);
+    return PyMemoryView_FromMemory(data, is_offered && is_long_write() ? last.size - WRITE_HEAD_BYTES : 0, PyBUF_READ);
 }
 
-PyDoc_STRVAR(expect_write_doc, "expect_write(target)\n\n"
-                               "Call target() before each read of the device, while long writes come and it returns a\n"
-                               "writable view. Their data are read into that. Other requests overwrite it, too.");
+PyDoc_STRVAR(expect_write_doc, "expect_write(target, uses_thread)\n\n"
+                               "Call target() before each read of the device, while long writes come. If it returns a\n"
+                               "writable view, their data are read into that. Other requests overwrite it, too. With\n"
+                               "`uses_thread` this may happen at any time, until `stop_thread` or the next request.");
 
-static PyObject *expect_write(PyObject *module, PyObject *target)
+static PyObject *expect_write(PyObject *module, PyObject *arguments)
 {
-    expected_within = EXPECTED_WITHIN;
+    PyObject *target;
+
+    if (!PyArg_ParseTuple(arguments, "Op", &target, &uses_thread))
+        return NULL;
     if (!journal_needs_input())
         Py_XSETREF(next_target, Py_NewRef(target));
+    Py_RETURN_NONE;
+}
+
+PyDoc_STRVAR(stop_thread_doc, "stop_thread()\n\n"
+                              "Until the next `read`, no thread uses the device or a target. No request is lost.");
+
+static PyObject *stop_thread(PyObject *module, PyObject *nothing)
+{
+    receiver_stop();
     Py_RETURN_NONE;
 }
 
@@ -667,20 +665,22 @@ static PyObject *times_set_to_now(PyObject *module, PyObject *nothing)
                          change->valid & FATTR_MTIME_NOW ? Py_True : Py_False);
 }
 
-PyDoc_STRVAR(is_queued_doc, "is_queued()\n\nWhether the kernel has a request that was not read yet.");
+PyDoc_STRVAR(is_queued_doc, "is_queued()\n\nWhether the kernel has a request that Python has not seen yet.");
 
 static PyObject *is_queued(PyObject *module, PyObject *nothing)
 {
     struct pollfd polled = {.fd = device, .events = POLLIN};
 
-    return PyBool_FromLong(poll(&polled, 1, 0) > 0);
+    return PyBool_FromLong(poll(&polled, 1, 0) > 0 || receiver_has_request()); /* a request moves in this order */
 }
 
-PyDoc_STRVAR(descriptor_doc, "descriptor()\n\nThe FUSE device that `read` got last; -1 before that.");
+PyDoc_STRVAR(descriptor_doc, "descriptor()\n\n"
+                             "What gets readable with the next request: the device that `read` got last, or a signal\n"
+                             "of the thread. Only `read` changes it; -1 before that.");
 
 static PyObject *get_descriptor(PyObject *module, PyObject *nothing)
 {
-    return PyLong_FromLong(device);
+    return PyLong_FromLong(receiver_signal() < 0 ? device : receiver_signal());
 }
 
 PyDoc_STRVAR(attached_doc, "attached()\n\nWhether pyfuse3 has made its session through this library.");
@@ -711,7 +711,8 @@ static PyMethodDef functions[] = {
     {"repeat", repeat, METH_VARARGS, repeat_doc},
     {"flags_of_write", flags_of_write, METH_NOARGS, flags_of_write_doc},
     {"data_of_write", data_of_write, METH_NOARGS, data_of_write_doc},
-    {"expect_write", expect_write, METH_O, expect_write_doc},
+    {"expect_write", expect_write, METH_VARARGS, expect_write_doc},
+    {"stop_thread", stop_thread, METH_NOARGS, stop_thread_doc},
     {"times_set_to_now", times_set_to_now, METH_NOARGS, times_set_to_now_doc},
     {"is_queued", is_queued, METH_NOARGS, is_queued_doc},
     {"descriptor", get_descriptor, METH_NOARGS, descriptor_doc},

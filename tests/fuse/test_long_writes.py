@@ -1,9 +1,12 @@
 """The mount reads a long write to where it expects it. Whatever comes instead must arrive whole, too."""
 
 import os
+from pathlib import Path
 from random import Random
 
 import pytest
+
+from tests.support.clusters.harness import mount_pid
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(180)]
 MIB = 1 << 20
@@ -38,3 +41,20 @@ def test_any_request_may_interrupt_a_sequential_writer(cluster, seed):
         True
     ] * 2
     assert {name: os.readlink(two / name) for name in links} == links
+
+
+def test_a_thread_reads_long_writes_and_leaves_the_buffer_to_a_recall(cluster):
+    made, random = cluster(nodes=1, disks=3), Random(0)
+    one, two = made.mount("one"), made.mount("two")
+    pid, content = mount_pid(one), b""
+    with (one / "film").open("wb", 0) as file:
+        for count in (9, 1, 2, 3, 4, 13):  # the thread waits with a target whenever the writer pauses
+            for _ in range(count):
+                content += (data := random.randbytes(MIB))
+                assert file.write(data) == MIB
+            assert (two / "film").read_bytes() == content
+    read_bytes = {
+        (task / "comm").read_text(): int((task / "io").read_text().split()[1])
+        for task in Path(f"/proc/{pid}/task").iterdir()
+    }
+    assert read_bytes["receiver\n"] >= len(content) // 3

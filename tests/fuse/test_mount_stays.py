@@ -172,6 +172,27 @@ def test_long_writes_survive_an_upgrade_and_their_loss_is_reported(mount, other)
     assert "lost" in run("umount", point).stderr
 
 
+def test_no_write_of_a_stream_is_lost_in_upgrades(mount, other):
+    """A thread may have read the next write when the process leaves."""
+    point, data, stop = mount(), os.urandom(MIB), threading.Event()
+
+    def stream():
+        with (point / "stream").open("wb", 0) as file:
+            while not stop.wait(0.02):
+                file.write(data)
+            return file.tell() // MIB
+
+    with ThreadPoolExecutor(1) as threads:
+        streaming = threads.submit(stream)
+        try:
+            upgrade(point)
+            upgrade(point)
+        finally:
+            stop.set()
+    with (other / "stream").open("rb") as file:
+        assert [each == data for each in iter(partial(file.read, MIB), b"")] == [True] * streaming.result()
+
+
 def _exchange(first, second):
     assert LIBC.renameat2(-100, bytes(first), -100, bytes(second), 2) == 0
 

@@ -9,6 +9,8 @@ import pytest
 from tests.support.waiting import until
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHandle
 from tests.unit.fuse_client.memory_mount import MountFactory
+from wormfs.client.content.buffers import BytesPool
+from wormfs.client.content.next_write import NextWrite
 from wormfs.client.filesystem import Entry
 from wormfs.core.errors import NotFoundError
 
@@ -22,6 +24,7 @@ class KnownFileSystem(MemoryFileSystem):
         super().__init__(cache_s=60)
         self.unknown: set[bytes] = set()
         self.asked: list[str] = []
+        self.next_write = NextWrite(BytesPool(0))
 
     def known_missing(self, parent: int, name: bytes) -> bool:
         return False

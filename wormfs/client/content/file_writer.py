@@ -175,6 +175,7 @@ class FileWriter:
             is_filling = (dirty.dirty_bytes + len(data)) * BUFFER_SHARE >= size
             if is_streamed or is_filling or len(dirty.pieces) >= PIECES_MAX:
                 dirty.give_buffer(self.next_write.buffer_for(dirty, size))
+        self.next_write.reclaim(dirty.buffer)
         dirty.write(start_bytes, data)
         dirty.last_write = self._writes
         state.size_bytes = max(state.size_bytes, index * size + start_bytes + len(data))
@@ -224,7 +225,15 @@ class FileWriter:
 
     def _release(self, dirty: DirtyStripe) -> None:
         if dirty.buffer is not None:
+            self.next_write.reclaim(dirty.buffer)
             self._pool.release(dirty.buffer)
+
+    def _close(self, state: InodeState, index: int, dirty: DirtyStripe, *, behind: bool) -> StripeInFlight:
+        """Close a range to further writes. It must get a task that ends it, before the next await."""
+        dirty = state.dirty.pop(index, dirty)
+        self.next_write.reclaim(dirty.buffer)
+        storing = state.storing[index] = StripeInFlight(dirty, behind=behind)
+        return storing
 
     # --- stripes ------------------------------------------------------------------------------
 
@@ -245,7 +254,7 @@ class FileWriter:
 
     def _start_deferred(self, state: InodeState, index: int) -> None:
         """The caller has taken a place in the window."""
-        storing = state.storing[index] = StripeInFlight(state.dirty.pop(index))
+        storing = self._close(state, index, state.dirty[index], behind=False)
         kind = self.delegated_kind(state, index)
         for other in state.storing.values() if kind is None else ():
             if other.deferral is not None:
@@ -470,11 +479,7 @@ class FileWriter:
         return joining
 
     def _freeze(self, state: InodeState, ranges: Iterable[Range], reason: Reason) -> list[StripeInFlight]:
-        """Close ranges to further writes. Each must get a task that ends it, before the next await."""
-        behind = reason is Reason.WRITE_BACK
-        begun = {i: StripeInFlight(state.dirty.pop(i, dirty), behind=behind) for i, dirty, _ in ranges}
-        state.storing.update(begun)
-        return list(begun.values())
+        return [self._close(state, i, dirty, behind=reason is Reason.WRITE_BACK) for i, dirty, _ in ranges]
 
     def _start(self, state: InodeState, plan: FlushPlan, reason: Reason) -> None:
         start = self._nursery.start_soon

@@ -1,5 +1,7 @@
 """Where the next write of a sequential writer belongs. A mount reads it to there, which saves a copy."""
 
+from collections.abc import Callable
+
 from wormfs.client.content.buffers import BytesPool
 from wormfs.client.content.inode_state import InodeState
 from wormfs.client.content.pieces import DirtyStripe
@@ -15,6 +17,9 @@ class NextWrite:
         self._end_bytes = 0
         self._is_sequential = False
         self._spare: bytearray | None = None  # for the stripe that the next write begins
+        self._lent: bytearray | None = None  # the last target is in it
+        self.stop_filling: Callable[[], None] = lambda: None
+        """Makes the mount stop using the last target."""
 
     def note(self, state: InodeState, offset_bytes: int, length_bytes: int) -> None:
         """A write was taken."""
@@ -22,7 +27,7 @@ class NextWrite:
         self._state, self._end_bytes = state, offset_bytes + length_bytes
 
     def target(self) -> memoryview | None:
-        """Memory that holds no dirty data. The caller may overwrite it until its next call of the client."""
+        """Memory that holds no dirty data. The mount may overwrite it until `stop_filling`."""
         state = self._state
         if state is None or not self._is_sequential:
             return None
@@ -31,11 +36,18 @@ class NextWrite:
         if (dirty := state.dirty.get(index)) is not None:
             if dirty.buffer is None or dirty.end_bytes > start_bytes:
                 return None
+            self._lent = dirty.buffer
             return memoryview(dirty.buffer)[start_bytes:size_bytes]
         if start_bytes:
             return None
-        self._spare = self._spare or self._pool.acquire(size_bytes + STRIPE_SLACK_BYTES)
+        self._lent = self._spare = self._spare or self._pool.acquire(size_bytes + STRIPE_SLACK_BYTES)
         return memoryview(self._spare)[:size_bytes]
+
+    def reclaim(self, buffer: bytearray | None) -> None:
+        """Call this before the buffer of a dirty stripe is written to, stored or released."""
+        if buffer is self._lent and buffer is not None:
+            self.stop_filling()
+            self._lent = None
 
     def buffer_for(self, dirty: DirtyStripe, size_bytes: int) -> bytearray:
         """A buffer for a stripe of this size, which is about to get a write."""
@@ -50,5 +62,6 @@ class NextWrite:
         """The inode has no dirty data."""
         if state is self._state:
             if self._spare is not None:
+                self.reclaim(self._spare)
                 self._pool.release(self._spare)
             self._state = self._spare = None
