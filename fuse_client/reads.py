@@ -10,6 +10,7 @@ page, and storing would block this thread.
 
 import os
 from collections.abc import Callable, Container, Iterable
+from time import monotonic
 from typing import TYPE_CHECKING
 
 from pyfuse3 import EntryAttributes
@@ -22,6 +23,9 @@ from wormfs.core.limits import INLINE_MAX_BYTES
 
 if TYPE_CHECKING:
     from wormfs.client.filesystem import Entry, FileSystem, Handle
+
+_SAME_READ_S = 1.0
+"""Reads of an unchanged file through one handle count as one for so long."""
 
 
 class Reads:
@@ -59,9 +63,13 @@ class Reads:
     def note(self, opened: OpenFile) -> None:
         """Note that the kernel sent a READ for an open file."""
         opened.was_read = True
-        handle = opened.handle
+        handle, now_s = opened.handle, monotonic()
+        attributes = handle.state.attributes
+        if attributes is opened.read_with and now_s < opened.read_at_s + _SAME_READ_S:
+            return
+        opened.read_with, opened.read_at_s = attributes, now_s
         if not handle.flags & os.O_NOATIME:
-            self._filesystem.access_times.read(handle.state.attributes)
+            self._filesystem.access_times.read(attributes)
 
     def note_cached(self, opened: OpenFile) -> None:
         """Note at close that a file was read from the kernel's page cache, which sends no READ."""

@@ -119,6 +119,8 @@ class OpenFile:
     is_direct: bool = False  # the kernel passes by its page cache, and refuses shared mappings
     was_cached: bool = False  # the kernel had its pages when it was opened
     was_read: bool = False
+    read_with: object = None  # the attributes at the last read that was noted for the access time
+    read_at_s: float = 0.0
     sought_bytes: int = -1  # the result of the last SEEK_DATA or SEEK_HOLE; the next one often starts there
     slot: int = 0  # in the journal
     later_slots = ()

@@ -160,13 +160,30 @@ bool parse_get_request(const uint8_t *message, size_t size, struct get_request *
     return true;
 }
 
+static uint8_t *put_field(uint8_t *next, int field, uint64_t value)
+{
+    return value ? put_number(put_number(next, NUMBER(field)), value) : next;
+}
+
+size_t pack_get_request(const struct get_request *request, uint8_t *message)
+{
+    const struct chunk_key *key = &request->key;
+    uint8_t *key_start = put_number(put_field(message, 1, request->disk), BYTES(2)) + 1;
+    uint8_t *next = put_field(put_field(put_field(key_start, 1, key->file), 2, key->stripe_id), 3, key->index);
+
+    key_start[-1] = next - key_start; /* below 128 */
+    next = put_field(put_field(next, 3, request->offset_bytes), 4, request->length_bytes);
+    if (request->capability.size) {
+        next = put_number(put_number(next, BYTES(6)), request->capability.size);
+        next = (uint8_t *)memcpy(next, request->capability.bytes, request->capability.size) + request->capability.size;
+    }
+    return next - message;
+}
+
 size_t pack_get_reply(uint32_t offset_bytes, const uint8_t *checksums, uint32_t size, uint8_t *message)
 {
-    uint8_t *next = message;
+    uint8_t *next = put_number(put_number(put_field(message, 1, offset_bytes), BYTES(2)), size);
 
-    if (offset_bytes)
-        next = put_number(put_number(next, NUMBER(1)), offset_bytes);
-    next = put_number(put_number(next, BYTES(2)), size);
     memcpy(next, checksums, size);
     return next + size - message;
 }
@@ -227,7 +244,7 @@ size_t pack_put_checksums_start(uint32_t size, uint8_t start[PUT_CHECKSUMS_START
 
 size_t pack_put_reply(uint64_t ticket, uint8_t message[PUT_REPLY_MAX_BYTES])
 {
-    return ticket ? put_number(put_number(message, NUMBER(2)), ticket) - message : 0;
+    return put_field(message, 2, ticket) - message;
 }
 
 /* --- chunk files ------------------------------------------------------------------------------------------- */

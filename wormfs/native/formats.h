@@ -57,6 +57,11 @@ struct get_request {
 /* Refuses the requests of background work, and those with fields of later releases. */
 bool parse_get_request(const uint8_t *message, size_t size, struct get_request *request);
 
+#define GET_REQUEST_OVERHEAD_BYTES 59
+
+/* `message` has space for the capability and GET_REQUEST_OVERHEAD_BYTES. Returns the length. */
+size_t pack_get_request(const struct get_request *request, uint8_t *message);
+
 #define GET_REPLY_OVERHEAD_BYTES 12
 
 /* `message` has space for the checksums and GET_REPLY_OVERHEAD_BYTES. Returns the length. */

@@ -12,6 +12,21 @@ def start(limit: int, /) -> None: ...
 # Its content is arbitrary, so the thread that fills it takes the page faults. A long one gets huge pages.
 def new_buffer(length_bytes: int, /) -> bytearray: ...
 
+# A GetChunkRequest in its frame, as rpc/frames.py and protobuf make it.
+def pack_get_frame(
+    method: int,
+    request_id: int,
+    timeout_ms: int,
+    disk: int,
+    file: int,
+    stripe_id: int,
+    index: int,
+    offset_bytes: int,
+    length_bytes: int,
+    capability: bytes,
+    /,
+) -> bytes: ...
+
 # As codec/checksums.py. Releases the GIL for long data.
 def block_checksums(data: _Buffer, /) -> bytes: ...
 

@@ -45,6 +45,30 @@ static PyObject *py_new_buffer(PyObject *module, PyObject *argument)
     return made;
 }
 
+static PyObject *py_pack_get_frame(PyObject *module, PyObject *arguments)
+{
+    struct frame_header header = {.kind = KIND_REQUEST};
+    struct get_request get;
+    unsigned long long request_id, file, stripe_id;
+    Py_ssize_t size;
+
+    if (!PyArg_ParseTuple(arguments, "IKIIKKIIIy#", &header.method, &request_id, &header.timeout_ms, &get.disk, &file,
+                          &stripe_id, &get.key.index, &get.offset_bytes, &get.length_bytes, &get.capability.bytes, &size))
+        return NULL;
+    header.request_id = request_id;
+    get.key.file = file;
+    get.key.stripe_id = stripe_id;
+    get.capability.size = size;
+    PyBytesWriter *frame = PyBytesWriter_Create(FRAME_HEADER_BYTES + GET_REQUEST_OVERHEAD_BYTES + size);
+    if (!frame)
+        return NULL;
+    uint8_t *bytes = PyBytesWriter_GetData(frame);
+
+    header.message_bytes = pack_get_request(&get, bytes + FRAME_HEADER_BYTES);
+    pack_frame_header(&header, bytes);
+    return PyBytesWriter_FinishWithSize(frame, FRAME_HEADER_BYTES + header.message_bytes);
+}
+
 static PyObject *py_block_checksums(PyObject *module, PyObject *argument)
 {
     Py_buffer data;
@@ -130,6 +154,7 @@ static struct PyModuleDef definition = {
     (PyMethodDef[]){
         {"start", py_start, METH_VARARGS},
         {"new_buffer", py_new_buffer, METH_O},
+        {"pack_get_frame", py_pack_get_frame, METH_VARARGS},
         {"block_checksums", py_block_checksums, METH_O},
         {"encrypt_blocks", py_encrypt_blocks, METH_VARARGS},
         {"decrypt_blocks", py_decrypt_blocks, METH_VARARGS},

@@ -97,7 +97,9 @@ class Peer:
     @property
     def suspect(self) -> bool:
         """True if the node failed lately: other nodes are asked first."""
-        return self.is_silent or trio.current_time() < self._suspect_until_s
+        if self._suspect_until_s and trio.current_time() >= self._suspect_until_s:
+            self._suspect_until_s = 0.0  # then the clock need not be read for each call
+        return self.is_silent or bool(self._suspect_until_s)
 
     @property
     def ready(self) -> StreamConnection | None:

@@ -383,22 +383,11 @@ class StreamConnection:
         except WormError, DecodeError:
             return None
 
-    def prepare_call(
-        self, method: Method[Request, Reply], request: Request, timeout_s: float
-    ) -> tuple[library.Link, int, bytes] | None:
-        """For a call that the data threads make by themselves: the link, the request's id, and its frame.
-
-        None: use `call`. The caller keeps the deadline (`cancel_prepared`), and counts the reply's bytes.
-        """
-        if (reserved := self.reserve_call()) is None:
-            return None
-        message = request.SerializeToString()
-        frame = pack_frame(KIND_REQUEST, method.number, reserved[1], timeout_ms_of(timeout_s), message, 0)
-        self.meter.sent_bytes += len(frame)
-        return *reserved, frame
-
     def reserve_call(self) -> tuple[library.Link, int] | None:
-        """As `prepare_call`, without the frame."""
+        """For a call that the data threads make by themselves: the link, and the request's id.
+
+        None: use `call`. The caller keeps the deadline (`cancel_prepared`), and counts the bytes.
+        """
         link = self._link
         if not isinstance(link, NativeLink) or hops.listener is not None:
             return None

@@ -30,6 +30,7 @@ class WaitInPlace:
             self._now_s, self._next_deadline_s = runner.clock.current_time, runner.deadlines.next_deadline
             self._poll.register(runner.io_manager._epoll, select.POLLIN)
             self._runnable, self._awaiting_idle = runner.runq, runner.waiting_for_idle
+            _ = self._scheduler["task"]._cancel_status.effectively_cancelled
             if runner.is_guest or type(runner.clock).__name__ != "SystemClock":
                 self._scheduler = {}
         except AttributeError, KeyError:
@@ -41,8 +42,9 @@ class WaitInPlace:
         # Tasks of the next pass, those that wait until all others do, and tasks of this pass
         if self._runnable or self._awaiting_idle or self._scheduler.get("batch", True):
             return False
-        until_s = min(self._next_deadline_s(), trio.current_effective_deadline())  # the task may be cancelled
-        left_s = min(until_s - self._now_s(), _LONGEST_S)
+        if self._scheduler["task"]._cancel_status.effectively_cancelled:
+            return False
+        left_s = min(self._next_deadline_s() - self._now_s(), _LONGEST_S)
         return left_s > 0 and self._poll.poll(1000 * left_s) == self._only_it
 
 

@@ -16,7 +16,7 @@ from tests.unit.client.test_mount_packs import mounted, photos
 from tests.unit.native.test_links import BLOCK, pair, receive_exactly, running
 from wormfs.codec.checksums import block_checksums
 from wormfs.native import library
-from wormfs.rpc.frames import KIND_ERROR, KIND_REPLY, pack_frame
+from wormfs.rpc.frames import KIND_ERROR, KIND_REPLY, KIND_REQUEST, pack_frame
 from wormfs.rpc.link import FrameLink
 from wormfs.rpc.native_link import use_threads
 from wormfs.rpc.v1 import chunk_pb2
@@ -34,6 +34,20 @@ def kernel():
     ends[1].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, MIB)
     with ends[0], ends[1]:
         yield ends
+
+
+@pytest.mark.parametrize("number", [0, 1, 127, 128, 1 << 64])
+@pytest.mark.parametrize("capability", [b"", bytes(range(200))])
+def test_the_library_packs_a_request_as_python_does(number, capability):
+    short, long = min(number, (1 << 32) - 1), min(number, (1 << 64) - 1)
+    chunk = chunk_pb2.ChunkId(file=long, stripe_id=long // 2, index=short)
+    message = chunk_pb2.GetChunkRequest(
+        disk=short, chunk=chunk, offset_bytes=short // 2, length_bytes=short // 3, capability=capability
+    )
+    frame = library.pack_get_frame(
+        7, long, 9, short, long, long // 2, short, short // 2, short // 3, capability
+    )
+    assert frame == pack_frame(KIND_REQUEST, 7, long, 9, message.SerializeToString(), 0)
 
 
 def answer(unique, content):

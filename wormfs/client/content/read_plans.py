@@ -10,7 +10,6 @@ from typing import NamedTuple, NoReturn
 
 import trio
 
-from wormfs.client.content.chunk_calls import get_request
 from wormfs.client.content.file_reader import FileReader
 from wormfs.client.content.inode_state import InodeState, MapSegment
 from wormfs.client.content.read_ahead import Run
@@ -19,6 +18,7 @@ from wormfs.client.content.stripe_reader import StripeReader
 from wormfs.client.master.peers import PeerTable
 from wormfs.client.options import ClientOptions
 from wormfs.native import library
+from wormfs.rpc.frames import timeout_ms_of
 from wormfs.rpc.methods import CHUNKS_GET_CHUNK
 from wormfs.rpc.native_link import start_threads
 from wormfs.rpc.peer import Peer
@@ -26,8 +26,9 @@ from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import types_pb2
 
 COPIED_IN_LOOP_MAX_BYTES = 256 << 10
-"""To copy so much to the kernel costs the event loop about as much as a plan, and the reader waits less."""
+"""To copy so much to or from the kernel costs the event loop about as much as the way through a thread."""
 PLANS_MAX = 256
+_GET_CHUNK = CHUNKS_GET_CHUNK.number
 
 Ended = Callable[[int, int, float], None]
 """Gets a plan's request, the bytes of its answer or 0 if there was none, and its seconds."""
@@ -44,7 +45,15 @@ class Blocks(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Fetch:
+class _Plan:
+    state: InodeState
+    entered: int  # see InodeGate.enter_read
+    length_bytes: int
+    memory: object
+
+
+@dataclass(slots=True)
+class _Fetch(_Plan):
     blocks: Blocks
     peer: Peer
     request_id: int
@@ -52,15 +61,6 @@ class _Fetch:
     entry: Cached
     run: Run
     segment: MapSegment
-
-
-@dataclass(slots=True)
-class _Plan:
-    state: InodeState
-    entered: int  # see InodeGate.enter_read
-    length_bytes: int
-    memory: object
-    fetch: _Fetch | None
 
 
 class ReadPlans:
@@ -94,7 +94,7 @@ class ReadPlans:
             return False
         self._native.answer(unique, content)
         self._plans[unique] = _Plan(
-            state, state.gate.enter_read(state.map_version), len(content), content.obj, None
+            state, state.gate.enter_read(state.map_version), len(content), content.obj
         )
         return True
 
@@ -103,17 +103,22 @@ class ReadPlans:
         if self._native is None or len(self._plans) >= PLANS_MAX:
             return False
         stripe, chunk, low, high, connection = blocks
-        request = get_request(state.inode, stripe, chunk, low, high - low)
-        call = connection.prepare_call(CHUNKS_GET_CHUNK, request, self._hedge_s)
-        if call is None:
+        if (reserved := connection.reserve_call()) is None:
             return False
+        (link, request_id), inode, disk = reserved, state.inode, stripe.disks[chunk]
+        where = disk, stripe.file or inode, stripe.stripe_id, chunk, low, high - low
+        timeout_ms = timeout_ms_of(self._hedge_s)
+        frame = library.pack_get_frame(_GET_CHUNK, request_id, timeout_ms, *where, stripe.capability)
         _, length, _, at = segment
-        data, start = bytearray(high - low), at % stripe.chunk_length_bytes - low
-        self._native.fetch(unique, *call, low, data, start, start + length)
-        entry = self._reader.segments.keep(state.inode, stripe, at - start, data, trio.Event())
-        peer, deadline_s = self._peers.peer_of_disk(stripe.disks[chunk]), trio.current_time() + self._hedge_s
-        fetch = _Fetch(blocks, peer, call[1], deadline_s, entry, run, segment)
-        self._plans[unique] = _Plan(state, state.gate.enter_read(state.map_version), length, None, fetch)
+        data, start = library.new_buffer(high - low), at % stripe.chunk_length_bytes - low
+        self._native.fetch(unique, link, request_id, frame, low, data, start, start + length)
+        connection.meter.sent_bytes += len(frame)
+        entry = self._reader.segments.keep(inode, stripe, at - start, data, trio.Event())
+        peer, deadline_s = self._peers.peer_of_disk(disk), trio.current_time() + self._hedge_s
+        entered = state.gate.enter_read(state.map_version)
+        self._plans[unique] = _Fetch(
+            state, entered, length, None, blocks, peer, request_id, deadline_s, entry, run, segment
+        )
         if self._timer:
             self._timer.unpark()
         return True
@@ -124,12 +129,12 @@ class ReadPlans:
             unique, is_answered, received_bytes, took_s = taken
             plan = self._plans.pop(unique)
             plan.state.gate.leave_read(plan.entered)
-            if (fetch := plan.fetch) is not None:
-                self._cache.ended(fetch.entry, has_failed=not received_bytes)
+            if isinstance(plan, _Fetch):
+                self._cache.ended(plan.entry, has_failed=not received_bytes)
                 if received_bytes:
-                    fetch.blocks.connection.meter.received_bytes += received_bytes
-                    fetch.peer.note_reply(fetch.deadline_s - self._hedge_s + took_s)
-                    self._reader.end(plan.state, fetch.run, [fetch.segment])
+                    plan.blocks.connection.meter.received_bytes += received_bytes
+                    plan.peer.note_reply(plan.deadline_s - self._hedge_s + took_s)
+                    self._reader.end(plan.state, plan.run, [plan.segment])
             self._ended(unique, plan.length_bytes if is_answered else 0, took_s)
 
     def before_tasks(self) -> None:
@@ -169,7 +174,7 @@ class ReadPlans:
             self._native = None
 
     def _fetches(self) -> list[_Fetch]:
-        return [plan.fetch for plan in self._plans.values() if plan.fetch is not None]
+        return [plan for plan in self._plans.values() if isinstance(plan, _Fetch)]
 
     async def _keep_deadlines(self) -> NoReturn:
         while True:
