@@ -277,32 +277,35 @@ class EtcdEndpoint:
 
         None: use `call`, although etcd may have done the request. Raises CallFailedError after `timeout_s`.
         """
-        if trio.current_time() < self._direct_from_s:
+        began_s = trio.current_time()
+        if began_s < self._direct_from_s:
             return None
-        raw, reply = _serialize(request), None
+        raw, reply, until_s = _serialize(request), None, began_s + timeout_s
         link = next((each for each, is_used in self._direct.items() if not is_used), None)
-        with trio.move_on_after(timeout_s):
-            try:
-                link = link or await DirectLink.connect(self.address, self.tls)
-                self._direct[link] = True
-                if not link.takes(len(raw)):
-                    reply = b""
-                    return None
-                headers = header_block(
-                    self.address, method.path, token, secure=bool(self.tls), needs_leader=method.needs_leader
-                )
-                reply = await link.call(headers, raw, fills_packet=method.fills_packet)
-                return method.reply.FromString(reply)
-            except DirectCallError, DecodeError:
+        try:
+            if link is None:
+                with trio.fail_at(until_s):
+                    link = await DirectLink.connect(self.address, self.tls)
+            self._direct[link] = True
+            if not link.takes(len(raw)):
+                reply = b""
                 return None
-            finally:
-                if link is not None:
-                    self._direct[link] = False
-                if reply is None:
-                    self._direct_from_s = max(self._direct_from_s, trio.current_time() + _DIRECT_PAUSE_S)
-                if trio.current_time() < self._direct_from_s:
-                    self._close_direct([each for each, is_used in self._direct.items() if not is_used])
-        raise CallFailedError(self.address, "DEADLINE_EXCEEDED", "Deadline Exceeded")
+            headers = header_block(
+                self.address, method.path, token, secure=bool(self.tls), needs_leader=method.needs_leader
+            )
+            reply = await link.call(headers, raw, until_s=until_s, fills_packet=method.fills_packet)
+            return method.reply.FromString(reply)
+        except DirectCallError, DecodeError:
+            return None
+        except trio.TooSlowError:
+            raise CallFailedError(self.address, "DEADLINE_EXCEEDED", "Deadline Exceeded") from None
+        finally:
+            if link is not None:
+                self._direct[link] = False
+            if reply is None:
+                self._direct_from_s = max(self._direct_from_s, trio.current_time() + _DIRECT_PAUSE_S)
+            if began_s < self._direct_from_s:
+                self._close_direct([each for each, is_used in self._direct.items() if not is_used])
 
     def _close_direct(self, links: list[DirectLink]) -> None:
         for link in links:

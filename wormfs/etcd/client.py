@@ -76,7 +76,7 @@ def check_options(options: EtcdOptions) -> None:
 
 def _txn_of(reply: etcd_pb2.EtcdTxnReply) -> EtcdTxn:
     revision = reply.header.revision
-    responses = tuple(etcd_types.response_of(each, revision) for each in reply.replies)
+    responses = tuple([etcd_types.response_of(each, revision) for each in reply.replies[:]])
     return EtcdTxn(reply.succeeded, revision, responses)
 
 

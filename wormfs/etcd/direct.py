@@ -9,6 +9,7 @@ import socket
 import struct
 from contextlib import suppress
 from functools import lru_cache
+from math import inf
 
 import trio
 
@@ -85,6 +86,7 @@ class DirectLink:
         self._update_bytes = _WINDOW_UPDATE_BYTES + (0 if sock is tcp else _RECORD_OVERHEAD_BYTES)
         self._wakes_at_bytes = 1
         self._stream = -1
+        self._until_s = inf  # of the call. Most calls end without a task switch, and need no cancel scope
         self._window_bytes = _FIRST_WINDOW_BYTES  # of the connection, for what this side sends
         self._owed = _PREFACE + _frame(_SETTINGS, 0, 0)  # leaves with the next request
         self._received_bytes = 0  # of DATA, since the server's window was opened last
@@ -111,11 +113,14 @@ class DirectLink:
         """Whether flow control lets such a request go now."""
         return request_bytes + _MESSAGE.size <= min(self._window_bytes, REQUEST_MAX_BYTES)
 
-    async def call(self, headers: bytes, request: bytes, *, fills_packet: bool = False) -> bytes:
-        """Send a request that the link `takes`, and return the reply. Raises DirectCallError.
+    async def call(
+        self, headers: bytes, request: bytes, *, until_s: float = inf, fills_packet: bool = False
+    ) -> bytes:
+        """Send a request that the link `takes`, and return the reply. Raises DirectCallError, TooSlowError.
 
         `fills_packet`: if the request is a little shorter than a TCP segment, pad it to that length.
         """
+        self._until_s = until_s
         stream = self._stream = self._stream + 2
         if stream > _STREAM_MAX:
             raise DirectCallError("the connection has used all its streams")
@@ -149,7 +154,8 @@ class DirectLink:
             try:
                 rest = rest[self._sock.send(rest) :]
             except BlockingIOError:
-                await trio.lowlevel.wait_writable(self._sock.fileno())
+                with trio.fail_at(self._until_s):
+                    await trio.lowlevel.wait_writable(self._sock.fileno())
 
     async def _reply(self, stream: int) -> bytes:
         """A server sends a message only for a call that has succeeded, so the trailers are not awaited."""
@@ -200,8 +206,9 @@ class DirectLink:
         if least_bytes != self._wakes_at_bytes and self._tcp is not None:
             self._tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least_bytes)
             self._wakes_at_bytes = least_bytes
-        if not self._in_place.wait():
-            await trio.lowlevel.wait_readable(self._sock.fileno())
+        if not self._in_place.wait(self._until_s):
+            with trio.fail_at(self._until_s):
+                await trio.lowlevel.wait_readable(self._sock.fileno())
         try:
             count = self._sock.recv_into(self._buffer)
         except BlockingIOError:

@@ -178,7 +178,10 @@ def compare_mod_revision(key: bytes, revision: int) -> Compare:
 
 def put(key: bytes, value: bytes, lease: int = 0) -> Operation:
     """Set a key; it ends with the lease, if one is given."""
-    return Operation(put=etcd_pb2.EtcdPutRequest(key=key, value=value, lease=lease))
+    operation = Operation()
+    request = operation.put  # filled in place: protobuf serializes a message that it is given
+    request.key, request.value, request.lease = key, value, lease
+    return operation
 
 
 def delete(key: bytes, range_end: bytes = b"") -> Operation:

@@ -8,6 +8,7 @@ Nor does anybody in a loop with a simulated clock, or in one that is the guest o
 import inspect
 import select
 from collections.abc import Mapping, Sized
+from math import inf
 from typing import Any
 
 import trio
@@ -37,14 +38,14 @@ class WaitInPlace:
             self._scheduler = {}
 
     @trio.lowlevel.enable_ki_protection  # Ctrl-C is for the main task, as when the loop itself waits
-    def wait(self) -> bool:
-        """Block until the descriptor is readable (True), or until the loop has work (False)."""
+    def wait(self, until_s: float = inf) -> bool:
+        """Block until the descriptor is readable (True), or until the loop has work or `until_s` (False)."""
         # Tasks of the next pass, those that wait until all others do, and tasks of this pass
         if self._runnable or self._awaiting_idle or self._scheduler.get("batch", True):
             return False
         if self._scheduler["task"]._cancel_status.effectively_cancelled:
             return False
-        left_s = min(self._next_deadline_s() - self._now_s(), _LONGEST_S)
+        left_s = min(min(self._next_deadline_s(), until_s) - self._now_s(), _LONGEST_S)
         return left_s > 0 and self._poll.poll(1000 * left_s) == self._only_it
 
 

@@ -145,3 +145,14 @@ async def test_polls_avoid_grpcio_while_they_succeed(tmp_path, monkeypatch):
     async with client:
         assert (await client.status(timeout_s=20))[0].problem
     assert paths[2:] == ["Status"]
+
+
+@pytest.mark.parametrize("request_bytes", [1, 60_000], ids=["no-reply", "not-read"])
+async def test_a_call_to_a_silent_peer_ends_at_its_deadline(request_bytes):
+    ours, theirs = socket.socketpair()
+    with ours, theirs, trio.move_on_after(20) as hung:
+        ours.setblocking(False)
+        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        with pytest.raises(trio.TooSlowError):
+            await DirectLink(ours).call(b"", bytes(request_bytes), until_s=trio.current_time() + 0.05)
+    assert not hung.cancel_called
