@@ -309,7 +309,7 @@ class Machine:
     ) -> dict[int, Outcome]:
         if self.keeper.short_of_space or not state.features.has(Feature.SHARED_SYNCS):
             return {}
-        at, outcomes, changes = self._sequencer.next_place(), dict[int, Outcome](), dict[int, ContentChange]()
+        at, outcomes, changes = self._sequencer.next_place(), dict[int, Outcome](), list[ContentChange]()
         events, touched, replies = list[ev.Event](), list[Touch](), dict[int, bytes]()
         for commit in commits:
             inode, number = commit.inode, commit.caller.operation
@@ -323,7 +323,8 @@ class Machine:
                 continue
             assert decision.change is not None
             reply = changed_attributes(state, decision, at.sequence)
-            outcomes[inode], changes[inode] = Outcome(reply, at.sequence, decision.touched), decision.change
+            outcomes[inode] = Outcome(reply, at.sequence, decision.touched)
+            changes.append(decision.change)
             replies[number] = reply.SerializeToString()
             events += decision.events
             touched += decision.touched

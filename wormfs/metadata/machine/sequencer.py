@@ -5,7 +5,7 @@ answered, and the state can always be rebuilt from it.
 """
 
 import sqlite3
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 
 from google.protobuf.message import Message
@@ -100,18 +100,19 @@ class Sequencer:
         done = None
         if caller is not None and reply is not None and caller.session_id and caller.operation:
             done = Done(caller.session_id, caller.operation, caller.acknowledged, reply.SerializeToString())
-        self.append_events(decision.events, at, done, decision.change, is_request=caller is not None)
+        changes = () if decision.change is None else (decision.change,)
+        self.append_events(decision.events, at, done, changes, is_request=caller is not None)
 
     def append_events(
         self,
         events: tuple[Event, ...],
         at: At,
         done: Done | None,
-        change: ContentChange | Mapping[int, ContentChange] | None,
+        changes: Sequence[ContentChange],
         *,
         is_request: bool,
     ) -> None:
-        """Log and apply one entry. `change`: as for apply_entry."""
+        """Log and apply one entry. `changes`: as for apply_entry."""
         if not self._first_served and not is_independent(events) and self.awaits_kept_entries():
             raise GracePeriodError("the new master waits for its clients: try again in a few seconds")
         entry = LogEntry(at.sequence, self._epoch, at.time_ns, events, done)
@@ -130,7 +131,7 @@ class Sequencer:
         if not self._first_served and (is_request or not is_independent(events)):
             self._first_served = entry.sequence
         try:
-            apply_entry(state, entry, change)
+            apply_entry(state, entry, *changes)
         except (sqlite3.Error, DataLossError) as error:
             # The entry is in the log: the state is rebuilt with it.
             self._keeper.rebuild_state(error)

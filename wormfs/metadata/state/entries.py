@@ -11,7 +11,7 @@ for ever.
 """
 
 import sqlite3
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -131,12 +131,11 @@ def read_entry(payload: bytes) -> LogEntry:
 
 
 def apply_entry(
-    state: SqliteState, entry: LogEntry, change: ContentChange | Mapping[int, ContentChange] | None = None
+    state: SqliteState, entry: LogEntry, change: ContentChange | None = None, *further: ContentChange
 ) -> None:
     """Change the state by a whole entry.
 
-    `change`: what the entry does to a file's content, or to each written file's by its inode, if the caller
-    has computed it for this very state.
+    `change`, `further`: what its content events do, in order, if the caller has computed that for this state.
     Raises DataLossError when the entry cannot follow this state.
     """
     sequence, epoch, time_ns, events, done, origin = entry
@@ -146,15 +145,12 @@ def apply_entry(
     # A replayed entry has the effects that it had at its first place, change numbers included.
     place = origin or tuple.__new__(EntryOrigin, (epoch, sequence))
     at = tuple.__new__(At, (place.sequence, time_ns))
+    changes = iter((change, *further))
     state.begin()
     for event in events:
         if state.trash.shares:
             keep_removed(state, event, at)
-        if change is None or isinstance(change, ContentChange):
-            known = change if isinstance(event, ev.ContentEvent) else None
-        else:
-            known = change[event.inode] if isinstance(event, ev.FileWritten) else None
-        apply(state, event, at, known)
+        apply(state, event, at, next(changes, None) if isinstance(event, ev.ContentEvent) else None)
         if state.trash.shares:
             follow_size(state, event)
         if state.retention.is_used:
