@@ -5,9 +5,7 @@ at a time; on any other, small requests have their rounds beside the long ones. 
 puts to the file system, so that they do not wait for a round. The data threads do that, too (native_puts.py).
 """
 
-import threading
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import inf
@@ -15,7 +13,7 @@ from typing import Final
 
 import trio
 
-from wormfs.core.errors import DiskError, StaleError, UnavailableError, WormError
+from wormfs.core.errors import StaleError, UnavailableError, WormError
 from wormfs.core.types import ChunkKey
 from wormfs.native import library
 from wormfs.store.chunk_reader import DIRECT_READ_MIN_BYTES
@@ -23,6 +21,7 @@ from wormfs.store.chunk_writer import ChunkWriter, Put, Removal
 from wormfs.store.disk import Disk
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.native_puts import NativePuts
+from wormfs.store.put_queue import SHORT_BATCH_BYTES, PutQueue, QueuedPut, fail_hanging, offline_error
 from wormfs.store.turns import Rank, Turns
 from wormfs.store.unflushed import AGE_MAX_S, MAX_BYTES, Deferred, Unflushed
 from wormfs.system.ticks import sleep_to_tick
@@ -35,10 +34,7 @@ BURST_MAX_S: Final = 5.0
 """Nothing waits for an older burst, so deletes keep up with writers that never pause."""
 
 
-_BATCH_CHUNKS_MAX: Final = 64
 _ROUND_MAX_BYTES: Final = 16 << 20
-_SHORT_BATCH_BYTES: Final = 4 << 20
-"""Of deferred puts, which are answered together; and of a background round while users wait."""
 _SHARED_ROUND_BYTES: Final = 8 << 20
 _SHARED_S: Final = 2.0
 """For so long after a short synced put, a spinning disk has shorter rounds: the next one waits less."""
@@ -81,124 +77,10 @@ class WriteBurst:
 
 
 @dataclass(slots=True, eq=False)
-class _QueuedPut:
-    put: Put
-    since_s: float
-    ticket: int = 0
-    done: trio.Event = field(default_factory=trio.Event)
-
-
-@dataclass(slots=True, eq=False)
 class _QueuedRemoval:
     removal: Removal
     since_s: float
     done: trio.Event = field(default_factory=trio.Event)
-
-
-@dataclass(slots=True, eq=False)
-class _Batch:
-    taken: list[_QueuedPut] = field(default_factory=list)
-    has_timed_out: bool = False
-
-
-class _PutQueue:
-    """Puts that wait for a thread. A thread also takes those that arrive while it writes."""
-
-    def __init__(self, disk: Disk, timeout_s: float, thread_count: int) -> None:
-        self.waiting: dict[Rank, deque[_QueuedPut]] = {rank: deque() for rank in Rank}
-        self.wake = trio.Event()
-        self._disk = disk
-        self._timeout_s = timeout_s
-        self._lock = threading.Lock()  # held to take from `waiting`
-        self._writing: set[_Batch] = set()  # those that threads have, even after a timeout
-        self._threads = DiskThreads(thread_count)
-
-    async def wait_for(self, queued: _QueuedPut) -> None:
-        waiting = self.waiting[queued.put.rank]
-        waiting.append(queued)
-        self.wake.set()
-        try:
-            await queued.done.wait()
-        except trio.Cancelled:
-            with self._lock:
-                if queued in waiting:
-                    waiting.remove(queued)
-                elif not queued.done.is_set():
-                    queued.put.buffer.disown()  # the thread may still write from it
-            raise
-
-    async def sleep(self, until_s: float = inf) -> None:
-        self.wake = trio.Event()
-        with trio.move_on_at(until_s):
-            await self.wake.wait()
-
-    def oldest(self) -> list[tuple[Rank, float]]:
-        with self._lock:
-            return [(rank, waiting[0].since_s) for rank, waiting in self.waiting.items() if waiting]
-
-    def has_only(self, rank: Rank, is_such: Callable[[Put], bool]) -> bool:
-        """Whether puts of this rank wait, and all are of one kind."""
-        with self._lock:
-            return bool(self.waiting[rank]) and all(is_such(each.put) for each in self.waiting[rank])
-
-    def unfinished(self) -> set[ChunkKey]:
-        with self._lock:
-            queues = [*map(list, self.waiting.values()), *(each.taken for each in self._writing)]
-            return {each.put.header.key for queue in queues for each in queue}
-
-    def fail_waiting(self, error: WormError) -> None:
-        with self._lock:
-            for waiting in self.waiting.values():
-                while waiting:
-                    each = waiting.popleft()
-                    each.put.error = error
-                    each.done.set()
-
-    async def write(
-        self, work: Callable[[Iterable[Put]], None], ranks: Sequence[Rank], limit_bytes: int
-    ) -> tuple[list[_QueuedPut], DiskError | None]:
-        """Call `work` in a thread. Returns the puts that it took, and an error if the disk hangs."""
-        batch = _Batch()
-        taken = batch.taken
-
-        def call() -> None:
-            with self._lock:
-                self._writing.add(batch)
-            try:
-                work(self._take(batch, ranks, limit_bytes))
-            finally:
-                with self._lock:
-                    self._writing.remove(batch)
-
-        # A call that has begun is finished even when the node stops, but with a time limit.
-        with trio.move_on_after(self._timeout_s, shield=True):
-            await self._threads.run(call)
-            return taken, None
-        with self._lock:  # from now on the thread takes no put, even if the disk comes back
-            batch.has_timed_out = True
-            _fail_hanging(self._disk, self._timeout_s)
-        error = _offline(self._disk)
-        for each in taken:
-            each.put.buffer.disown()
-            each.put.error = error
-        return taken, error
-
-    def _take(self, batch: _Batch, ranks: Sequence[Rank], limit_bytes: int) -> Iterator[Put]:
-        taken, size_bytes, small_part = batch.taken, 0, 0.0
-        while len(taken) < _BATCH_CHUNKS_MAX and size_bytes < limit_bytes:
-            order = ranks if small_part < 0.5 else (*ranks[1:], ranks[0])  # else small puts fill every batch
-            with self._lock:
-                waiting = next((self.waiting[rank] for rank in order if self.waiting[rank]), None)
-                if waiting is None or not self._disk.online or batch.has_timed_out:
-                    return
-                if size_bytes >= _SHORT_BATCH_BYTES and any(self.waiting[r] for r in Rank if r < ranks[0]):
-                    return
-                taken.append(waiting.popleft())
-            put = taken[-1].put
-            size_bytes += put.length_bytes
-            if put.rank is Rank.SMALL:
-                small_part += max(1 / _BATCH_CHUNKS_MAX, put.length_bytes / limit_bytes)
-            yield put
 
 
 class WriteLane:
@@ -208,8 +90,8 @@ class WriteLane:
         self.burst = WriteBurst()
         self._disk = disk
         self._writer = ChunkWriter(disk)
-        self._synced = _PutQueue(disk, timeout_s, 2)
-        self._deferred = _PutQueue(disk, timeout_s, 1)
+        self._synced = PutQueue(disk, timeout_s, 2)
+        self._deferred = PutQueue(disk, timeout_s, 1)
         self._unflushed = Unflushed(disk)
         self._removals: list[_QueuedRemoval] = []
         self._closer = DiskThreads(1)
@@ -244,7 +126,7 @@ class WriteLane:
 
     async def put(self, put: Put) -> int:
         """Returns the ticket of a deferred put, else 0. Raises as ChunkStore.put."""
-        queued = _QueuedPut(put, trio.current_time())
+        queued = QueuedPut(put, trio.current_time())
         if not put.is_deferred and put.rank is Rank.SMALL and put.length_bytes < DIRECT_READ_MIN_BYTES:
             self._shared_until_s = queued.since_s + _SHARED_S
         await (self._deferred if put.is_deferred else self._synced).wait_for(queued)
@@ -310,7 +192,7 @@ class WriteLane:
     async def _give_up_unflushed(self) -> None:
         chunks = [each for each in self._unflushed.ask((), trio.current_time()) if not each.is_in_round]
         for each in chunks:
-            each.put.error = _offline(self._disk)
+            each.put.error = offline_error(self._disk)
         self._settle(chunks)
         if chunks:  # to close a file that was written may wait for its disk
             with trio.move_on_after(_CLOSE_S, shield=True):
@@ -333,7 +215,7 @@ class WriteLane:
     async def _watch_threads(self, native: NativePuts) -> None:
         while True:
             if native.longest_write_s > self._timeout_s:
-                _fail_hanging(self._disk, self._timeout_s)
+                fail_hanging(self._disk, self._timeout_s)
             self._look_at_threads()
             await sleep_to_tick(_COLLECT_S)
 
@@ -346,7 +228,7 @@ class WriteLane:
         queue = self._deferred
         while True:
             if not self._disk.online:
-                queue.fail_waiting(_offline(self._disk))
+                queue.fail_waiting(offline_error(self._disk))
             self._collect()
             held_bytes = self._native.held_bytes if self._native else 0
             if not queue.oldest() or self._unflushed.free_bytes <= held_bytes:
@@ -354,7 +236,7 @@ class WriteLane:
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()
             lapses = self._disk.lapses
-            taken, _ = await queue.write(self._writer.place_unflushed, tuple(Rank), _SHORT_BATCH_BYTES)
+            taken, _ = await queue.write(self._writer.place_unflushed, tuple(Rank), SHORT_BATCH_BYTES)
             for each in taken:
                 if each.put.error is None:
                     each.ticket = self._unflushed.add(each.put, lapses, trio.current_time())
@@ -365,7 +247,7 @@ class WriteLane:
         while True:
             self._collect()
             if not self._disk.online:
-                self.fail_waiting(_offline(self._disk))
+                self.fail_waiting(offline_error(self._disk))
                 await self._give_up_unflushed()
             now_s = trio.current_time()
             next_s = self._unflushed.ask_overdue(now_s)
@@ -449,11 +331,3 @@ class WriteLane:
 def _close(chunks: Iterable[Deferred]) -> None:
     for each in chunks:
         each.put.close()
-
-
-def _fail_hanging(disk: Disk, timeout_s: float) -> None:
-    disk.fail(f"no answer to a write within {timeout_s:g} s", may_return=True)
-
-
-def _offline(disk: Disk) -> DiskError:
-    return DiskError(f"{disk.path}: offline: {disk.problem}")

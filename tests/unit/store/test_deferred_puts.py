@@ -20,7 +20,7 @@ from wormfs.core.content.packs import PACK_INDEX
 from wormfs.core.errors import DiskError, ExistsError, NoSpaceError, StaleError, UnavailableError
 from wormfs.core.types import ChunkKey
 from wormfs.sim.disk import SimDisk, faked_disks
-from wormfs.store import chunk_writer, unflushed, write_lane
+from wormfs.store import chunk_writer, put_queue, unflushed, write_lane
 from wormfs.store.chunk_store import ChunkStore, StoreOptions
 from wormfs.store.turns import PATIENCE_S, Rank, Turns
 from wormfs.system import linux
@@ -268,7 +268,7 @@ async def test_a_round_for_streams_is_not_filled_by_small_puts(
 
     store.served_disks()[0].spins = True
     monkeypatch.setitem(PATIENCE_S, Rank.STREAM, 0)
-    monkeypatch.setattr(write_lane, "_BATCH_CHUNKS_MAX", 8)
+    monkeypatch.setattr(put_queue, "_BATCH_CHUNKS_MAX", 8)
     monkeypatch.setattr(write_lane, "_SHARED_ROUND_BYTES", 4 << 20)
     monkeypatch.setattr(write_lane, "_ROUND_MAX_BYTES", 4 << 20)
     async with trio.open_nursery() as nursery:
