@@ -4,7 +4,6 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from math import inf
 from typing import Final
 
 import trio
@@ -15,6 +14,7 @@ from wormfs.store.chunk_writer import Put
 from wormfs.store.disk import Disk
 from wormfs.store.disk_threads import DiskThreads
 from wormfs.store.turns import Rank
+from wormfs.system.alarms import Alarm
 
 _BATCH_CHUNKS_MAX: Final = 64
 SHORT_BATCH_BYTES: Final = 4 << 20
@@ -42,7 +42,8 @@ class PutQueue:
 
     def __init__(self, disk: Disk, timeout_s: float, thread_count: int) -> None:
         self.waiting: dict[Rank, deque[QueuedPut]] = {rank: deque() for rank in Rank}
-        self.wake = trio.Event()
+        self.alarm = Alarm()
+        """For the task that hands the puts to threads."""
         self._disk = disk
         self._timeout_s = timeout_s
         self._lock = threading.Lock()  # held to take from `waiting`
@@ -53,7 +54,7 @@ class PutQueue:
         """Queue a put, and wait until it is done."""
         waiting = self.waiting[queued.put.rank]
         waiting.append(queued)
-        self.wake.set()
+        self.alarm.wake()
         try:
             await queued.done.wait()
         except trio.Cancelled:
@@ -63,12 +64,6 @@ class PutQueue:
                 elif not queued.done.is_set():
                     queued.put.buffer.disown()  # the thread may still write from it
             raise
-
-    async def sleep(self, until_s: float = inf) -> None:
-        """Wait for `wake`, or until a time."""
-        self.wake = trio.Event()
-        with trio.move_on_at(until_s):
-            await self.wake.wait()
 
     def oldest(self) -> list[tuple[Rank, float]]:
         """When the first waiting put of each rank arrived."""

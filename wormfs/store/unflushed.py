@@ -61,6 +61,7 @@ class Unflushed:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
         self._chunks: dict[int, Deferred] = {}  # by ticket
+        self._size_bytes = 0
         self._chunks_max = max(2, min(CHUNKS_MAX, descriptors.limit() // _DESCRIPTOR_SHARE))
         self._series, self._threads_series = _Series(), _Series()
 
@@ -70,22 +71,26 @@ class Unflushed:
     @property
     def free_bytes(self) -> int:
         """How much more may be listed, if no chunk counts as shorter than `chunk_min_bytes`."""
-        return max(0, int(MAX_BYTES * (1 - self._fill(list(self._chunks.values())))))
+        return max(0, int(MAX_BYTES * (1 - self._fill(len(self._chunks), self._size_bytes))))
 
     @property
     def chunk_min_bytes(self) -> int:
         """Chunks of this length reach both limits together."""
         return -(-MAX_BYTES // self._chunks_max)
 
-    def _fill(self, chunks: Sequence[Deferred]) -> float:
-        return max(len(chunks) / self._chunks_max, sum(each.put.length_bytes for each in chunks) / MAX_BYTES)
+    def _fill(self, count: int, size_bytes: int) -> float:
+        return max(count / self._chunks_max, size_bytes / MAX_BYTES)
+
+    def _list(self, chunk: Deferred) -> None:
+        self._chunks[chunk.ticket] = chunk
+        self._size_bytes += chunk.put.length_bytes
 
     def add(self, put: Put, lapses: int, now_s: float) -> int:
         """List a chunk, and return its ticket. `lapses`: the disk's count from before it was written."""
         self._series.renew(lapses)
         ticket = self._series.given.stop
         self._series.extend(ticket)
-        self._chunks[ticket] = Deferred(put, ticket, now_s)
+        self._list(Deferred(put, ticket, now_s))
         return ticket
 
     def series_for_threads(self) -> int:
@@ -97,12 +102,12 @@ class Unflushed:
         """List a chunk of the data threads."""
         if series == self._threads_series.given.start:
             self._threads_series.extend(ticket)
-        self._chunks[ticket] = Deferred(put, ticket, since_s)
+        self._list(Deferred(put, ticket, since_s))
 
     def knows(self, ticket: int) -> bool:
         """Whether the ticket was given out since the disk's last lapse."""
-        both = self._series, self._threads_series
-        return any(each.lapses == self._disk.lapses and ticket in each.given for each in both)
+        series = self._series if ticket in self._series.given else self._threads_series
+        return series.lapses == self._disk.lapses and ticket in series.given
 
     def check(self, tickets: Iterable[int]) -> None:
         """Raise StaleError unless all tickets were given out since the disk's last lapse."""
@@ -126,7 +131,7 @@ class Unflushed:
     def ask_overdue(self, now_s: float) -> float:
         """Ask for the chunks that are too old or too many. Returns when the next one is too old."""
         unasked = [each for each in self._chunks.values() if each.rank is None and not each.is_in_round]
-        is_crowded = self._fill(unasked) >= 0.5
+        is_crowded = self._fill(len(unasked), sum([each.put.length_bytes for each in unasked])) >= 0.5
         for each in sorted(unasked, key=lambda each: each.since_s):
             if not is_crowded and now_s < each.since_s + AGE_MAX_S:
                 return each.since_s + AGE_MAX_S
@@ -166,4 +171,5 @@ class Unflushed:
             self._disk.lapses += 1
         for each in chunks:
             del self._chunks[each.ticket]
+            self._size_bytes -= each.put.length_bytes
             each.done.set()

@@ -116,7 +116,7 @@ class WriteLane:
     def end_threads_puts(self) -> list[int]:
         """Returns the tickets of the puts that still wait for their answer."""
         tickets = self._native.end() if self._native else []
-        self._synced.wake.set()
+        self._synced.alarm.wake()
         return tickets
 
     def stop(self) -> None:
@@ -139,7 +139,7 @@ class WriteLane:
         self._collect()
         self._unflushed.check(tickets)
         chunks = self._unflushed.ask(tickets, trio.current_time())
-        self._synced.wake.set()
+        self._synced.alarm.wake()
         for each in chunks:
             await each.done.wait()
             if each.put.error is not None:
@@ -153,7 +153,7 @@ class WriteLane:
             return
         queued = _QueuedRemoval(removal, trio.current_time())
         self._removals.append(queued)
-        self._synced.wake.set()
+        self._synced.alarm.wake()
         await queued.done.wait()
 
     def unfinished(self) -> set[ChunkKey]:
@@ -205,7 +205,7 @@ class WriteLane:
 
     def _collect(self) -> None:
         if self._native and self._native.collect():
-            self._synced.wake.set()
+            self._synced.alarm.wake()
 
     async def _serve_threads(self, native: NativePuts) -> None:
         while True:
@@ -221,8 +221,11 @@ class WriteLane:
 
     def _look_at_threads(self) -> None:
         self._collect()
-        if self._deferred.oldest():  # they may wait for puts that the threads have dropped since
-            self._deferred.wake.set()
+        self._wake_deferred()  # they may wait for puts that the threads have dropped since
+
+    def _wake_deferred(self) -> None:
+        if self._deferred.oldest():
+            self._deferred.alarm.wake()
 
     async def _place_deferred(self) -> None:
         queue = self._deferred
@@ -232,7 +235,7 @@ class WriteLane:
             self._collect()
             held_bytes = self._native.held_bytes if self._native else 0
             if not queue.oldest() or self._unflushed.free_bytes <= held_bytes:
-                await queue.sleep()
+                await queue.alarm.wait()
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()
             lapses = self._disk.lapses
@@ -241,7 +244,7 @@ class WriteLane:
                 if each.put.error is None:
                     each.ticket = self._unflushed.add(each.put, lapses, trio.current_time())
                 each.done.set()
-            self._synced.wake.set()
+            self._synced.alarm.wake()
 
     async def _run_rounds(self, nursery: trio.Nursery) -> None:
         while True:
@@ -261,8 +264,9 @@ class WriteLane:
             if self._has_round_beside:
                 waiting = [each for each in waiting if each[0] is Rank.SMALL]
             if not waiting:
-                is_between_files = now_s < self._streams_until_s
-                await self._synced.sleep(min(next_s, self._streams_until_s) if is_between_files else next_s)
+                if now_s < self._streams_until_s:  # between two files
+                    next_s = min(next_s, self._streams_until_s)
+                await self._synced.alarm.wait(next_s)
                 continue
             await trio.lowlevel.checkpoint_if_cancelled()
             rank = self._turns.choose(dict(sorted(waiting, reverse=True)), now_s)
@@ -277,7 +281,7 @@ class WriteLane:
             await self._round(rank)
         finally:
             self._has_round_beside = False
-            self._synced.wake.set()
+            self._synced.alarm.wake()
 
     def _awaits_flush(self, since_s: float) -> bool:
         """Whether work that nobody waits for should share the flush that is about to come."""
@@ -324,8 +328,9 @@ class WriteLane:
             self._streams_until_s = trio.current_time() + _NEXT_FILE_S
         self._turns.ended(rank, trio.current_time())
         self.burst.wrote(sum(put.length_bytes for put in (*placed, *(each.put for each in taken))))
-        for event in (*(each.done for each in taken), *(each.done for each in removals), self._deferred.wake):
+        for event in (*(each.done for each in taken), *(each.done for each in removals)):
             event.set()
+        self._wake_deferred()
 
 
 def _close(chunks: Iterable[Deferred]) -> None:
