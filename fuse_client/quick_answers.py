@@ -17,7 +17,6 @@ from fuse_client.listings import OpenDirectory
 from fuse_client.raw_requests import Opcode, answers_at_once, flags_of_write
 from fuse_client.set_id import mode_after_write
 from fuse_client.tables import OpenFile
-from wormfs.client.content.read_plans import COPIED_IN_LOOP_MAX_BYTES
 from wormfs.core.errors import WormError
 from wormfs.core.model.inline_xattrs import CAPABILITY, INLINE_FIELDS
 from wormfs.rpc.native_link import has_threads
@@ -29,6 +28,8 @@ _FH = struct.Struct("=Q")  # the first field of requests about open files
 _WRITE_IN = struct.Struct("=QQ")  # fh, offset; more follows
 _WRITE_IN_BYTES = 40  # struct fuse_write_in; the bytes to write follow
 _WRITE_OUT = struct.Struct("=II")  # number of bytes written, padding
+_READ_IN_LOOP_MAX_BYTES = 512 << 10
+"""For shorter writes the way through a thread saves the event loop little, and slows the writer down."""
 _XATTR_SIZE = struct.Struct("=I4x")  # struct fuse_getxattr_in, which the name follows, and fuse_getxattr_out
 _OPEN_IN = struct.Struct("=I")  # flags; more follows
 OPEN_OUT = struct.Struct("=QII")  # fh, flags, padding
@@ -118,7 +119,7 @@ class QuickAnswers:
         if not self._filesystem.known_write(opened.handle, offset_bytes, data, flags):
             return None
         if is_long:
-            uses_thread = len(data) > COPIED_IN_LOOP_MAX_BYTES and has_threads()
+            uses_thread = len(data) > _READ_IN_LOOP_MAX_BYTES and has_threads()
             native.requests.expect_write(self._filesystem.next_write.target, uses_thread)
         self._changed((inode,))
         if not flags:

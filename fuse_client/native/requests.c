@@ -109,7 +109,7 @@ static void receive_next(void)
             return;
         last.target = expected_target();
     }
-    if (!is_for_thread || !receiver_begin(device, &last))
+    if (!is_for_thread || !last.target || !receiver_begin(device, &last))
         receive(device, &last);
 }
 

@@ -26,7 +26,7 @@ from wormfs.rpc.stream_client import StreamConnection
 from wormfs.rpc.v1 import types_pb2
 
 COPIED_IN_LOOP_MAX_BYTES = 256 << 10
-"""To copy so much to or from the kernel costs the event loop about as much as the way through a thread."""
+"""To copy so much to the kernel costs the event loop about as much as a plan, and the reader waits less."""
 PLANS_MAX = 256
 _GET_CHUNK = CHUNKS_GET_CHUNK.number
 
