@@ -77,14 +77,21 @@ def _trial_bytes(disks: tuple[DiskView, ...], policy: Policy) -> int:
     trial = replace(policy, chunk_size_bytes=scale * policy.chunk_size_bytes)
     random = Random(0)
     space = 0
+    views, changed = list(disks), set(places.values())
     while True:
-        views = [replace(disk, free_bytes=free.get(places[disk.number], 0)) for disk in disks]
+        views = [
+            replace(each, free_bytes=free.get(place, 0))
+            if (place := places[each.number]) in changed
+            else each
+            for each in views
+        ]
         try:
             (placement,) = place_stripes(views, trial, 1, random)
         except WormError:  # no space, or too few disks
             return max(0, space - max(space // _MARGIN, policy.stripe_size_bytes))
         for disk in placement.disks:
             free[places[disk]] -= trial.chunk_size_bytes
+        changed = {places[disk] for disk in placement.disks}
         space += placement.k * trial.chunk_size_bytes
 
 
