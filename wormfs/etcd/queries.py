@@ -33,6 +33,8 @@ class Syncs:
     count: int
     total_s: float
     has_leader: bool = True
+    took_s: float = 0.0
+    """How long the member needed to tell this."""
 
 
 async def is_healthy(address: str, tls: TlsFiles | None, *, timeout_s: float) -> bool:
@@ -80,10 +82,12 @@ async def quota_bytes(address: str, tls: TlsFiles | None, *, timeout_s: float) -
 
 async def syncs(address: str, tls: TlsFiles | None, *, timeout_s: float) -> Syncs | None:
     """Those of the member at this client address; None: unknown."""
+    began_s = trio.current_time()
     page = await _get(address, "/metrics", tls, timeout_s)
     count = int(_metric(page, b"disk_wal_fsync_duration_seconds_count"))
     total_s = _metric(page, b"disk_wal_fsync_duration_seconds_sum")
-    return Syncs(count, total_s, bool(_metric(page, b"server_has_leader"))) if count else None
+    has_leader = bool(_metric(page, b"server_has_leader"))
+    return Syncs(count, total_s, has_leader, trio.current_time() - began_s) if count else None
 
 
 async def status(address: str, tls: TlsFiles | None, *, timeout_s: float) -> etcd_pb2.EtcdStatusReply | None:

@@ -13,6 +13,7 @@ from tests.unit.etcd.test_etcd_member import free_endpoints, settings
 from wormfs.core.errors import DataLossError
 from wormfs.etcd import links, notices
 from wormfs.etcd.member import replacement
+from wormfs.etcd.queries import Syncs
 from wormfs.metadata import upkeep
 from wormfs.metadata.log.etcd_keys import EtcdKeys
 from wormfs.node import own_files, replica_role
@@ -148,3 +149,23 @@ async def test_a_follower_leaves_the_sampling_of_etcd_s_disks_to_the_master(tmp_
     health._be_alert(2.0)
     await health._sample()
     assert client.syncs.await_count == (0 if follows else 1)
+
+
+@pytest.mark.parametrize(
+    ("answers_s", "pause_s"), [((0.02, 0.02, 1.9), 0.3), ((0.5, 1.0, 1.0), 2.0), ((1.9,), 5.0), ((), 5.0)]
+)
+async def test_samples_leave_an_overloaded_etcd_time_to_recover(
+    tmp_path, monkeypatch, autojump_clock, answers_s, pause_s
+):
+    async def syncs():
+        sampled_s.append(trio.current_time())
+        health._be_alert(2.0)
+        return {f"member-{at}": Syncs(1, 0.0, took_s=took_s) for at, took_s in enumerate(answers_s)}
+
+    sampled_s = []
+    health = EtcdHealth(settings(tmp_path, free_endpoints(3), 0), MagicMock(syncs=syncs), EtcdKeys("t"), None)
+    health.mastership = MagicMock()
+    monkeypatch.setattr(links, "packet_bytes", AsyncMock(return_value=0))
+    with trio.move_on_at(40):
+        await health.run()
+    assert sampled_s[-1] - sampled_s[-2] == pytest.approx(pause_s)

@@ -40,6 +40,9 @@ _STEP_DOWN_S = 1.0
 _CALM_S = 5.0
 _SICK_S = 2.0
 _SUSPECT_S = 0.3
+_REST_FACTOR = 4
+"""A sample costs each member a TLS handshake and all its metrics. So that this cannot keep a busy etcd
+overloaded, the pause is at least so many times the quickest answer, up to _CALM_S."""
 _ALERT_S = 1.5
 """After a slow call the disks are watched closely for this long."""
 log = logging.getLogger(__name__)
@@ -60,7 +63,7 @@ class EtcdHealth:
             "etcd-disks", "compares the disks of etcd's members", log, level=logging.DEBUG
         )
         self._alert_until_s = self._resigned_s = self._stopped_s = -inf
-        self._alerted_by_s = 0.0
+        self._alerted_by_s = self._rest_s = 0.0
         self._logged: set[str] = set()
         self.mastership: Mastership | None = None
         """Set it while this node is master."""
@@ -129,7 +132,7 @@ class EtcdHealth:
                     nursery.start_soon(partial(worker.run, probe, pause_s, at_once=True))
                 if self._spare_count:
                     self._client.on_slow_call(self._be_alert)
-                    await self._sampler.run(self._sample, self._sample_pause_s)
+                    await self._sampler.run(self._sample, self._sample_pause_s, rest_s=lambda: self._rest_s)
 
     def _publish(self) -> None:
         found = self.complaints()
@@ -216,9 +219,12 @@ class EtcdHealth:
         return _SICK_S if self._disks.complaints else _CALM_S
 
     async def _sample(self) -> None:
+        self._rest_s = 0.0
         if self.mastership is None and self._sample_pause_s() == _CALM_S:
             return
-        self._disks.note(await self._client.syncs(), trio.current_time())
+        sample = await self._client.syncs()
+        self._rest_s = min([_CALM_S, *(_REST_FACTOR * each.took_s for each in sample.values())])
+        self._disks.note(sample, trio.current_time())
         self._publish()
         if self._disks.complaints and self._member is not None:
             await self._relieve_leader()
