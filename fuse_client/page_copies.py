@@ -5,7 +5,7 @@ the copy (fs/fuse/file.c). On its way to the client, a copy passes these places:
 
 1. The inode's queue, while a program holds the inode's lock in fsync, close or truncate.
 2. The connection's queue, while `max_background` requests have no reply.
-3. The FUSE device, or after a takeover the journal's requests.
+3. The FUSE device and the thread that reads long writes, or after a takeover the journal's requests.
 4. A handler.
 
 Other files may keep 2 and 3 busy for ever, and the holder of the lock may wait for the recall that waits

@@ -154,3 +154,10 @@ void receiver_stop(void)
     leave_target(&lent);
     eventfd_write(done_signal, 1); /* a worker may wait for it */
 }
+
+void receiver_reset(void)
+{
+    receiver_stop();
+    receiver_take(&(struct reception){0});
+    lent.input = second_input;
+}

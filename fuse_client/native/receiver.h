@@ -1,4 +1,4 @@
-/* Functions of receiver.c for the module in requests.c. All need Python's global lock. */
+/* Functions of receiver.c for the module in requests.c. Its callers have Python's global lock. */
 #include "journal.h"
 
 #define WRITE_HEAD_BYTES (Py_ssize_t)(sizeof(struct fuse_in_header) + sizeof(struct fuse_write_in))
@@ -35,5 +35,8 @@ void receiver_take(struct reception *into);
 
 /* Stop the thread, and take the target from it. If it has read a request, `receiver_take` still gets that. */
 void receiver_stop(void);
+
+/* Stop the thread, drop its request, and give it its own `input` back. */
+void receiver_reset(void);
 
 #pragma GCC visibility pop

@@ -357,10 +357,8 @@ static void init(void *userdata, struct fuse_conn_info *connection)
 static size_t begin_session(const struct fuse_lowlevel_ops *given, size_t size)
 {
     is_attached = 1;
-    receiver_stop();
-    receiver_take(&last); /* a request of the last session */
-    if (journal_input())
-        last.input = journal_input();
+    receiver_reset();
+    last.input = journal_input() ? journal_input() : own_input;
     device = -1;
     last.size = 0;
     Py_CLEAR(next_target);

@@ -176,10 +176,13 @@ def test_no_write_of_a_stream_is_lost_in_upgrades(mount, other):
     """A thread may have read the next write when the process leaves."""
     point, data, stop = mount(), os.urandom(MIB), threading.Event()
 
+    def block(number):
+        return data[number:] + data[:number]
+
     def stream():
         with (point / "stream").open("wb", 0) as file:
             while not stop.wait(0.02):
-                file.write(data)
+                file.write(block(file.tell() // MIB))
             return file.tell() // MIB
 
     with ThreadPoolExecutor(1) as threads:
@@ -190,7 +193,8 @@ def test_no_write_of_a_stream_is_lost_in_upgrades(mount, other):
         finally:
             stop.set()
     with (other / "stream").open("rb") as file:
-        assert [each == data for each in iter(partial(file.read, MIB), b"")] == [True] * streaming.result()
+        are_right = [each == block(at) for at, each in enumerate(iter(partial(file.read, MIB), b""))]
+    assert are_right == [True] * streaming.result()
 
 
 def _exchange(first, second):

@@ -83,3 +83,14 @@ def test_random_reads_pass_a_suspended_node_and_its_late_replies(site: Site) -> 
         finally:
             os.kill(cluster.pid(3), signal.SIGCONT)
         check(reader.fileno(), content, offsets[2::3])
+
+
+def test_a_read_after_a_change_sets_the_access_time_through_the_same_descriptor(site: Site) -> None:
+    _, one, two = site
+    (two / "read-twice").write_bytes(bytes(MIB))
+    with (one / "read-twice").open("rb", 0) as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        os.pread(file.fileno(), PAGE, 0)
+        os.utime(file.fileno(), (1000, 2000))
+        os.pread(file.fileno(), PAGE, MIB - PAGE)
+        assert os.fstat(file.fileno()).st_atime > 2000

@@ -82,7 +82,7 @@ class CallBatch:
         self._native.close()
         for live, request_id in self._begun:
             if live.batched.pop(request_id, None):
-                live.cancel_prepared(request_id)
+                live.cancel_reserved(request_id)
 
     async def wait(self, until_s: float) -> list[Answered | None]:
         """Return when all calls have succeeded, when one has failed, or by `until_s`. Call it once.

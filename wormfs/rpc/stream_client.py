@@ -386,7 +386,7 @@ class StreamConnection:
     def reserve_call(self) -> tuple[library.Link, int] | None:
         """For a call that the data threads make by themselves: the link, and the request's id.
 
-        None: use `call`. The caller keeps the deadline (`cancel_prepared`), and counts the bytes.
+        None: use `call`. The caller keeps the deadline (`cancel_reserved`), and counts the bytes.
         """
         link = self._link
         if not isinstance(link, NativeLink) or hops.listener is not None:
@@ -413,8 +413,8 @@ class StreamConnection:
         self._keep_deadline(call)
         return partial(self._cancel, request_id)
 
-    def cancel_prepared(self, request_id: int) -> None:
-        """End such a call, unless its reply has come."""
+    def cancel_reserved(self, request_id: int) -> None:
+        """End a call from `reserve_call`, unless its reply has come."""
         self._link.forget(request_id)
         self._abandon(request_id)
 

@@ -58,6 +58,7 @@ async def test_a_thread_may_fill_the_target_until_it_is_stopped(tmp_path, parts,
         target = client.next_write.target()
 
         def stop():
+            assert all(each.dirty.buffer is not target.obj for each in handle.state.storing.values())
             target[:] = b"\xff" * len(target)  # at the last moment
             stopped.set()
 

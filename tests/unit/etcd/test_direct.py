@@ -1,6 +1,7 @@
 """The short way to etcd, against real members."""
 
 import socket
+from contextlib import closing
 from unittest.mock import Mock
 
 import pytest
@@ -8,10 +9,11 @@ import trio
 
 from tests.support.clusters.etcd_members import EtcdMembers, make_certificates
 from tests.unit.rpc.test_etcd_client import options, shared_three, single, three, value_of  # noqa: F401
-from wormfs.etcd.channel import EtcdEndpoint
+from wormfs.etcd.channel import STATUS, CallFailedError, EtcdEndpoint
 from wormfs.etcd.client import EtcdClient
 from wormfs.etcd.direct import DirectLink, header_block
 from wormfs.etcd.types import EtcdOptions, compare_absent, get, put
+from wormfs.rpc.v1.etcd_pb2 import EtcdStatusRequest
 
 pytestmark = pytest.mark.process
 WINDOW_UPDATE_BYTES = 13
@@ -155,4 +157,14 @@ async def test_a_call_to_a_silent_peer_ends_at_its_deadline(request_bytes):
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         with pytest.raises(trio.TooSlowError):
             await DirectLink(ours).call(b"", bytes(request_bytes), until_s=trio.current_time() + 0.05)
+    assert not hung.cancel_called
+
+
+@pytest.mark.parametrize("has_tls", [False, True], ids=["no-reply", "no-handshake"])
+async def test_an_endpoint_gives_up_a_silent_member(tmp_path, has_tls):
+    with socket.create_server(("127.0.0.1", 0)) as silent, trio.move_on_after(20) as hung:
+        tls = make_certificates(tmp_path) if has_tls else None
+        endpoint = EtcdEndpoint(f"127.0.0.1:{silent.getsockname()[1]}", tls, 1)
+        with closing(endpoint), pytest.raises(CallFailedError, match="Deadline Exceeded"):
+            await endpoint.call_directly(STATUS, EtcdStatusRequest(), timeout_s=0.1, token="")
     assert not hung.cancel_called

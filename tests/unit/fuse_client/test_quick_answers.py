@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from fuse_client import native
 from tests.support.waiting import until
 from tests.unit.fuse_client.memory_filesystem import MemoryFileSystem, MemoryHandle
 from tests.unit.fuse_client.memory_mount import MountFactory
@@ -97,6 +98,7 @@ async def test_what_is_known_needs_no_handler(mounting: MountFactory) -> None:
         assert file.read_bytes() == b"BYtes"
         assert filesystem.asked == []
         assert filesystem.write_flags == []
+        assert filesystem.next_write.stop_filling is native.requests.stop_thread
         assert os.listdir(point) == ["f"]
 
     async with mounting(filesystem, answers_at_once=True) as mounted:

@@ -11,7 +11,7 @@ import trio
 from tests.support.waiting import until
 from tests.unit.etcd.test_etcd_member import free_endpoints, settings
 from wormfs.core.errors import DataLossError
-from wormfs.etcd import links, notices
+from wormfs.etcd import links, notices, queries
 from wormfs.etcd.member import replacement
 from wormfs.etcd.queries import Syncs
 from wormfs.metadata import upkeep
@@ -169,3 +169,12 @@ async def test_samples_leave_an_overloaded_etcd_time_to_recover(
     with trio.move_on_at(40):
         await health.run()
     assert sampled_s[-1] - sampled_s[-2] == pytest.approx(pause_s)
+
+
+async def test_a_sample_says_how_long_its_member_took(monkeypatch, autojump_clock):
+    async def get(*_):
+        await trio.sleep(0.5)
+        return b"\netcd_disk_wal_fsync_duration_seconds_count 7\n"
+
+    monkeypatch.setattr(queries, "_get", get)
+    assert await queries.syncs("member", None, timeout_s=2) == Syncs(7, 0.0, False, 0.5)

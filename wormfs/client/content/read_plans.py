@@ -168,7 +168,7 @@ class ReadPlans:
         """
         if self._native is not None:
             for fetch in self._fetches():
-                fetch.blocks.connection.cancel_prepared(fetch.request_id)
+                fetch.blocks.connection.cancel_reserved(fetch.request_id)
             self._native.finish()
             self.collect()
             self._native = None
@@ -183,7 +183,7 @@ class ReadPlans:
             for fetch in fetches:
                 if fetch.deadline_s <= now_s:
                     stripe, chunk, start_bytes, _, connection = fetch.blocks
-                    connection.cancel_prepared(fetch.request_id)
+                    connection.cancel_reserved(fetch.request_id)
                     self._stripes.note_overdue(stripe.stripe_id, chunk, start_bytes)
             next_s = next((fetch.deadline_s for fetch in fetches if fetch.deadline_s > now_s), None)
             await (self._timer.park() if next_s is None else trio.sleep_until(next_s))
