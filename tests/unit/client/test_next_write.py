@@ -58,10 +58,14 @@ async def test_a_thread_may_fill_the_target_until_it_is_stopped(tmp_path, parts,
         target = client.next_write.target()
 
         def stop():
-            assert all(each.dirty.buffer is not target.obj for each in handle.state.storing.values())
             target[:] = b"\xff" * len(target)  # at the last moment
             stopped.set()
 
+        def store_if_stopped(state, index, dirty, *more, **named):
+            assert stopped.is_set() or dirty.buffer is not target.obj  # it is padded in place
+            return store(state, index, dirty, *more, **named)
+
+        store, client.writer.merger.store = client.writer.merger.store, store_if_stopped
         client.next_write.stop_filling = stop
         content = await change(client, handle, content)
         await client.fsync(handle)
