@@ -119,10 +119,8 @@ static void read_device(void)
     last.size = 0;
     if (receiver_signal() >= 0)
         receiver_take(&last);
-    if (!last.size && receiver_signal() < 0) {
-        Py_CLEAR(last.target);
+    if (!last.size && receiver_signal() < 0)
         receive_next();
-    }
     if (is_long_write()) {
         between_writes = since_write % EXPECTED_WITHIN;
         since_write = 0;

@@ -97,9 +97,7 @@ class Peer:
     @property
     def suspect(self) -> bool:
         """True if the node failed lately: other nodes are asked first."""
-        if self._suspect_until_s and trio.current_time() >= self._suspect_until_s:
-            self._suspect_until_s = 0.0  # then the clock need not be read for each call
-        return self.is_silent or bool(self._suspect_until_s)
+        return self.is_silent or (self._suspect_until_s > 0 and trio.current_time() < self._suspect_until_s)
 
     @property
     def ready(self) -> StreamConnection | None:

@@ -228,13 +228,6 @@ class FileWriter:
             self.next_write.reclaim(dirty.buffer)
             self._pool.release(dirty.buffer)
 
-    def _close(self, state: InodeState, index: int, dirty: DirtyStripe, *, behind: bool) -> StripeInFlight:
-        """Close a range to further writes. It must get a task that ends it, before the next await."""
-        dirty = state.dirty.pop(index, dirty)
-        self.next_write.reclaim(dirty.buffer)
-        storing = state.storing[index] = StripeInFlight(dirty, behind=behind)
-        return storing
-
     # --- stripes ------------------------------------------------------------------------------
 
     async def store_deferred(self, state: InodeState, index: int) -> None:
@@ -254,7 +247,7 @@ class FileWriter:
 
     def _start_deferred(self, state: InodeState, index: int) -> None:
         """The caller has taken a place in the window."""
-        storing = self._close(state, index, state.dirty[index], behind=False)
+        storing = self._freeze_range(state, index, state.dirty[index], behind=False)
         kind = self.delegated_kind(state, index)
         for other in state.storing.values() if kind is None else ():
             if other.deferral is not None:
@@ -478,8 +471,18 @@ class FileWriter:
         plan.stripes = [each for each in plan.stripes if not each.dirty.end_bytes]
         return joining
 
+    def _freeze_range(
+        self, state: InodeState, index: int, dirty: DirtyStripe, *, behind: bool
+    ) -> StripeInFlight:
+        """Close a range to further writes. It must get a task that ends it, before the next await."""
+        dirty = state.dirty.pop(index, dirty)
+        self.next_write.reclaim(dirty.buffer)
+        storing = state.storing[index] = StripeInFlight(dirty, behind=behind)
+        return storing
+
     def _freeze(self, state: InodeState, ranges: Iterable[Range], reason: Reason) -> list[StripeInFlight]:
-        return [self._close(state, i, dirty, behind=reason is Reason.WRITE_BACK) for i, dirty, _ in ranges]
+        behind = reason is Reason.WRITE_BACK
+        return [self._freeze_range(state, index, dirty, behind=behind) for index, dirty, _ in ranges]
 
     def _start(self, state: InodeState, plan: FlushPlan, reason: Reason) -> None:
         start = self._nursery.start_soon
