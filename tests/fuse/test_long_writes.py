@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from fuse_client.notify import kernel_version
 from tests.support.clusters.harness import mount_pid
 
 pytestmark = [pytest.mark.fuse, pytest.mark.timeout(180)]
@@ -57,4 +58,7 @@ def test_a_thread_reads_long_writes_and_leaves_the_buffer_to_a_recall(cluster):
         (task / "comm").read_text(): int((task / "io").read_text().split()[1])
         for task in Path(f"/proc/{pid}/task").iterdir()
     }
-    assert read_bytes["receiver\n"] >= len(content) // 3
+    if kernel_version() >= (6, 9):
+        assert read_bytes["receiver\n"] >= len(content) // 3
+    else:  # the kernel cannot send a request again, so the journal must get each one whole
+        assert "receiver\n" not in read_bytes
